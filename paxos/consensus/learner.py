@@ -60,7 +60,7 @@ class Learner:
         self.next_slot = store_reader.learned_end(group)[0]
         # Every slot below is chosen, as far as this node has heard. Slots from next_slot to here are missing.
         self.known_end = self.next_slot
-        # Slots from next_slot to the horizon. To bound memory, later slots and values beyond one window are left to catch-up.
+        # Slots from next_slot to the horizon, and own proposals. To bound memory, other slots and values beyond a window are fetched later.
         self._tallies: dict[int, _Tally] = {}
         # The size of all values in _tallies.
         self._noted_bytes = 0
@@ -164,7 +164,7 @@ class Learner:
 
     def _note_value(self, slot: int, ballot: Ballot, value: bytes, *, is_own: bool = False) -> None:
         """Keep a value if there is room. Own proposals always have room, because the proposer's window bounds them."""
-        if not self.next_slot <= slot <= self.next_slot + _HORIZON_SLOTS:
+        if slot < self.next_slot or (slot > self.next_slot + _HORIZON_SLOTS and not is_own):
             return
         values = self._tallies.setdefault(slot, _Tally()).values
         has_room = is_own or slot == self.next_slot or self._noted_bytes + len(value) <= self._settings.window_bytes

@@ -97,6 +97,12 @@ def test_a_slow_former_leader_catches_up_in_the_calm():
     assert run(plan=plan).violation is None
 
 
+def test_a_leader_whose_window_exceeds_its_learners_horizon_makes_progress():
+    """Its proposals were lost. Without their values, its learner would ask the acceptors for one slot after the other."""
+    plan = json.decode((Path(__file__).parent / "window_beyond_horizon.json").read_bytes(), type=Plan)
+    assert run(plan=plan).violation is None
+
+
 def test_plans_can_be_run_and_their_cores_can_progress() -> None:
     for plan in (*map(draw, range(300)), *map(draw_rounds, range(100))):
         plan.settings.checked()

@@ -24,7 +24,7 @@ _SMALL_VALUES = {
 }
 
 
-# A horizon below the leader's window does not occur in production. With it a learner requests the votes of proposed slots repeatedly.
+# With a horizon below the leader's window, a learner drops votes, and the leader has to send its proposals again.
 # With one message a cycle, a node cannot process all that it receives, whether a cycle takes a round or the node's lag.
 _ONLY_IN_CHAOS = {"_HORIZON_SLOTS", "_CYCLE_MESSAGE_COUNT"}
 

@@ -191,6 +191,14 @@ def test_slots_out_of_order_count_up_to_the_horizon(is_requested: bool, monkeypa
     assert sent(learner, proposed(), vote("a1"), vote("a2")) == tuple(Chosen(slot, FIRST, VALUE) for slot in range(3))
 
 
+def test_own_proposals_are_kept_beyond_the_horizon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("redpaxos.paxos.consensus.learner._HORIZON_SLOTS", 1)
+    learner = new_learner()
+    sent(learner, *map(proposed, range(4)))
+    for slot in range(4):
+        assert sent(learner, vote("a1", slot), vote("a2", slot)) == (Chosen(slot, FIRST, VALUE),)
+
+
 def test_votes_far_ahead_are_left_to_catch_up() -> None:
     learner = new_learner()
     far = 1_000_000
