@@ -6,18 +6,13 @@ from typing import Any
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.assembly import assemble_acceptor
-from redpaxos.paxos.consensus.acceptor import Acceptor, first_vote, merge_accepted
-from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, Effects, Send
-from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.consensus.acceptor import Acceptor, first_vote
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, Effects
 from redpaxos.paxos.joining.admission import Admission, admission_of
-from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.local import Message
-from redpaxos.paxos.messages.reads import LeaderConfirmed
-from redpaxos.paxos.messages.wire import Accept, Accepted, Echo, Nack, ProbeReply, Promise, VotesPage
+from redpaxos.paxos.messages.wire import Accept
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Record
-
-_ANSWERS = (Promise, Accepted, Nack, Echo, ProbeReply, VotesPage, LeaderConfirmed)
 
 
 class AcceptorActor(RoleActor):
@@ -59,23 +54,9 @@ class AcceptorActor(RoleActor):
             others = ",".join(sorted(self._wiring.context.quorum.members - {self._node}))
             self._wiring.trace(f"{self._node} acceptor waits to be admitted by {self._admission.needed_count} of {others}")
 
-    def _post(self, group: str, send: Send) -> None:
-        """Send answers to the node's proposer or learner alone, so that they do not wake the acceptor beside it."""
-        is_answer = send.target not in BROADCAST_TARGETS and isinstance(send.message, _ANSWERS)
-        super()._post(group, Send(self._wiring.channels.learner_target(send.target), send.message) if is_answer else send)
-
-    def frames(self, target: str, letters: list[Letter]) -> Iterable[tuple[str, bytes]]:
-        """Merge acknowledgements of consecutive slots, and address answers to the known store of their node.
-
-        If a node has lost its store, the new one must not lead with promises that the lost one received.
-        """
-        node = self._wiring.channels.learner_target_node(target)
-        addressee = self._peers.known.get(f"{node}/log", "") if node else ""
-        return self._framing.frames(target, merge_accepted(letters), addressee)
-
     def report(self) -> dict[str, Any]:
         """Return the log's promise and the store's admission, together with what every actor reports."""
-        (acceptor,) = (role for role in self._active_groups.of(LOG).roles if isinstance(role, Acceptor))
+        acceptor = self._log.role(Acceptor)
         answered_by, needed = sorted(self._admission.answered_by), self._admission.needed_count
         admission = {"admitted": self._admission.is_admitted, "acquainted": answered_by, "acquaintances_needed": needed}
         return super().report() | {"promised": acceptor.promised, "chosen_through": acceptor.chosen_through} | admission

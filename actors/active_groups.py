@@ -1,13 +1,12 @@
-"""Keep role groups in memory: the log's always, a decree's as long as it is used.
+"""Keep the role groups of decrees in memory as long as they are used.
 
 Everything that a role group must not forget is in the store. So one that waits for nothing can be evicted, and is made again when needed.
 """
 
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from redpaxos.actors.running_timers import RunningTimers
-from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Learned, Record, Voted
 
@@ -19,9 +18,8 @@ _DECREE_BYTES = 64 * 1024 * 1024
 class ActiveGroups:
     """The role groups in memory. Each is made when its group gets the first message."""
 
-    def __init__(self, make_role_group: Callable[[str], RoleGroup]) -> None:
-        self._make_role_group = make_role_group
-        # Least recently used first. The whole state of every other group is in the store.
+    def __init__(self) -> None:
+        # Least recently used first. The whole state of every other decree is in the store.
         self._active_groups: OrderedDict[str, RoleGroup] = OrderedDict()
         # The bytes of the values that the role group of each decree keeps in memory.
         self._bytes: Counter[str] = Counter()
@@ -33,29 +31,30 @@ class ActiveGroups:
     def __contains__(self, group: str) -> bool:
         return group in self._active_groups
 
-    def of(self, group: str) -> RoleGroup:
-        """Return the role group of this group, and make it if it is not in memory."""
+    def find(self, group: str) -> RoleGroup | None:
+        """Return the role group of this decree if it is in memory, and note that it is used."""
         role_group = self._active_groups.get(group)
-        if role_group is None:
-            role_group = self._active_groups[group] = self._make_role_group(group)
-        elif group != LOG:
-            # The log's role group is never evicted.
+        if role_group is not None:
             self._active_groups.move_to_end(group)
         return role_group
 
+    def add(self, group: str, role_group: RoleGroup, records: Iterable[Record]) -> None:
+        """Keep a new role group, which has these stored records in memory."""
+        self._active_groups[group] = role_group
+        self.count_bytes(group, records)
+
     def count_bytes(self, group: str, records: Iterable[Record]) -> None:
-        """Count the values in these records, if the group's roles are in memory."""
-        if group != LOG and group in self._active_groups:
-            for record in records:
-                if isinstance(record, _VALUED):
-                    self._bytes[group] += len(record.value)
-                    self._all_bytes += len(record.value)
+        """Count the values in these records, which the group's roles keep in memory."""
+        for record in records:
+            if isinstance(record, _VALUED):
+                self._bytes[group] += len(record.value)
+                self._all_bytes += len(record.value)
 
     def evict_idle(self, running: RunningTimers) -> None:
         """Evict the least recently used idle role groups, if there are too many. Called when everything is written."""
         if len(self._active_groups) <= _ROLE_GROUP_COUNT and self._all_bytes <= _DECREE_BYTES:
             return
-        busy = running.groups() | {LOG}
+        busy = running.groups()
         for group in [group for group in self._active_groups if group not in busy]:
             if len(self._active_groups) <= _ROLE_GROUP_COUNT * 3 // 4 and self._all_bytes <= _DECREE_BYTES * 3 // 4:
                 return

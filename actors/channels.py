@@ -13,6 +13,9 @@ from redpaxos.paxos.errors import ConfigurationError, MalformedError
 CLIENT_PREFIX = "client-"
 """Clients' names begin with this, and no node's name does. An ACL for such a name makes its user a client, whatever it sends."""
 
+LEARNER_SUFFIX = "/desk"
+"""After a node's name, this makes the target that reaches its proposer or learner, but does not wake its acceptor."""
+
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 
@@ -43,15 +46,6 @@ class Channels:
     def incoming(self, target: str) -> str:
         """Return the pattern of an audience or a node, which matches the channels of all senders."""
         return f"{self._prefix}:{target}:from:*"
-
-    def learner_target(self, node: str) -> str:
-        """Return the target that reaches a node's proposer or learner, but does not wake its acceptor."""
-        return f"{node}/desk"
-
-    def learner_target_node(self, target: str) -> str:
-        """Return the node of a learner target, or an empty string for any other target."""
-        node, slash, _ = target.partition("/")
-        return node if slash else ""
 
     def json_channel(self, name: str) -> str:
         """Return the JSON channel of this name."""

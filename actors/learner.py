@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from redpaxos.actors.base import RoleActor
+from redpaxos.actors.channels import LEARNER_SUFFIX
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.consensus.learner import Learner
@@ -33,7 +34,7 @@ class LearnerActor(RoleActor):
         """Subscribe also to the channel on which clients and acceptors reach this actor."""
         super().subscribe()
         channels = self._wiring.channels
-        self._wiring.transport.subscribe(channels.incoming(channels.learner_target(self._node)), self._deliver)
+        self._wiring.transport.subscribe(channels.incoming(self._node + LEARNER_SUFFIX), self._wiring.mailbox.put)
 
     def make_role_group(self, group: str) -> RoleGroup:
         """Make the learner of this group from what it has stored."""
@@ -41,7 +42,7 @@ class LearnerActor(RoleActor):
 
     def on_stop(self) -> None:
         """Save a last snapshot if that is quick, so that the next start has less to execute."""
-        if LOG in self._active_groups and not self._wiring.will_restart():
+        if self._log.roles and not self._wiring.will_restart():
             with contextlib.suppress(StorageError):
                 self._save_final_snapshot()
         super().on_stop()
@@ -55,7 +56,7 @@ class LearnerActor(RoleActor):
 
     def keep_for_restart(self) -> None:
         """Keep the log's replica for the next incarnation, even if this one has not used it."""
-        replica = self._replica() if LOG in self._active_groups else self._wiring.former
+        replica = self._log.role(Replica) if self._log.roles else self._wiring.former
         if replica is not None:
             self._wiring.keep_for_restart(replica)
 
@@ -65,8 +66,8 @@ class LearnerActor(RoleActor):
 
     def report(self) -> dict[str, Any]:
         """Return how far the log is learned and executed, together with what every actor reports."""
-        (learner,) = (role for role in self._active_groups.of(LOG).roles if isinstance(role, Learner))
-        replica = self._replica()
+        learner = self._log.role(Learner)
+        replica = self._log.role(Replica)
         return super().report() | {
             "slots": learner.next_slot,
             "known_end": learner.known_end,
@@ -83,7 +84,7 @@ class LearnerActor(RoleActor):
         """
         if part.digest:
             self._wiring.storage.write((), sync=True)
-        self._wiring.storage.snapshot_file.save(part, None if self._replica().is_without_state else self._can_restore)
+        self._wiring.storage.snapshot_file.save(part, None if self._log.role(Replica).is_without_state else self._can_restore)
 
     def _can_restore(self, parts: Iterable[SnapshotPart]) -> bool:
         """Return whether users' state machines can be restored from a snapshot. Runs on the snapshot file's thread."""
@@ -97,13 +98,9 @@ class LearnerActor(RoleActor):
             return False
         return True
 
-    def _replica(self) -> Replica:
-        (replica,) = (role for role in self._active_groups.of(LOG).roles if isinstance(role, Replica))
-        return replica
-
     def _save_final_snapshot(self) -> None:
         """Save a last snapshot. If that takes too long, stop, and keep the previous one."""
-        replica = self._replica()
+        replica = self._log.role(Replica)
         deadline = self._wiring.clock() + _FINAL_SNAPSHOT_MILLISECONDS
         effects = replica.handle(self._node, Stopping())
         while effects.save and self._wiring.clock() < deadline:

@@ -27,6 +27,8 @@ _RESTART_CAUSES = (StateTransferred, NeedsSnapshot, Restored)
 _TRANSITIONS = frozenset(
     (Elected, Deposed, Following, Admitted, TakeLeadership, PauseProposing, ResumeProposing, ReplicaStarted, MissingState, *_RESTART_CAUSES)
 )
+NODE_EVENTS = _TRANSITIONS | {ReadyToStop, ConflictingVotes}
+"""The types of the local messages that concern the node."""
 
 
 class NodeEvents:
@@ -37,9 +39,12 @@ class NodeEvents:
         self._wiring = wiring
         self._rejections = rejections
         self._has_retired = self._will_restart = False
+        # Whether notify_node() may have anything to tell.
+        self.has_news = False
 
     def collect(self, group: str, messages: Iterable[LocalMessage]) -> None:
         """Log the transitions at once, and remember what the node has to know."""
+        self.has_news = True
         for message in messages:
             if isinstance(message, ReadyToStop):
                 self._has_retired = True
@@ -51,6 +56,7 @@ class NodeEvents:
 
     def notify_node(self) -> None:
         """Tell the node about the events, after everything before them was written and sent."""
+        self.has_news = False
         if self._has_retired:
             self._has_retired = False
             self._wiring.retired()

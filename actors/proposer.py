@@ -2,14 +2,13 @@
 
 import contextlib
 from collections import deque
-from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from redpaxos.actors.incoming.decree_queue import DecreeQueue
 from redpaxos.actors.incoming.json_queue import JsonQueue
 from redpaxos.actors.incoming.peers import EnvelopeRejectedError
 from redpaxos.actors.learner import LearnerActor
-from redpaxos.actors.wiring import Item, Wiring
+from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos import json_channels
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
@@ -20,15 +19,13 @@ from redpaxos.paxos.election.candidate import Candidate
 from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer, ProposingPaused
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import JsonRequest, Message
 from redpaxos.paxos.messages.wire import OVERLOADED, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decrees import DecreeBudget, answered_at_once, request_ids
 from redpaxos.paxos.role_group import RoleGroup
-
-Kind = TypeVar("Kind")
+from redpaxos.transport.base import Deliver
 
 # No new decree is opened while more timers run. Each open decree has two or three.
 _OPEN_TIMER_COUNT = 200
@@ -75,56 +72,55 @@ class ProposerActor(LearnerActor):
 
         This needs no write: the ballot was on disk before the node led, and no node has to remember who begins the next election.
         """
-        phase = self._proposer().phase
+        phase = self._log.role(Proposer).phase
         if isinstance(phase, Leading):
-            transfer = self._role(LeadershipTransfer).phase
-            transferee = transfer.transferee if isinstance(transfer, ProposingPaused) else self._role(Candidate).transferee
-            self._publish([*self.frames(EVERYONE, [Letter(LOG, Resigned(phase.ballot, transferee))])])
+            transfer = self._log.role(LeadershipTransfer).phase
+            transferee = transfer.transferee if isinstance(transfer, ProposingPaused) else self._log.role(Candidate).transferee
+            self._outbox.send_last(LOG, Send(EVERYONE, Resigned(phase.ballot, transferee)))
 
     def report(self) -> dict[str, Any]:
         """Return the phase, the leader and the round, together with what a learner reports."""
-        proposer = self._proposer()
+        proposer = self._log.role(Proposer)
         phase = type(proposer.phase).__name__.lower()
-        return super().report() | {"phase": phase, "leader": self._command_handler().leader, "round": proposer.round_used}
+        return super().report() | {"phase": phase, "leader": self._log.role(CommandHandler).leader, "round": proposer.round_used}
 
     def on_receive(self, message: Any) -> None:
-        """Check the messages in this node's own name, then run a cycle."""
+        """Run one cycle, which also has proposals of the JSON channel and postponed requests, as far as there is room."""
         while self._own_messages:
             self._check_own_message(self._own_messages.popleft())
-        super().on_receive(message)
-        if self._json_queue and self._json_room():
+        items = self._begin_cycle()
+        if self._json_queue.has_work:
+            # These come first. A follower that read a proposal after it was chosen would keep it, and might propose it again as leader.
+            self._handle_json_proposals()
+        self._handle(items)
+        if self._decree_queue.waiting or self._json_decree_queue.waiting:
+            self._open_waiting_decrees()
+        self._end_cycle()
+        if self._json_queue.has_work and self._json_room():
             self._wiring.mailbox.wake()
 
-    def _deliver(self, channel: str, payload: bytes) -> None:
+    def deliver_for(self, target: str) -> Deliver:
+        """Return the function that takes the payloads for this target from the transport."""
+        return self._deliver_to_learner if target == LEARNERS else super().deliver_for(target)
+
+    def _deliver_to_learner(self, channel: str, payload: bytes) -> None:
         """Queue a payload. This node knows its own messages to learners, so they start no cycle; the next one checks their sender."""
         if channel == self._own_learner_channel:
             self._own_messages.append(payload)
         else:
-            super()._deliver(channel, payload)
+            self._wiring.mailbox.put(channel, payload)
 
     def _check_own_message(self, payload: bytes) -> None:
         """Raise PeerStoreMismatchError if a copy of this store sent the message. Its content is ignored."""
         with contextlib.suppress(MalformedError, EnvelopeRejectedError):
             envelope = self._wiring.codec.decode(payload, self._own_learner_channel)
-            if envelope.source == self._node and (new_store := self._peers.check_envelope(self._own_learner_channel, envelope)) is not None:
-                self._records.append(new_store)
-
-    def handle_items(self, items: Iterable[Item]) -> None:
-        """Handle also proposals of the JSON channel and postponed requests, as far as there is room.
-
-        The former come first. A follower that read a proposal after it was chosen would keep it, and might propose it again as leader.
-        """
-        self._handle_json_proposals()
-        super().handle_items(items)
-        # The JSON channel leaves half of the room to clients.
-        for queue, open_count in ((self._decree_queue, _OPEN_TIMER_COUNT), (self._json_decree_queue, _OPEN_TIMER_COUNT // 2)):
-            while queue and len(self._running) < open_count:
-                super()._dispatch(*queue.take())
+            if (new_store := self._peers.check_envelope(self._own_learner_channel, envelope)) is not None:
+                self._outbox.records.append(new_store)
 
     def _handle_json_proposals(self) -> None:
         """Handle what has come on the JSON channel, and refuse what the queue had no room for."""
-        phase = self._proposer().phase
-        leader = self._command_handler().leader
+        phase = self._log.role(Proposer).phase
+        leader = self._log.role(CommandHandler).leader
         # The leader answers, or every node if no leader is known.
         answers = leader in ("", self._node)
         for payload in self._json_queue.next(phase.ballot if isinstance(phase, Leading) else None, self._json_room()):
@@ -151,13 +147,21 @@ class ProposerActor(LearnerActor):
 
     def _json_room(self) -> int:
         """Return how many more proposals of the JSON channel may be open."""
-        most_count = _JSON_COUNT if isinstance(self._proposer().phase, Leading) else _KEPT_JSON_COUNT
-        return max(0, most_count - self._command_handler().waiting_count)
+        most_count = _JSON_COUNT if isinstance(self._log.role(Proposer).phase, Leading) else _KEPT_JSON_COUNT
+        return max(0, most_count - self._log.role(CommandHandler).waiting_count)
 
-    def _dispatch(self, group: str, source: str, message: Message) -> None:
-        """Let the group's roles handle a message. A client's request for a new decree waits until few enough decrees are open."""
-        if not isinstance(message, Submit | Query) or not decree_name(group) or group in self._active_groups:
-            super()._dispatch(group, source, message)
+    def _open_waiting_decrees(self) -> None:
+        """Handle the requests for new decrees while few enough are open. The JSON channel leaves half of the room to clients."""
+        for queue, open_count in ((self._decree_queue, _OPEN_TIMER_COUNT), (self._json_decree_queue, _OPEN_TIMER_COUNT // 2)):
+            while queue.waiting and len(self._running) < open_count:
+                group, source, request = queue.take()
+                handle = self._dispatch if group in self._decrees else super()._open_decree
+                handle(group, source, request)
+
+    def _open_decree(self, group: str, source: str, message: Message) -> None:
+        """Handle a message for a decree whose roles are not in memory. A client's request waits until few enough decrees are open."""
+        if not isinstance(message, Submit | Query) or not decree_name(group):
+            super()._open_decree(group, source, message)
         elif message.incarnation == self._identity.incarnation and not self._decree_queue.put(group, source, message):
             for request_id in request_ids(message):
                 # It is certainly not proposed.
@@ -168,14 +172,3 @@ class ProposerActor(LearnerActor):
         if isinstance(message, Submit | Query | JsonRequest):
             return answered_at_once(group, source, message, self._wiring.storage)
         return super().answer_on_fast_path(group, source, message)
-
-    def _proposer(self) -> Proposer:
-        return self._role(Proposer)
-
-    def _command_handler(self) -> CommandHandler:
-        return self._role(CommandHandler)
-
-    def _role(self, kind: type[Kind]) -> Kind:
-        """Return the log's role of this kind."""
-        (role,) = (role for role in self._active_groups.of(LOG).roles if isinstance(role, kind))
-        return role

@@ -1,13 +1,16 @@
 """Keep track of the running timers, so that an outdated expiry is ignored.
 
-A timer that was restarted or cancelled still expires: its old expiry stays in the heap (actors/timers.py) or in the mailbox. So each start
-gets a new generation, and only the expiry of the running generation counts.
+A timer may be restarted or cancelled while its expiry waits in the mailbox. So each start gets a new generation, and only the expiry of
+the running generation counts.
 """
 
+from collections.abc import Iterable
 from functools import partial
 
-from redpaxos.actors.wiring import TimerExpiry, Wiring
-from redpaxos.paxos.effects import StartTimer
+from redpaxos.actors.incoming.mailbox import TimerExpiry
+from redpaxos.actors.timers import Withdraw
+from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos.effects import StartTimer, Timer
 
 
 class RunningTimers:
@@ -20,6 +23,7 @@ class RunningTimers:
         # The generation of each running timer, by group and name. No generation is used twice.
         self._running: dict[tuple[str, str], int] = {}
         self._generation = 0
+        self._withdraw: dict[tuple[str, str], Withdraw | None] = {}
 
     def __len__(self) -> int:
         return len(self._running)
@@ -28,23 +32,22 @@ class RunningTimers:
         """Return the groups that wait for a timer."""
         return {group for group, _ in self._running}
 
-    def start(self, group: str, timer: StartTimer) -> None:
-        """Start or restart a timer."""
-        self._generation += 1
-        self._running[group, timer.name] = self._generation
-        expiry = TimerExpiry(group, timer.name, self._generation)
-        seconds = timer.after_seconds + self._random.random() * timer.jitter_seconds
-        self._timers.after(seconds, partial(self._expire, expiry))
-
-    def cancel(self, group: str, name: str) -> None:
-        """Cancel a timer, if it is running."""
-        self._running.pop((group, name), None)
+    def change(self, group: str, timers: Iterable[Timer]) -> None:
+        """Start, restart and cancel timers of a group."""
+        for timer in timers:
+            key = group, timer.name
+            if self._running.pop(key, 0) and (withdraw := self._withdraw.pop(key)) is not None:
+                withdraw()
+            if isinstance(timer, StartTimer):
+                self._generation = self._running[key] = self._generation + 1
+                seconds = timer.after_seconds + self._random.random() * timer.jitter_seconds
+                self._withdraw[key] = self._timers.after(seconds, partial(self._expire, TimerExpiry(*key, self._generation)))
 
     def expires(self, expiry: TimerExpiry) -> bool:
         """Return whether the expired timer was still running, and note that it no longer is."""
         if not self._is_running(expiry):
             return False
-        del self._running[expiry.group, expiry.timer]
+        del self._running[expiry.group, expiry.timer], self._withdraw[expiry.group, expiry.timer]
         return True
 
     def _expire(self, expiry: TimerExpiry) -> None:

@@ -1,4 +1,4 @@
-"""Define what a node gives to an actor, and the items in an actor's mailbox."""
+"""Define what a node gives to an actor."""
 
 from collections.abc import Callable
 from random import Random
@@ -13,7 +13,6 @@ from redpaxos.actors.timers import Timers
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.membership import Membership
 from redpaxos.paxos.messages.codec import Codec
-from redpaxos.paxos.messages.local import LocalMessage
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.transport.base import Transport
 
@@ -42,32 +41,6 @@ def _attach_nothing(inbox: Inbox) -> None:
     """Attach nothing, so that the inbox waits for messages alone."""
 
 
-class Delivery(Struct, frozen=True, gc=False):
-    """A payload that arrived on a channel."""
-
-    channel: str
-    payload: bytes
-
-
-class TimerExpiry(Struct, frozen=True, gc=False):
-    """A timer of a group has expired. It is ignored if the timer was restarted or cancelled since."""
-
-    group: str
-    timer: str
-    generation: int
-
-
-class LocalDelivery(Struct, frozen=True, gc=False):
-    """A message from the node itself to the roles of a group."""
-
-    group: str
-    message: LocalMessage
-
-
-Item = Delivery | TimerExpiry | LocalDelivery
-"""An item in an actor's mailbox."""
-
-
 class Wiring(Struct):
     """Everything that an actor needs from outside, made in the composition root."""
 
@@ -80,7 +53,7 @@ class Wiring(Struct):
     random: Random
     # Returns milliseconds that measure only elapsed time on this node.
     clock: Callable[[], int]
-    mailbox: Mailbox[Item]
+    mailbox: Mailbox
     # Called with one line for each transition.
     trace: Callable[[str], None]
     # Called with one line for each warning, on any thread.

@@ -5,8 +5,10 @@ sends after that. No role can express the unsafe order, because effects have non
 """
 
 from collections.abc import Sequence
+from itertools import chain
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from redpaxos.paxos.messages.local import LocalMessage
 from redpaxos.paxos.messages.wire import WireMessage
@@ -83,17 +85,9 @@ NOTHING = Effects()
 
 def merge_effects(parts: Sequence[Effects]) -> Effects:
     """Return the sum of these effects, in order."""
-    some = [part for part in parts if part is not NOTHING]
-    if len(some) < 2:
-        return some[0] if some else NOTHING
-    return Effects(
-        tuple(record for part in some for record in part.persist),
-        tuple(send for part in some for send in part.send),
-        tuple(timer for part in some for timer in part.timers),
-        tuple(message for part in some for message in part.send_local),
-        tuple(announcement for part in some for announcement in part.announce),
-        tuple(snapshot_part for part in some for snapshot_part in part.save),
-    )
+    if len(parts) < 2:
+        return parts[0] if parts else NOTHING
+    return Effects(*map(tuple, map(chain.from_iterable, zip(*map(astuple, parts), strict=True))))
 
 
 def sending(target: str, message: WireMessage) -> Effects:

@@ -5,10 +5,12 @@ handled before the next message from the network. So a role group is determinist
 """
 
 from collections.abc import Sequence
-from typing import Any, Protocol, cast
+from typing import Any, Protocol, TypeVar, cast
 
 from redpaxos.paxos.effects import NOTHING, Effects, merge_effects
 from redpaxos.paxos.messages.local import Message
+
+Kind = TypeVar("Kind")
 
 
 class Role(Protocol):
@@ -48,33 +50,44 @@ class Timed(Protocol):
         ...
 
 
+class _Handlers(dict[type, list[Role]]):
+    """The roles that handle each type of message. They are looked for when the first message of a type comes."""
+
+    def __init__(self, roles: Sequence[Role]) -> None:
+        self._roles = roles
+
+    def __missing__(self, kind: type) -> list[Role]:
+        return self.setdefault(kind, [role for role in self._roles if kind in role.handles])
+
+
 class RoleGroup:
     """The roles of one group on one actor."""
 
     def __init__(self, node: str, roles: Sequence[Role]) -> None:
         self._node = node
         self._roles = tuple(roles)
-        # The roles that handle each type of message, for the types that came so far.
-        self._handlers: dict[type, list[Role]] = {}
+        self._handlers = _Handlers(self._roles)
         self._flushing = [cast(Flushing, role) for role in roles if hasattr(role, "flush")]
         self._timed = [cast(Timed, role) for role in roles if hasattr(role, "tick")]
-        self._working = [cast(Working, role) for role in roles if hasattr(role, "work")]
+        self.workers = [cast(Working, role) for role in roles if hasattr(role, "work")]
 
     @property
     def roles(self) -> tuple[Role, ...]:
         """The roles, in the order in which they handle a message."""
         return self._roles
 
+    def role(self, kind: type[Kind]) -> Kind:
+        """Return the role of this class."""
+        (role,) = (role for role in self.roles if isinstance(role, kind))
+        return role
+
     def handle(self, source: str, message: Message) -> Effects:
         """Let the roles handle the message, and then the local messages that follow from it."""
-        parts: list[Effects] = []
-        self._deliver(source, message, parts)
-        return merge_effects(self._with_local_messages(parts)) if parts else NOTHING
-
-    @property
-    def is_timed(self) -> bool:
-        """Whether any role needs the time."""
-        return bool(self._timed)
+        effects = NOTHING
+        for role in self._handlers[type(message)]:
+            if (more := role.handle(source, message)) is not NOTHING:
+                effects = more if effects is NOTHING else effects + more
+        return self._with_local_messages(effects) if effects.send_local else effects
 
     def tick(self, milliseconds: int) -> None:
         """Tell the time to each role that needs it."""
@@ -83,37 +96,27 @@ class RoleGroup:
 
     def flush(self) -> Effects:
         """Flush each role in turn. A role's local messages are handled before the next role is flushed."""
-        parts: list[Effects] = []
+        effects = NOTHING
         for role in self._flushing:
-            effects = role.flush()
-            if effects is not NOTHING:
-                parts += self._with_local_messages([effects])
-        return merge_effects(parts)
+            if (more := role.flush()) is not NOTHING:
+                more = self._with_local_messages(more) if more.send_local else more
+                effects = more if effects is NOTHING else effects + more
+        return effects
 
     def work(self) -> Effects:
-        """Let each role do a part of the work that it put off."""
-        parts: list[Effects] = []
-        for role in self._working:
-            effects = role.work()
-            if effects is not NOTHING:
-                parts += self._with_local_messages([effects])
-        return merge_effects(parts)
+        """Let a role do a part of the work that it put off."""
+        for role in self.workers:
+            if (effects := role.work()) is not NOTHING:
+                return self._with_local_messages(effects)
+        return NOTHING
 
-    def _with_local_messages(self, parts: list[Effects]) -> list[Effects]:
+    def _with_local_messages(self, effects: Effects) -> Effects:
         """Return these effects, and those of all local messages that follow from them."""
-        # _deliver() appends to the list while this loop reads it.
+        # The list grows while this loop reads it.
+        parts = [effects]
         for part in parts:
             for message in part.send_local:
-                self._deliver(self._node, message, parts)
-        return parts
-
-    def _deliver(self, source: str, message: Message, parts: list[Effects]) -> None:
-        """Let the roles that handle such messages take it, and append their effects to `parts`."""
-        kind = type(message)
-        handlers = self._handlers.get(kind)
-        if handlers is None:
-            handlers = self._handlers[kind] = [role for role in self._roles if kind in role.handles]
-        for role in handlers:
-            effects = role.handle(source, message)
-            if effects is not NOTHING:
-                parts.append(effects)
+                for role in self._handlers[type(message)]:
+                    if (more := role.handle(self._node, message)) is not NOTHING:
+                        parts.append(more)  # noqa: PERF401 - a comprehension would cost a call for each message.
+        return merge_effects(parts) if len(parts) > 1 else effects

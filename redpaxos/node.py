@@ -4,7 +4,6 @@ A node has any subset of three roles. The acceptor has a store of its own, becau
 one actor and one store, because a proposer has to know what was chosen. If any part of a node cannot go on safely, the whole node stops.
 """
 
-import contextlib
 import logging
 import threading
 import time
@@ -12,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import cast
 
 import pykka
@@ -21,7 +21,7 @@ from redpaxos.actors.acceptor import AcceptorActor
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.channels import Channels, check_name
 from redpaxos.actors.incoming.inbox import Inbox
-from redpaxos.actors.incoming.mailbox import Mailbox
+from redpaxos.actors.incoming.mailbox import LocalDelivery, Mailbox
 from redpaxos.actors.incoming.peers import LOST_STORE_ADVICE, StoreCopiedError
 from redpaxos.actors.learner import LearnerActor
 from redpaxos.actors.membership import check_members, latest_members
@@ -30,7 +30,7 @@ from redpaxos.actors.storage.base import Storage, StorageError, StoreMismatchErr
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.actors.timers import HeapTimers
-from redpaxos.actors.wiring import WAKE, Item, LocalDelivery, Wiring
+from redpaxos.actors.wiring import WAKE, Wiring
 from redpaxos.errors import NodeFailedError
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines, NodeContext
 from redpaxos.paxos.errors import ConfigurationError
@@ -50,6 +50,8 @@ ROLES = ("acceptor", "proposer", "learner")
 STORAGES: dict[str, type[SqliteStorage]] = {"journal": JournalStorage, "sqlite": SqliteStorage}
 """The kinds of stores on disk: an SQLite database with a journal in front of it, or without one."""
 
+# What Pykka puts into the inbox for tell(WAKE). It is the same for every cycle, and does no harm after the actor has stopped.
+_TOLD_TO_WAKE = SimpleNamespace(message=WAKE, reply_to=None)
 _STOP_SECONDS = 0.8
 _PRIORITY_END = 1000  # Priorities are below this.
 _TRANSFER_TIMEOUTS = 2  # How many election timeouts a leadership transfer may take before the node stops without one.
@@ -136,7 +138,7 @@ class Node:
         self._ended = threading.Event()
         # Held while actors are started or stopped. So if an actor fails at once, those that start after it are stopped too.
         self._changing_actors = threading.Lock()
-        self._proposer_mailbox: Mailbox[Item] | None = None  # None on a node without a proposer.
+        self._proposer_mailbox: Mailbox | None = None  # None on a node without a proposer.
         self._retired = threading.Event()  # Set when this node does not lead, or not any more, and may stop.
 
     def start(self) -> None:
@@ -207,7 +209,7 @@ class Node:
         self._polled, self._actors, self._proposer_mailbox = [], [], None
 
     def _start_actor(self, kind: type[RoleActor], storage: Storage, former: Replica | None) -> None:
-        mailbox: Mailbox[Item] = Mailbox()
+        mailbox = Mailbox()
         if kind is ProposerActor:
             self._proposer_mailbox = mailbox
         timers = HeapTimers()
@@ -241,7 +243,7 @@ class Node:
         ref = kind.start(wiring)
         self._actors.append(ref)
         self._actors_ended.append(ended)
-        mailbox.attach(partial(wake, ref))
+        mailbox.attach(partial(cast(Inbox, ref.actor_inbox).put, _TOLD_TO_WAKE))
 
     def _context(self, incarnation: int) -> NodeContext:
         config = self.config
@@ -281,12 +283,6 @@ def actor_kinds(roles: tuple[str, ...]) -> list[type[RoleActor]]:
     elif "learner" in roles:
         kinds.append(LearnerActor)
     return kinds
-
-
-def wake(ref: "pykka.ActorRef[RoleActor]") -> None:
-    """Tell an actor to read its mailbox, unless it has stopped."""
-    with contextlib.suppress(pykka.ActorDeadError):
-        ref.tell(WAKE)
 
 
 def check_peer_stores(node: str, stores: dict[str, Storage]) -> None:

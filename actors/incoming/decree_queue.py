@@ -18,25 +18,22 @@ class DecreeQueue:
     def __init__(self, limit_bytes: int) -> None:
         self._left_bytes = limit_bytes
         # By group, sender and what it asks for. A client that waits long sends its request again, with another attempt number.
-        self._waiting: OrderedDict[tuple[str, str, object], DecreeRequest] = OrderedDict()
-
-    def __len__(self) -> int:
-        return len(self._waiting)
+        self.waiting: OrderedDict[tuple[str, str, object], DecreeRequest] = OrderedDict()
 
     def put(self, group: str, source: str, message: DecreeRequest) -> bool:
         """Add a request, or let it take the place of an earlier attempt. Return False if there is no room."""
         key = group, source, message.id if isinstance(message, Query) else _commands(message)
-        if key not in self._waiting:
+        if key not in self.waiting:
             size_bytes = _size_bytes(message)
-            if len(self._waiting) >= _WAITING_COUNT or size_bytes > self._left_bytes:
+            if len(self.waiting) >= _WAITING_COUNT or size_bytes > self._left_bytes:
                 return False
             self._left_bytes -= size_bytes
-        self._waiting[key] = message
+        self.waiting[key] = message
         return True
 
     def take(self) -> tuple[str, str, DecreeRequest]:
         """Return the oldest request, with its group and sender."""
-        (group, source, _), message = self._waiting.popitem(last=False)
+        (group, source, _), message = self.waiting.popitem(last=False)
         self._left_bytes += _size_bytes(message)
         return group, source, message
 

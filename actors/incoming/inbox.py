@@ -78,7 +78,10 @@ class Inbox:
             seconds = self._timers.run_due(_LONGEST_SECONDS)
             self._wait(0.0 if self._messages else seconds)
             if self._woken.is_set():
-                self._clear_wakeup()
+                with self._lock:
+                    self._woken.clear()
+                    if self._reading >= 0:
+                        os.read(self._reading, 1)
             if self._messages:
                 return self._messages.popleft()
 
@@ -90,13 +93,6 @@ class Inbox:
         for descriptor in (reading, writing):
             if descriptor >= 0:
                 os.close(descriptor)
-
-    def _clear_wakeup(self) -> None:
-        """Empty the pipe, because the actor is awake."""
-        with self._lock:
-            self._woken.clear()
-            if self._reading >= 0:
-                os.read(self._reading, 1)
 
 
 def _open_pipe() -> tuple[int, int]:

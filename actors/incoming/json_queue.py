@@ -22,15 +22,14 @@ class JsonQueue:
         self._wake = wake
         self._waiting: deque[bytes] = deque()
         self._refused: deque[bytes] = deque(maxlen=_REFUSED_COUNT)
+        # False only if no proposal waits, and none was refused since the last next().
+        self.has_work = False
         # How many still waited after the last next(), and the ballot at which this node led then.
         self._left_count = 0
         self._term: Ballot | None = None
         # Only the transport's thread changes these two, and only the actor's the next three.
         self._added_bytes = self._refused_count = 0
         self._taken_bytes = self._dropped_count = self._reported_count = 0
-
-    def __len__(self) -> int:
-        return len(self._waiting)
 
     def put(self, payload: bytes) -> None:
         """Add a proposal, or refuse it if there is no room, and wake the actor."""
@@ -41,6 +40,7 @@ class JsonQueue:
         else:
             self._added_bytes += size_bytes
             self._waiting.append(payload)
+        self.has_work = True
         if len(self._waiting) <= 1:
             self._wake()
 
@@ -49,6 +49,7 @@ class JsonQueue:
 
         The others of a leader wait. Any other node drops them: later it could not tell whether the leader has got them chosen.
         """
+        self.has_work = False
         if term != self._term:
             self._drop(self._left_count)
             self._term = term
@@ -56,6 +57,8 @@ class JsonQueue:
         if term is None:
             self._drop(len(self._waiting))
         self._left_count = len(self._waiting)
+        if self._left_count:
+            self.has_work = True
         return taken
 
     def take_refused(self) -> tuple[list[bytes], int]:

@@ -6,16 +6,36 @@ Any thread may add items. The actor is woken once, however many arrive, and take
 import threading
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
-Item = TypeVar("Item")
+from msgspec import Struct
+
+from redpaxos.paxos.messages.local import LocalMessage
 
 _ITEM_BYTES = 200
 _TAKEN_BYTES = 512 * 1024
 """The actor takes about this much at a time. On a slow disk, writing more would delay its answers for seconds."""
 
 
-class Mailbox(Generic[Item]):
+class TimerExpiry(Struct, frozen=True, gc=False):
+    """A timer of a group has expired. It is ignored if the timer was restarted or cancelled since."""
+
+    group: str
+    timer: str
+    generation: int
+
+
+class LocalDelivery(Struct, frozen=True, gc=False):
+    """A message from the node itself to the roles of a group."""
+
+    group: str
+    message: LocalMessage
+
+
+Item = tuple[str, bytes] | TimerExpiry | LocalDelivery
+"""A channel with the payload that arrived on it, or an item of the actor itself."""
+
+
+class Mailbox:
     """A queue between transport threads and one actor, bounded by bytes. What does not fit is dropped, as on a network.
 
     The actor's own items, such as timers, are never dropped, because nothing would send them again.
@@ -23,8 +43,7 @@ class Mailbox(Generic[Item]):
 
     def __init__(self, limit_bytes: int = 128 * 1024 * 1024) -> None:
         self._limit_bytes = limit_bytes
-        # Each item, with the bytes that it counts for.
-        self._items: deque[tuple[Item, int]] = deque()
+        self._items: deque[Item] = deque()
         self._waiting_bytes = 0
         # Whether a wake-up is on its way. Only the first item after a take() sends one.
         self._woken = False
@@ -40,28 +59,26 @@ class Mailbox(Generic[Item]):
         if woken:
             wake()
 
-    def put(self, item: Item, size_bytes: int = 0) -> None:
-        """Add an item, or drop it if it does not fit, and wake the actor. Each item counts some bytes more than its size."""
-        size_bytes += _ITEM_BYTES
+    def put(self, channel: str, payload: bytes) -> None:
+        """Add a payload, or drop it if it does not fit, and wake the actor. The transport calls this."""
+        # The channel's name counts too: its publisher chooses it, and may make it megabytes long.
+        size_bytes = len(channel) + len(payload) + _ITEM_BYTES
         with self._lock:
             if self._waiting_bytes + size_bytes > self._limit_bytes:
                 self.dropped_count += 1
                 return
             self._waiting_bytes += size_bytes
-            self._items.append((item, size_bytes))
+            self._items.append((channel, payload))
             if self._woken:
                 return
             self._woken = True
         self._wake()
 
-    def put_local(self, item: Item) -> None:
+    def put_local(self, item: TimerExpiry | LocalDelivery) -> None:
         """Add an item of the actor itself, which is never dropped. It comes last, because an earlier item may cancel it."""
         with self._lock:
-            self._items.append((item, 0))
-            if self._woken:
-                return
-            self._woken = True
-        self._wake()
+            self._items.append(item)
+        self.wake()
 
     def wake(self) -> None:
         """Wake the actor, although nothing may wait here."""
@@ -75,7 +92,7 @@ class Mailbox(Generic[Item]):
         """Return the oldest items, up to the limits. If any are left, wake the actor again."""
         with self._lock:
             if len(self._items) <= limit_count and self._waiting_bytes <= _TAKEN_BYTES:
-                taken = [item for item, _ in self._items]
+                taken = list(self._items)
                 self._items.clear()
                 self._waiting_bytes = 0
                 self._woken = False
@@ -83,9 +100,9 @@ class Mailbox(Generic[Item]):
             portion: list[Item] = []
             left_bytes = self._waiting_bytes - _TAKEN_BYTES
             while self._items and len(portion) < limit_count and self._waiting_bytes > left_bytes:
-                item, size_bytes = self._items.popleft()
-                portion.append(item)
-                self._waiting_bytes -= size_bytes
+                portion.append(item := self._items.popleft())
+                if isinstance(item, tuple):
+                    self._waiting_bytes -= len(item[0]) + len(item[1]) + _ITEM_BYTES
             self._woken = is_more = bool(self._items)
         if is_more:
             self._wake()

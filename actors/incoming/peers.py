@@ -96,10 +96,15 @@ class Peers:
         self._other_members_count: Counter[str] = Counter()
 
     def check_envelope(self, channel: str, envelope: Envelope) -> PeerStore | None:
-        """Check the sender's store and members. Return the record to write before the messages are handled, if any.
+        """Check the sender's name, store and members. Return the record to write before the messages are handled, if any.
 
         Raise MembershipChangedError if the sender knows newer members, and EnvelopeRejectedError or MalformedError if it must be ignored.
         """
+        # An ACL for one sender allows any text before its name, even another sender. So a name with a colon is forged.
+        if channel.partition(":from:")[2] != envelope.source or ":" in envelope.source:
+            raise MalformedError("forged", f"sender {envelope.source!r} on channel {channel!r}")
+        if envelope.addressee not in ("", self._identity.store_id):
+            raise MalformedError("other store", f"{envelope.source} answers store {envelope.addressee}, this is {self._identity.store_id}")
         self.other_versions.pop(envelope.source, None)
         if not envelope.store_id or envelope.source.startswith(CLIENT_PREFIX):
             if envelope.source in self._quorum.members:
@@ -110,7 +115,7 @@ class Peers:
             return None
         if envelope.quorum != self._fingerprint:
             raise self._membership_mismatch(envelope)
-        if envelope.source == self._node:
+        if envelope.source == self._node and envelope.store == self._store:
             self._check_own_store(channel, envelope)
         store = f"{envelope.source}/{envelope.store}"
         known = self.known.get(store)
@@ -183,8 +188,6 @@ class Peers:
 
     def _check_own_store(self, channel: str, envelope: Envelope) -> None:
         """Raise StoreCopiedError if another process uses a copy of this actor's store."""
-        if envelope.store != self._store:
-            return
         store_id = self._identity.store_id
         if envelope.store_id != store_id:
             # A late message from a store that this node had before. No process uses that store, so none is told.

@@ -26,7 +26,7 @@ class SequenceCounter:
 
     def next(self, channel: str) -> int:
         """Return the number of the next frame."""
-        number = self._last[channel] = self.last(channel) + 1
+        number = self._last[channel] = self._last.get(channel, self._forgotten_end) + 1
         self._last.move_to_end(channel)
         if len(self._last) > _CHANNEL_COUNT:
             self._forgotten_end = max(self._forgotten_end, self._last.popitem(last=False)[1])

@@ -1,5 +1,5 @@
 """From effects to frames.
 
-framing       packs the messages for one target into frames
-message_size  how many bytes a message takes
+outbox   writes the records of a cycle, then sends its messages in frames
+framing  divides many or large messages among frames
 """

@@ -67,7 +67,7 @@ class Codec:
     def encode(self, envelope: Envelope, channel: str = "") -> bytes:
         """Return the frame of this envelope. A signed frame is valid on this channel only."""
         body = _encoder.encode(envelope)
-        return self._header + self._tag(channel, body) + body
+        return self._header + self._tag(channel, body) + body if self._secret else self._header + body
 
     def decode(self, frame: bytes, channel: str = "") -> Envelope:
         """Return the envelope in a frame that came on this channel. Raises MalformedError if the cluster, version or signature is wrong."""
@@ -100,8 +100,8 @@ class Codec:
         return body
 
     def _tag(self, channel: str, body: bytes) -> bytes:
-        """Return the tag of a frame's channel and body, or nothing if there is no secret. No channel name contains a zero byte.
+        """Return the tag of a frame's channel and body. No channel name contains a zero byte.
 
         The channel is in it because others could repeat the frame on a channel where its sequence number is still new.
         """
-        return hmac.digest(self._secret, b"%b\0%b" % (channel.encode(), body), hashlib.sha256)[:_TAG_BYTES] if self._secret else b""
+        return hmac.digest(self._secret, b"%b\0%b" % (channel.encode(), body), hashlib.sha256)[:_TAG_BYTES]

@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from queue import Empty, SimpleQueue
 from typing import NoReturn, Protocol
 
-from redpaxos.actors.channels import CLIENT_PREFIX, Channels
+from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
 from redpaxos.errors import CHECK_NAME_AND_SECRET, CLOSED, FORKED, NotDoneError, RejectedError
 from redpaxos.paxos.effects import BROADCAST_TARGETS
@@ -160,7 +160,7 @@ class Connection:
     def send(self, target: str, group: str, message: WireMessage) -> None:
         """Publish a message. Raises a TransportError if that fails, NotDoneError if closed, and RejectedError if the name is not text."""
         whole_node = target in BROADCAST_TARGETS or isinstance(message, AskReport)
-        channel = self._channels.outgoing(target if whole_node else self._channels.learner_target(target), self.name)
+        channel = self._channels.outgoing(target if whole_node else target + LEARNER_SUFFIX, self.name)
         with self._lock:
             self._sent_count[channel] += 1
             sequence = self._sent_count[channel]

@@ -10,7 +10,7 @@ from redpaxos.actors.channels import Channels
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
-from redpaxos.actors.wiring import WAKE, Delivery, Item, Wiring
+from redpaxos.actors.wiring import WAKE, Wiring
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership import Membership, first_members
@@ -110,7 +110,7 @@ class Stage:
         self.storage = storage or JournalStorage(node, self.journal)
         self.transport = JournalTransport(self.journal)
         self.timers = HandTimers()
-        self.mailbox: Mailbox[Item] = Mailbox()
+        self.mailbox = Mailbox()
         self.lines: list[str] = []
         self.milliseconds = 0
         self.failures: list[BaseException] = []
@@ -186,7 +186,7 @@ class Stage:
         if deliver is not None:
             deliver(channel, payload)
         else:
-            self.mailbox.put(Delivery(channel, payload), len(payload))
+            self.mailbox.put(channel, payload)
 
     def drain(self) -> None:
         """Let the actor handle everything that waits, in as many cycles as it needs."""

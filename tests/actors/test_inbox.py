@@ -74,6 +74,15 @@ def test_timers_expire_in_order_of_time_and_then_of_starting() -> None:
     assert expired == ["first", "second", "third"]
 
 
+def test_a_withdrawn_timer_neither_expires_nor_shortens_the_wait() -> None:
+    timers, expired = HeapTimers(), []
+    for seconds in (0.0, 5.0):
+        withdraw = timers.after(seconds, lambda: expired.append("withdrawn"))
+        withdraw()
+    assert timers.run_due(7.0) == 7.0
+    assert expired == []
+
+
 def test_a_timer_may_start_another_that_is_due_at_once() -> None:
     timers, expired = HeapTimers(), list[str]()
     timers.after(0.0, lambda: timers.after(0.0, lambda: expired.append("second")))

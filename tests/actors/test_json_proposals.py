@@ -81,13 +81,14 @@ def test_a_proposal_that_waited_in_one_term_is_never_proposed_in_the_next() -> N
 
 def test_a_node_that_does_not_lead_keeps_nothing_waiting() -> None:
     queue = queue_of(b"1", b"2", b"3")
-    assert (queue.next(None, 2), len(queue)) == ([b"1", b"2"], 0)
+    assert (queue.next(None, 2), queue.has_work) == ([b"1", b"2"], False)
     assert queue.take_refused() == ([b"3"], 0)
 
 
 def test_large_proposals_are_bounded_by_their_bytes_and_counted() -> None:
     queue = queue_of(*[b"x" * 100_000] * 20)
-    assert (len(queue), queue.take_refused()) == (9, ([], 11))
-    assert len(queue.next(None, 9)) == 9
+    assert queue.take_refused() == ([], 11)
+    assert len(queue.next(None, 20)) == 9
     queue.put(b"small again")
-    assert len(queue) == 1
+    assert queue.has_work
+    assert queue.next(None, 20) == [b"small again"]

@@ -102,7 +102,7 @@ def test_a_decided_decree_is_answered_without_roles() -> None:
 def test_waiting_requests_are_bounded_by_number_and_by_bytes(value_bytes: int, room_count: int) -> None:
     queue = DecreeQueue(1_000_000 if value_bytes > 1 else 100_000_000)
     taken = [queue.put("decree:x", "client", Submit((Command(f"{number}", b"1" * value_bytes),), 1, 1)) for number in range(10_001)]
-    assert taken.count(True) == len(queue) == room_count
+    assert taken.count(True) == len(queue.waiting) == room_count
     assert queue.put("decree:x", "client", Submit((Command("0", b"1" * value_bytes),), 2, 1)), "it takes the place of the first attempt"
     assert queue.take() == ("decree:x", "client", Submit((Command("0", b"1" * value_bytes),), 2, 1))
     assert queue.put("decree:x", "client", Submit((Command("new", b"1" * value_bytes),), 1, 1))

@@ -253,7 +253,7 @@ def test_a_nodes_own_message_is_no_sign_of_a_copy_after_answers_to_very_many_cli
 
 def test_a_copy_is_noticed_by_its_decisions_although_these_do_not_wake_the_actor() -> None:
     stage = Stage(ProposerActor)
-    deliver = stage.actor._deliver  # noqa: SLF001 - it is what the transport calls.
+    deliver = stage.transport.subscriptions[CHANNELS.incoming("learners")]
     channel, former_message = own_frame(stage, 0, 7, "learners")
     for payload in (b"rubbish", former_message, own_frame(stage, 2, 1, "learners")[1]):
         deliver(channel, payload)

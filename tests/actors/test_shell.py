@@ -1,13 +1,10 @@
 """The actor writes once a cycle and sends only after that. It counts what it rejects, and takes no harm from it."""
 
-from collections.abc import Iterator
-
 import pytest
 
 from redpaxos.actors.acceptor import AcceptorActor
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.learner import LearnerActor
-from redpaxos.actors.outgoing.framing import in_portions
 from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, Ballot
@@ -19,6 +16,7 @@ from redpaxos.paxos.messages.wire import (
     Accept,
     Accepted,
     AskReport,
+    AskVotes,
     ChosenPage,
     Decided,
     LogPage,
@@ -262,7 +260,7 @@ def test_a_channel_with_a_very_long_name_fills_neither_the_log_nor_the_mailbox()
     stage = Stage(ProposerActor)
     before = stage.mailbox.dropped_count
     for _ in range(200):
-        stage.actor._deliver("x" * 1_000_000, b"")  # noqa: SLF001 - it is what the transport calls.
+        stage.mailbox.put("x" * 1_000_000, b"")
     assert stage.mailbox.dropped_count > before
 
 
@@ -436,16 +434,13 @@ def test_a_promise_that_is_delivered_twice_elects_nobody() -> None:
     assert not any(isinstance(message, Accept) for message in stage.said)
 
 
-def test_a_very_large_output_is_published_in_portions() -> None:
-    made: list[int] = []
-
-    def frames() -> Iterator[tuple[str, bytes]]:
-        for number in range(5):
-            made.append(number)
-            yield "channel", bytes(3 * 1024 * 1024)
-
-    assert [(len(portion), len(made)) for portion in in_portions(frames())] == [(3, 3), (2, 5)]
-    assert list(in_portions([])) == []
+def test_a_very_large_output_is_published_in_portions(stage: Stage) -> None:
+    stage.play("n2", Accept(Ballot(1, "n2"), 0, b"v" * 3_000_000, 0))
+    portions = []
+    stage.transport.publish_together = lambda frames: portions.append(len(frames))
+    stage.play("n2", *[AskVotes(0, 0)] * 5)
+    stage.drain()
+    assert portions == [3, 2]
 
 
 def test_a_node_that_receives_others_but_never_itself_logs_that_once() -> None:

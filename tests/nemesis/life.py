@@ -23,7 +23,7 @@ from redpaxos.actors.channels import Channels
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.membership import check_members
 from redpaxos.actors.storage.base import Storage, StorageError
-from redpaxos.actors.wiring import WAKE, Item, Wiring
+from redpaxos.actors.wiring import WAKE, Wiring
 from redpaxos.node import NodeConfig, actor_kinds, check_peer_stores, disk_stores, open_stores
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.messages.codec import Codec
@@ -108,7 +108,7 @@ class Life:
         return stores
 
     def _start(self, kind: type[RoleActor], storage: Storage) -> RoleActor:
-        mailbox: Mailbox[Item] = Mailbox()
+        mailbox = Mailbox()
         wiring = Wiring(
             context=NodeContext(NODE, majority(self._config.members), self._config.settings, storage.identity.incarnation),
             channels=CHANNELS,

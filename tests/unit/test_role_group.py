@@ -84,8 +84,7 @@ def test_only_roles_that_need_the_time_get_it() -> None:
     role_group.tick(7)
     role_group.tick(8)
     assert timed.ticks == [7, 8]
-    assert role_group.is_timed
-    assert not RoleGroup("n1", [RecordingRole({})]).is_timed
+    assert role_group.role(TimedRole) is timed
 
 
 def test_a_message_that_no_role_handles_has_no_effect() -> None:

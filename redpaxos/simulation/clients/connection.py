@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random
 
-from redpaxos.actors.channels import Channels
+from redpaxos.actors.channels import LEARNER_SUFFIX, Channels
 from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.client.operation import OperationOutcome
 from redpaxos.paxos.client.session import ClientSession
@@ -46,7 +46,7 @@ class SimulatedConnection:
     def send(self, target: str, group: str, message: WireMessage) -> None:
         """Publish a message. Raise TransportError if the transport does."""
         whole_node = target in BROADCAST_TARGETS or isinstance(message, AskReport)
-        channel = CHANNELS.outgoing(target if whole_node else CHANNELS.learner_target(target), self.name)
+        channel = CHANNELS.outgoing(target if whole_node else target + LEARNER_SUFFIX, self.name)
         self._sent_count[channel] += 1
         envelope = Envelope(CLUSTER, self.name, "", "", self._incarnation, self._sent_count[channel], (Letter(group, message),))
         self.endpoint.publish(channel, self._codec.encode(envelope, channel))

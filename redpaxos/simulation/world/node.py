@@ -14,7 +14,7 @@ from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.incoming.peers import PeerStoreMismatchError
 from redpaxos.actors.membership import latest_members
 from redpaxos.actors.storage.base import Storage, StorageError
-from redpaxos.actors.wiring import WAKE, Item, Wiring
+from redpaxos.actors.wiring import WAKE, Wiring
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.errors import OldCopyError
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE, Admission, AdmissionMessage
@@ -210,7 +210,7 @@ class SimulatedNode:
 
     def _start_actor(self, kind: type[RoleActor], endpoint: Endpoint, former: Replica | None) -> None:
         cluster, storage, members = self._cluster, self.stores[kind.store], self.membership
-        mailbox: Mailbox[Item] = Mailbox()
+        mailbox = Mailbox()
         wiring = Wiring(
             context=NodeContext(
                 self.name, members.quorum, cluster.settings, storage.identity.incarnation, cluster.machines, self.plan.priority, members

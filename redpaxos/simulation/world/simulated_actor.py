@@ -5,7 +5,6 @@ from typing import Any
 
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.actors.wiring import Item
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
@@ -27,7 +26,7 @@ def exposing_replica(kind: type[RoleActor]) -> type[RoleActor]:
 class SimulatedActor:
     """Hold an actor and the mailbox that wakes it."""
 
-    def __init__(self, actor: Any, mailbox: Mailbox[Item]) -> None:
+    def __init__(self, actor: Any, mailbox: Mailbox) -> None:
         # An instance of a class that `exposing_replica` made.
         self.actor = actor
         self.mailbox = mailbox

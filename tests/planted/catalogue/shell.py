@@ -13,15 +13,15 @@ DOORS = "tests/unit/messages/test_json_channels.py::"
 MISTAKES = (
     Mistake(
         "the shell sends before it writes",
-        "actors/base.py",
-        "needs_sync = any(not isinstance(record, LAZY) for record in records)",
+        "actors/outgoing/outbox.py",
+        "needs_sync = not _LAZY.issuperset(map(type, records))",
         "needs_sync = False",
         "durable before visible",
         SHELL + "test_it_writes_before_it_sends",
     ),
     Mistake(
         "the shell does not sync",
-        "actors/base.py",
+        "actors/outgoing/outbox.py",
         "self._wiring.storage.write(records, sync=True)",
         "self._wiring.storage.write(records, sync=False)",
         "durable before visible",
@@ -29,7 +29,7 @@ MISTAKES = (
     ),
     Mistake(
         "a node counts what was answered to the store that it had before",
-        "actors/base.py",
+        "actors/incoming/peers.py",
         'if envelope.addressee not in ("", self._identity.store_id):',
         "if False:",
         "PMS 2.5: a forgotten promise breaks Paxos",
@@ -61,8 +61,8 @@ MISTAKES = (
     ),
     Mistake(
         "the shell hears who speaks in the name of another",
-        "actors/base.py",
-        "if Channels.sender(channel) != envelope.source:",
+        "actors/incoming/peers.py",
+        'if channel.partition(":from:")[2] != envelope.source or ":" in envelope.source:',
         "if False:",
         "an envelope comes from whom its channel says",
         SHELL + "test_a_rejected_message_is_counted_logged_once_and_harmless",
@@ -86,9 +86,9 @@ MISTAKES = (
     Mistake(
         "a full drain makes no write",
         "actors/base.py",
-        """        self._records += effects.persist
+        """        outbox.records += effects.persist
 """,
-        """        self._records = list(effects.persist)
+        """        outbox.records = list(effects.persist)
 """,
         "durable before visible",
         SHELL + "test_one_cycle_makes_one_write_for_any_number_of_messages",
@@ -96,7 +96,7 @@ MISTAKES = (
     Mistake(
         "casts that are in use are let go of",
         "actors/active_groups.py",
-        "busy = running.groups() | {LOG}",
+        "busy = running.groups()",
         "busy: set[str] = set()",
         "a group without a cast has its whole state in storage",
         SHELL + "test_a_group_that_waits_for_something_is_not_evicted",
@@ -121,12 +121,12 @@ MISTAKES = (
         "a full mailbox drops timers",
         "actors/incoming/mailbox.py",
         """        with self._lock:
-            self._items.append((item, 0))
+            self._items.append(item)
 """,
         """        with self._lock:
             if self._waiting_bytes + _ITEM_BYTES > self._limit_bytes:
                 return
-            self._items.append((item, 0))
+            self._items.append(item)
 """,
         "progress: a timer is never lost",
         MAILBOX + "test_local_items_are_never_dropped",
@@ -223,14 +223,14 @@ MISTAKES = (
     Mistake(
         "a channel that was forgotten is numbered anew",
         "actors/incoming/sequence_numbers.py",
-        "self._last.get(channel, self._forgotten_end)",
-        "self._last.get(channel, 0)",
+        "self._last.get(channel, self._forgotten_end) + 1",
+        "self._last.get(channel, 0) + 1",
         "a fresh frame is no duplicate",
         SEQUENCES + "test_no_number_is_given_twice_on_a_channel_that_was_forgotten_meanwhile",
     ),
     Mistake(
         "the name of a channel takes no room",
-        "actors/base.py",
+        "actors/incoming/mailbox.py",
         "len(channel) + len(payload)",
         "len(payload)",
         "no client makes a node grow",
