@@ -323,6 +323,7 @@ class RoleActor(pykka.ThreadingActor):
             "membership": msgspec.to_builtins(self._wiring.context.membership),
             "incarnation": self._identity.boot_count,
             "groups": 1 + len(self._decrees),
+            "servers": msgspec.to_builtins(self._wiring.servers()),
             "refused": dict(self._rejections.refused),
             "other_versions": self._peers.other_versions,
             "duplicates": self._duplicate_filter.duplicate_count,

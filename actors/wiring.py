@@ -14,7 +14,7 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.membership import Membership
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.transport.base import Transport
+from redpaxos.transport.base import ServerStats, Transport
 
 WAKE = "wake"
 """The message that tells an actor to look into its mailbox."""
@@ -62,6 +62,8 @@ class Wiring(Struct):
     failed: Callable[[BaseException], None]
     # The kinds of all actors on this node. Reports contain them, so that a reader knows how many reports to expect.
     actors: tuple[str, ...] = ()
+    # Returns the state of the transport's servers, which reports pass on.
+    servers: Callable[[], tuple[ServerStats, ...]] = tuple
     # Called first, on the actor's thread, to attach timers and a transport to its inbox.
     attach_inbox: Callable[[Inbox], None] = _attach_nothing
     # Called once when the actor has subscribed to its channels.

@@ -1,4 +1,4 @@
-"""What a hop costs over each transport: run `python -m benchmarks.hops`. Two processes and a server on this machine, over TCP and a
+"""What a hop costs over the transport: run `python -m benchmarks.hops`. Two processes and a server on this machine, over TCP and a
 Unix socket.
 
 Latency: a payload goes to the other process and back, one at a time, each deliver function publishing the next; half a round is a
@@ -13,12 +13,10 @@ import threading
 import time
 from itertools import pairwise, product
 
-from redpaxos.transport.redis.pubsub import RedisPubSubTransport
-from redpaxos.transport.redis.socket import RedisSocketTransport
-from redpaxos.transport.redis.threaded import ThreadedTransport
+from redpaxos.transport.base import Transport
+from redpaxos.transport.open import open_transport
 from tests.servers import RedisServer
 
-KINDS = {"redis-py": RedisPubSubTransport, "socket": RedisSocketTransport}
 ROUND_COUNT = 5000
 WINDOW_COUNT = 200
 """How many messages may be under way at once, so that the server never cuts the subscriber off."""
@@ -30,9 +28,9 @@ def cpu_seconds() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-def other_process(kind: str, url: str, ready: "multiprocessing.Queue[float]") -> None:
+def other_process(url: str, ready: "multiprocessing.Queue[float]") -> None:
     """Answers every ping; tells the sender about every WINDOW_COUNT-th bulk message, and at the end its CPU time."""
-    transport: ThreadedTransport = KINDS[kind](url)
+    transport = open_transport(url)
     count = 0
 
     def count_bulk(channel: str, payload: bytes) -> None:
@@ -48,13 +46,13 @@ def other_process(kind: str, url: str, ready: "multiprocessing.Queue[float]") ->
     multiprocessing.Event().wait()
 
 
-def measure(kind: str, url: str, payload: bytes, message_count: int) -> str:
+def measure(url: str, payload: bytes, message_count: int) -> str:
     """One line of figures."""
     answers: queue.SimpleQueue[bytes] = queue.SimpleQueue()
     ready: multiprocessing.Queue[float] = multiprocessing.Queue()
-    process = multiprocessing.Process(target=other_process, args=(kind, url, ready), daemon=True)
+    process = multiprocessing.Process(target=other_process, args=(url, ready), daemon=True)
     process.start()
-    transport: ThreadedTransport = KINDS[kind](url)
+    transport = open_transport(url)
     transport.subscribe("window", lambda _, answer: answers.put(answer))
     ready.get(timeout=10)
     laps = round_trip_seconds(transport, payload)
@@ -80,7 +78,7 @@ def measure(kind: str, url: str, payload: bytes, message_count: int) -> str:
     )
 
 
-def round_trip_seconds(transport: ThreadedTransport, payload: bytes) -> list[float]:
+def round_trip_seconds(transport: Transport, payload: bytes) -> list[float]:
     """There and back, many times; sorted."""
     times: list[float] = []
     done = threading.Event()
@@ -99,12 +97,12 @@ def round_trip_seconds(transport: ThreadedTransport, payload: bytes) -> list[flo
 
 
 def main() -> None:
-    """A table of all transports, sockets and sizes."""
-    sys.stdout.write("                    bytes  hop µs   99% µs  messages/s   CPU µs to send, to receive\n")
+    """A table of all sockets and sizes."""
+    sys.stdout.write("          bytes  hop µs   99% µs  messages/s   CPU µs to send, to receive\n")
     with RedisServer() as server:
-        for kind, url, size in product(KINDS, (server.url, server.unix_url), (100, 16384)):
-            figures = measure(kind, url, bytes(size), 100_000 if kind == "socket" and size == 100 else 20_000)
-            sys.stdout.write(f"{kind:9} {url.partition(':')[0]:6} {size:8} {figures}\n")
+        for url, size in product((server.url, server.unix_url), (100, 16384)):
+            figures = measure(url, bytes(size), 100_000 if size == 100 else 20_000)
+            sys.stdout.write(f"{url.partition(':')[0]:6} {size:8} {figures}\n")
             sys.stdout.flush()
 
 

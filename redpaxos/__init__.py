@@ -45,6 +45,7 @@ from redpaxos.errors import (
 
 if TYPE_CHECKING:
     from redpaxos.client import Client
+    from redpaxos.transport.open import Servers
 
 __all__ = [
     "AddressError",
@@ -61,10 +62,11 @@ __all__ = [
 ]
 
 
-def connect(url: str, *, cluster: str, secret: bytes = b"") -> "Client":
+def connect(url: "Servers", *, cluster: str, secret: bytes = b"") -> "Client":
     """Return a client of a cluster. Close it when done, or use it in a `with`.
 
-    - `url` is the Redis that the cluster uses: redis://, rediss:// or unix://. It may be unreachable at first.
+    - `url` is the Redis that the cluster uses: redis://, rediss://, unix://, sentinel:// or sentinels://, or a client of redis-py, whose
+      settings are copied. It may be unreachable at first. Of a list of these, any one that works suffices.
     - `cluster` is the cluster's name, and `secret` its secret, if it has one: the bytes of the file, whose last line end does not count.
 
     A forked process cannot use the client, and has to connect itself. Raises AddressError if the URL or the name is invalid, RejectedError
@@ -83,6 +85,8 @@ def connect(url: str, *, cluster: str, secret: bytes = b"") -> "Client":
         transport = open_transport(url)
     except (ConfigurationError, TransportUrlError) as error:
         raise AddressError(str(error)) from error
+    except TransportError as error:
+        raise NotDoneError(str(error)) from error
     try:
         return Client(transport, cluster, secret=secret)
     except TransportError as error:

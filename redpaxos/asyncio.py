@@ -32,6 +32,7 @@ from redpaxos import client, kv, locks, machine
 from redpaxos.errors import NotAwaitedError, RejectedError
 from redpaxos.paxos.machines.kv.messages import Condition
 from redpaxos.rpc.futures import FOREVER_SECONDS, YIELD_TO_LOOP
+from redpaxos.transport.open import Servers
 
 __all__ = ["Client", "KeyValueStore", "Lock", "MachineClient", "connect"]
 
@@ -308,6 +309,6 @@ class _Connecting:
         await client.close()
 
 
-def connect(url: str, *, cluster: str, secret: bytes = b"") -> _Connecting:
+def connect(url: Servers, *, cluster: str, secret: bytes = b"") -> _Connecting:
     """Connect to a cluster, with the arguments of redpaxos.connect(): `await connect(…)` or `async with connect(…) as cluster`."""
     return _Connecting(partial(redpaxos.connect, url, cluster=cluster, secret=secret))

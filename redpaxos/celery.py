@@ -14,6 +14,7 @@ import os
 import time
 from datetime import UTC, datetime
 from functools import wraps
+from importlib import import_module
 from logging import getLogger
 from pathlib import Path
 from typing import Any
@@ -27,11 +28,11 @@ from celery.signals import after_task_publish
 import redpaxos
 from redpaxos.client import Client
 from redpaxos.task_notes import CLOCK_ERROR, TaskNotes
-from redpaxos.transport.open import fastest_transport
 
 # Celery's handler of SIGTERM makes a scheduler if there is none yet. It may interrupt one that is about to connect. So connect() must have
 # nothing left to import, or the handler would find half-imported modules.
-fastest_transport()
+import_module("redpaxos.transport.open")
+import_module("redpaxos.transport.redis.threaded")
 
 _VARIABLES = ("REDPAXOS_LOCK", "REDPAXOS_LOCK_TOKEN", "REDPAXOS_CLUSTER", "REDPAXOS_REDIS")
 _RETRY_SECONDS = 10.0

@@ -2,7 +2,7 @@
 
     cluster = "demo"
     members = ["n1", "n2", "n3"]
-    redis = "redis://localhost:6379"
+    redis = ["redis://a.example:6379", "redis://b.example:6379"]
 
     [settings]
     heartbeat_seconds = 0.2
@@ -29,7 +29,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     cluster: str | UnsetType = UNSET
     members: list[str] | str | UnsetType = UNSET
     roles: list[str] | str | UnsetType = UNSET
-    redis: str | UnsetType = UNSET
+    redis: list[str] | str | UnsetType = UNSET
     data_dir: str | UnsetType = UNSET
     priority: int | UnsetType = UNSET
     replaces: str | UnsetType = UNSET
@@ -44,7 +44,10 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     def options(self) -> dict[str, Any]:
         """Return the options in the file, as they would be typed on the command line."""
         given = {name: getattr(self, name) for name in self.__struct_fields__ if name != "settings"}
-        return {name: ",".join(value) if isinstance(value, list) else value for name, value in given.items() if value is not UNSET}
+        options = {name: ",".join(value) if isinstance(value, list) else value for name, value in given.items() if value is not UNSET}
+        if self.redis is not UNSET:
+            options["redis"] = [self.redis] if isinstance(self.redis, str) else self.redis
+        return options
 
 
 def read_config(path: Path) -> ConfigFile:

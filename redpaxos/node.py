@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
-from typing import cast
+from typing import TYPE_CHECKING, Protocol, cast, runtime_checkable
 
 import pykka
 from msgspec import Struct
@@ -42,7 +42,9 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import COPIED
 from redpaxos.transport.base import Transport
-from redpaxos.transport.redis.polled import Pollable, PolledTransport
+
+if TYPE_CHECKING:
+    from redpaxos.transport.redis.polled import PolledTransport
 
 log = logging.getLogger("redpaxos")
 
@@ -61,6 +63,13 @@ STOPS = "node %s stops: %s"
 
 MakeStorage = Callable[[str], Storage]
 """A function that opens a store by its name, `acceptor` or `log`."""
+
+
+@runtime_checkable
+class _Pollable(Protocol):
+    """A transport that can make polled transports to the same servers, each for one thread."""
+
+    def polled(self) -> "PolledTransport": ...
 
 
 class NodeConfig(Struct, frozen=True):
@@ -214,7 +223,7 @@ class Node:
             self._proposer_mailbox = mailbox
         timers = HeapTimers()
         ended = threading.Event()
-        polled = self._transport.polled() if isinstance(self._transport, Pollable) else None
+        polled = self._transport.polled() if isinstance(self._transport, _Pollable) else None
         if polled is not None:
             self._polled.append(polled)
         wiring = Wiring(
@@ -232,6 +241,7 @@ class Node:
             failed=partial(self._fail, kind),
             actors=tuple(each.kind for each in actor_kinds(self.config.roles)),
             attach_inbox=lambda inbox: inbox.attach(timers, polled),
+            servers=lambda: polled.stats().servers if polled else (),
             ended=ended.set,
             begun=lambda: self._subscribed.append(kind.kind),
             retired=self._retired.set,

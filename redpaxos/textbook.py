@@ -20,6 +20,7 @@ from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.transport.base import Transport
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
+from redpaxos.transport.open import open_transport
 
 _DECREE = "value"
 
@@ -43,9 +44,7 @@ def memory_network() -> Network:
 
 def redis_network(client: Any) -> Network:
     """Return a network over the server of a `redis.Redis` or `fakeredis.FakeRedis` client."""
-    from redpaxos.transport.redis.pubsub import RedisPubSubTransport
-
-    return Network(lambda: RedisPubSubTransport(lambda: client))
+    return Network(lambda: open_transport(client))
 
 
 class Member:

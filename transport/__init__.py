@@ -3,7 +3,8 @@
 A transport knows nothing of Paxos. It may lose, duplicate, delay and reorder payloads. It never alters or invents one.
 
     base           the port, its errors and its counters
-    open           from a URL to the best transport for it
+    open           from URLs and clients of redis-py to a transport
+    paths          which of several servers carry a payload
     memory         within one process
     channel_names  names of channels as bytes
     redis/         over Redis or Valkey

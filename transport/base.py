@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+MAX_PAYLOAD_BYTES = 16 * 1024 * 1024
 OPEN_FILES_ADVICE = "this process has too many open files, so raise its limit, ulimit -n"
 
 Deliver = Callable[[str, bytes], None]
@@ -50,12 +51,12 @@ class Transport(Protocol):
         """Deliver every payload of a channel. A name that ends in `*` stands for all channels with the prefix before it.
 
         Returns once the subscription is in force. If the server does not answer, it returns earlier, and the subscription begins later.
-        Raises TransportError if the server refuses the subscription (an ACL), and TransportClosedError after close().
+        Raises TransportError if every server that it reaches refuses (an ACL), and TransportClosedError after close().
         """
         ...
 
     def publish(self, channel: str, payload: bytes) -> None:
-        """Publish a payload without waiting for any receiver.
+        """Publish a payload without waiting for any receiver or server.
 
         Raises TransportDownError, TransportClosedError or PayloadTooLargeError if it was not published, plain TransportError if it may
         have been.
@@ -75,10 +76,37 @@ class Transport(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class TransportStats:
-    """The counters at one moment; every field only grows, apart from `connected`."""
+class ServerStats:
+    """The state of one server of a transport."""
 
-    connected: bool
-    reconnects: int  # Sessions with the server after the first.
+    address: str  # Without credentials.
+    problem: str  # Why there is no connection; empty if there is one.
+    sent: int  # Payloads published there in the last second or so.
+
+
+@dataclass(frozen=True, slots=True)
+class TransportStats:
+    """The servers and counters at one moment. The counters only grow."""
+
+    servers: tuple[ServerStats, ...]
+    reconnects: int  # Sessions with a server after the first.
     gaps: int  # Subscriptions that were confirmed again: payloads may have been lost on their channels.
     oversize: int  # Payloads dropped because they were over the limit.
+
+    @property
+    def connected(self) -> bool:
+        """Whether there is a connection to any server."""
+        return any(not server.problem for server in self.servers)
+
+    @property
+    def problem(self) -> str:
+        """The servers without a connection, each with the reason."""
+        return ", and ".join(f"no connection to {server.address}: {server.problem}" for server in self.servers if server.problem)
+
+
+class ServerTransport(Transport, Protocol):
+    """A transport over servers, which may be away."""
+
+    def stats(self) -> TransportStats:
+        """Return the servers and counters as they are now."""
+        ...

@@ -1,32 +1,24 @@
-"""Open the best transport for a URL."""
+"""Open a transport to the servers that a user names."""
 
-import select
-from collections.abc import Callable
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, TypeAlias
 
-from redpaxos.transport.redis.threaded import ThreadedTransport
+from redpaxos.transport.base import ServerTransport
+
+if TYPE_CHECKING:
+    from redis import Redis, RedisCluster
+
+Server: TypeAlias = "str | Redis | RedisCluster"
+Servers: TypeAlias = "Server | Sequence[Server]"
+"""A URL, several with spaces between them, a client of redis-py, or a list of these."""
 
 
-def open_transport(url: str) -> ThreadedTransport:
-    """Open the fastest transport for a URL that begins with redis://, rediss:// or unix://.
+def open_transport(servers: Servers) -> ServerTransport:
+    """Open a transport over these servers, any one of which suffices. They may be unreachable at first.
 
-    The server may be unreachable at first. Raises TransportUrlError, with a message of one line, if the URL is invalid.
+    Raises TransportUrlError, with a message of one line, if a URL or a client cannot be used.
     """
-    return fastest_transport()(url)
+    # redis-py is imported here and not before, because that takes a quarter of a second.
+    from redpaxos.transport.redis.threaded import open_servers
 
-
-def fastest_transport() -> Callable[[str], ThreadedTransport]:
-    """Return the transport over raw sockets if hiredis and poll() are there, and otherwise the one over redis-py.
-
-    eventlet takes poll() away, and Windows has none. redis-py is imported here and not before, because that takes a quarter of a second.
-    """
-    if hasattr(select, "poll"):
-        try:
-            from redpaxos.transport.redis.socket import RedisSocketTransport
-        except ModuleNotFoundError as error:
-            if error.name != "hiredis":
-                raise
-        else:
-            return RedisSocketTransport
-    from redpaxos.transport.redis.pubsub import RedisPubSubTransport
-
-    return RedisPubSubTransport
+    return open_servers(servers)

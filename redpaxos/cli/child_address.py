@@ -8,14 +8,14 @@ from urllib.parse import quote
 from redpaxos.cli.options import Cluster
 
 # The options of a URL that name a file, if its path is relative. In a URL a slash may be written as %2F.
-_RELATIVE_FILES = re.compile(r"(?<=[?&])(ssl_(?:ca_certs|ca_path|certfile|keyfile)=)(?!/|%2F|&|$)", re.IGNORECASE)
+_RELATIVE_FILES = re.compile(r"(?<=[?&])(ssl_(?:ca_certs|ca_path|certfile|keyfile)=)(?!/|%2F|&| |$)", re.IGNORECASE)
 # What these files contain may be read only once, or only by this process.
 _OPEN_FILES = ("/dev/", "/proc/")
 
 
 def environment_of(cluster: Cluster) -> dict[str, str]:
     """Return the variables by which a command reaches the cluster as this process does, however it was told."""
-    url = _RELATIVE_FILES.sub(lambda option: f"{option[1]}{quote(os.getcwd())}/", cluster.redis)
+    url = _RELATIVE_FILES.sub(lambda option: f"{option[1]}{quote(os.getcwd())}/", " ".join(cluster.redis))
     variables = {"REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": url}
     if cluster.secret:
         variables["REDPAXOS_SECRET_FILE"] = _lasting_file(cluster)

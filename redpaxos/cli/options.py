@@ -15,7 +15,7 @@ from redpaxos.paxos.text import is_marked, trimmed
 
 if TYPE_CHECKING:
     from redpaxos.client import Client
-    from redpaxos.transport.redis.threaded import ThreadedTransport
+    from redpaxos.transport.base import ServerTransport
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -34,12 +34,12 @@ class Cluster(NamedTuple):
     """The name of a cluster, and how to reach it."""
 
     name: str
-    redis: str
+    redis: tuple[str, ...]  # Each is a URL, or several with spaces between them.
     secret: bytes
     secret_file: str = ""
     config_file: str = ""
 
-    def open_transport(self) -> "ThreadedTransport":
+    def open_transport(self) -> "ServerTransport":
         """Return a transport to the cluster, even while Redis is unreachable."""
         from redpaxos.transport.open import open_transport
 
@@ -55,8 +55,8 @@ class Cluster(NamedTuple):
         quieten_transport()
         transport = self.open_transport()
         try:
-            if not transport.stats().connected:
-                transport.publish("redpaxos:hello", b"")  # Raises an error with the reason.
+            if not (stats := transport.stats()).connected:
+                raise TransportDownError(stats.problem)
             return Client(transport, self.name, secret=self.secret)
         except TransportError as error:
             transport.close()
@@ -97,6 +97,14 @@ class Name(Text):
         if text != trimmed(text):
             self.fail(f"{text!a} has a byte order mark or a Windows line end, which would make it another name", param, ctx)
         return text
+
+
+class Urls(click.types.StringParamType):
+    """The URLs of servers."""
+
+    def split_envvar_value(self, rv: str) -> list[str]:
+        """Return the variable as a whole. The transport splits it, since a space may also be a part of a URL."""
+        return [rv]
 
 
 class FilePath(click.types.StringParamType):
@@ -178,12 +186,15 @@ def with_cluster(command: Command) -> Command:
     )
     @click.option(
         "--redis",
-        default=_DEFAULT_REDIS,
+        type=Urls(),
+        multiple=True,
+        default=[_DEFAULT_REDIS],
         show_default=True,
         envvar="REDPAXOS_REDIS",
         show_envvar=True,
         metavar="URL",
-        help="URL of the Redis or Valkey server: redis://, unix:// or rediss:// for TLS (with ?ssl_ca_certs=FILE for your own CA).",
+        help="URL of a Redis or Valkey server: redis://, unix://, rediss:// for TLS (with ?ssl_ca_certs=FILE for your own CA), or "
+        "sentinel://HOST:PORT,HOST:PORT/SERVICE. Repeat it for several servers, any one of which suffices.",
     )
     @click.option(
         "--secret-file",
@@ -195,7 +206,7 @@ def with_cluster(command: Command) -> Command:
     )
     @config_option
     @functools.wraps(command)
-    def wrapped(*args: Any, cluster_name: str, redis: str, secret_file: str | None, **options: Any) -> Any:
+    def wrapped(*args: Any, cluster_name: str, redis: tuple[str, ...], secret_file: str | None, **options: Any) -> Any:
         secret = _read_secret(secret_file) if secret_file is not None else b""
         cluster = Cluster(cluster_name, redis, secret, secret_file or "", click.get_current_context().meta.get(_FILE, ""))
         return command(*args, cluster=cluster, **options)

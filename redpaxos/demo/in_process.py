@@ -10,7 +10,7 @@ import fakeredis
 from redpaxos.demo.stage import CLUSTER, NODES, Stage
 from redpaxos.errors import NodeFailedError
 from redpaxos.node import Node, NodeConfig, disk_stores
-from redpaxos.transport.redis.pubsub import RedisPubSubTransport
+from redpaxos.transport.open import open_transport
 
 if TYPE_CHECKING:
     from redis import Redis
@@ -56,8 +56,8 @@ class InProcessStage(Stage):
         return fakeredis.FakeRedis(server=self._server)
 
     def transport(self) -> "Transport":
-        """Return the transport over redis-py, whose client fakeredis replaces."""
-        return RedisPubSubTransport(self.redis)
+        """Return a transport over fakeredis."""
+        return open_transport(self.redis())
 
     def close(self) -> None:
         """Stop all nodes, and remove their disks."""

@@ -21,7 +21,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import ADMITTED, PeerStore, Record, RoundUsed
 from redpaxos.transport.base import Deliver, Transport, TransportError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from redpaxos.transport.redis.socket import RedisSocketTransport
+from redpaxos.transport.open import open_transport
 from tests.servers import RedisServer
 from tests.stores import admitted
 from tests.transport.inbox import Inbox, wait_until
@@ -78,7 +78,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Yield a cluster without nodes."""
     if request.param == "server":
         server: RedisServer = request.getfixturevalue("redis_server")
-        cluster = Cluster(lambda: RedisSocketTransport(server.unix_url))
+        cluster = Cluster(lambda: open_transport(server.unix_url))
     else:
         hub = MemoryHub()
         cluster = Cluster(lambda: MemoryTransport(hub))

@@ -223,8 +223,8 @@ def test_an_actor_that_does_not_answer_is_null_in_its_node() -> None:
         for node, kind, groups in (("n2", "acceptor", 1), ("n1", "acceptor", 2), ("n1", "proposer", 3))
     ]
     assert by_node(reports) == [
-        {"node": "n1", "members": ["n1", "n2"], "actors": {"acceptor": {"groups": 2}, "proposer": {"groups": 3}}},
-        {"node": "n2", "members": ["n1", "n2"], "actors": {"acceptor": {"groups": 1}, "proposer": None}},
+        {"node": "n1", "members": ["n1", "n2"], "actors": {"acceptor": {"groups": 2}, "proposer": {"groups": 3}}, "servers": []},
+        {"node": "n2", "members": ["n1", "n2"], "actors": {"acceptor": {"groups": 1}, "proposer": None}, "servers": []},
     ]
 
 

@@ -61,7 +61,7 @@ def test_a_command_reaches_the_cluster_from_any_directory_however_the_secret_was
 def test_a_command_finds_the_same_configuration_file_if_it_reads_one(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
     Path("mine.toml").touch()
-    cluster = Cluster("c", "redis://", b"", config_file="mine.toml")
+    cluster = Cluster("c", ("redis://",), b"", config_file="mine.toml")
     assert "REDPAXOS_CONFIG" not in environment_of(cluster)
     monkeypatch.setenv("REDPAXOS_CONFIG", "other.toml")
     assert environment_of(cluster)["REDPAXOS_CONFIG"] == str(tmp_path / "mine.toml")
@@ -73,7 +73,7 @@ def test_files_in_the_address_are_found_from_any_directory(monkeypatch: pytest.M
     expected = (
         f"rediss://:ssl_certfile=x@host?ssl_ca_certs={tmp_path}/ca.pem&ssl_certfile=/etc/mine.pem&ssl_keyfile={tmp_path}/keys/mine%20key"
     )
-    assert environment_of(Cluster("c", url, b""))["REDPAXOS_REDIS"] == expected
+    assert environment_of(Cluster("c", (url,), b""))["REDPAXOS_REDIS"] == expected
 
 
 def test_a_command_that_hangs_is_stopped_and_the_lock_is_free(cluster: Redpaxos) -> None:

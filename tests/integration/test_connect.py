@@ -54,7 +54,6 @@ def test_an_object_in_the_place_of_text_or_a_number_does_not_fill_the_screen() -
     other = redis.Redis()
     with Client(MemoryTransport(MemoryHub()), "test") as client:
         calls: tuple[Callable[..., object], ...] = (
-            lambda: redpaxos.connect(other, cluster="test"),  # type: ignore[arg-type]
             lambda: redpaxos.connect("redis://127.0.0.1:1", cluster=other),  # type: ignore[arg-type]
             lambda: client.propose("value", id=other),  # type: ignore[arg-type]
             lambda: client.propose("value", timeout=other),  # type: ignore[arg-type]

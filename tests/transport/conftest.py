@@ -4,12 +4,24 @@ import fakeredis
 import pytest
 
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from redpaxos.transport.redis.pubsub import RedisPubSubTransport
-from redpaxos.transport.redis.socket import RedisSocketTransport
+from redpaxos.transport.open import open_transport
+from redpaxos.transport.redis import link, polled
+from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller
 from tests.servers import RedisServer
+from tests.transport.dying_server import DyingServer
 from tests.transport.polling_thread import PollingThread
 
-KINDS = ["memory", "fakeredis", *(pytest.param(kind, marks=pytest.mark.server) for kind in ("redis-py", "socket", "unix-socket", "polled"))]
+OVER_SERVERS = ("fallbacks", "threaded", "polled", "one of two dies")
+KINDS = ["memory", "fakeredis", *(pytest.param(kind, marks=pytest.mark.server) for kind in OVER_SERVERS)]
+
+
+def opener(kind, request):
+    """Return a function that opens transports of a kind."""
+    if kind == "fallbacks":
+        monkeypatch = request.getfixturevalue("monkeypatch")
+        monkeypatch.setattr(link, "make_parser", PlainParser)
+        monkeypatch.setattr(polled, "make_poller", SelectPoller)
+    return PollingThread if kind == "polled" else open_transport
 
 
 def maker(kind, request):
@@ -19,13 +31,12 @@ def maker(kind, request):
         return lambda: MemoryTransport(hub)
     if kind == "fakeredis":
         fake = fakeredis.FakeServer()
-        return lambda: RedisPubSubTransport(lambda: fakeredis.FakeRedis(server=fake))
+        return lambda: open_transport(fakeredis.FakeRedis(server=fake))
     server = request.getfixturevalue("redis_server")
-    if kind == "redis-py":
-        return lambda: RedisPubSubTransport(server.url)
-    if kind == "polled":
-        return lambda: PollingThread(server.unix_url)
-    return lambda: RedisSocketTransport(server.url if kind == "socket" else server.unix_url)
+    if kind == "one of two dies":
+        return DyingServer(request.getfixturevalue("server"), server).endpoint
+    open_one = opener(kind, request)
+    return lambda: open_one(server.unix_url if kind == "polled" else server.url)
 
 
 @pytest.fixture(params=KINDS)
@@ -49,13 +60,13 @@ def server():
         yield running
 
 
-@pytest.fixture(params=[RedisPubSubTransport, RedisSocketTransport, PollingThread], ids=["redis-py", "socket", "polled"])
+@pytest.fixture(params=["fallbacks", "polled"])
 def connect(request):
     """Yield a function that makes transports of one kind, and close them after the test."""
     made = []
 
     def connect_one(url):
-        made.append(request.param(url))
+        made.append(opener(request.param, request)(url))
         return made[-1]
 
     yield connect_one

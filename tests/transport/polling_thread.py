@@ -2,7 +2,6 @@
 
 import os
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
@@ -10,8 +9,7 @@ from typing import TypeVar
 
 from redpaxos.transport.base import Deliver, TransportClosedError, TransportStats
 from redpaxos.transport.redis.polled import PolledTransport
-from redpaxos.transport.redis.pool import address_of, make_pool
-from redpaxos.transport.redis.socket import SocketLink
+from redpaxos.transport.redis.urls import find_addresses
 
 Returned = TypeVar("Returned")
 
@@ -22,8 +20,7 @@ class PollingThread:
     """Poll a transport on one thread, and make every call of it there."""
 
     def __init__(self, url: str) -> None:
-        pool = make_pool(url)
-        self._polled = PolledTransport(lambda heartbeat: SocketLink(pool, heartbeat), address_of(pool))
+        self._polled = PolledTransport(find_addresses(url))
         self._calls: deque[Callable[[], None]] = deque()
         self._closed = threading.Event()
         self._tried = threading.Event()
@@ -79,10 +76,9 @@ class PollingThread:
 
     def _run(self) -> None:
         self._polled.wake_on(self._reading)
-        begun_at = time.monotonic()
         while not self._closed.is_set():
             self._polled.poll(0.05)
-            if self._polled.stats().connected or time.monotonic() - begun_at > 0.5:
+            if "not connected yet" not in self._polled.stats().problem:
                 self._tried.set()
             while self._calls:
                 os.read(self._reading, 1)

@@ -1,4 +1,4 @@
-"""Test the contract of the port with every transport, on a healthy server."""
+"""Test the contract of the port with every transport, while a server is healthy."""
 
 import threading
 from collections.abc import Callable

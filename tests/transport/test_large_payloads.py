@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.transport.base import PayloadTooLargeError
-from redpaxos.transport.redis import connector
+from redpaxos.transport.redis import polled
 from tests.transport.inbox import Inbox, publish_until_received, wait_until
 
 pytestmark = pytest.mark.server
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.server
 
 @pytest.fixture(autouse=True)
 def low_limit(monkeypatch):
-    monkeypatch.setattr(connector, "MAX_PAYLOAD_BYTES", 1000)
+    monkeypatch.setattr(polled, "MAX_PAYLOAD_BYTES", 1000)
 
 
 def test_a_payload_over_the_limit_is_not_published_and_not_delivered(server, connect):

@@ -1,8 +1,7 @@
-"""Test how a URL becomes a transport: the choice, the first attempt to connect, and when redis-py is imported."""
+"""Test how a URL becomes a transport: the parser, the first attempt to connect, and when redis-py is imported."""
 
 import errno
 import gc
-import select
 import socket
 import subprocess
 import sys
@@ -11,27 +10,27 @@ from pathlib import Path
 import pytest
 
 from redpaxos.transport.base import TransportDownError
-from redpaxos.transport.open import fastest_transport, open_transport
+from redpaxos.transport.open import open_transport
+from redpaxos.transport.redis.fallbacks import make_parser
 from redpaxos.transport.redis.login import connect
 from redpaxos.transport.redis.polled import PolledTransport
-from redpaxos.transport.redis.pool import make_pool
-from redpaxos.transport.redis.pubsub import RedisPubSubTransport
-from redpaxos.transport.redis.socket import RedisSocketTransport
-from tests.servers import free_port
+from redpaxos.transport.redis.urls import parse_url
 
 
-def test_the_fast_transport_is_chosen():
-    transport = open_transport(f"redis://127.0.0.1:{free_port()}")
-    transport.close()
-    assert isinstance(transport, RedisSocketTransport)
-
-
-def test_without_hiredis_the_transport_over_redis_py_is_chosen(monkeypatch):
-    monkeypatch.delitem(sys.modules, "redpaxos.transport.redis.socket")
+def test_without_hiredis_replies_are_parsed_alike_however_they_are_cut(monkeypatch):
+    stream = bytearray(b"*3\r\n$9\r\nsubscribe\r\n$0\r\n\r\n:1\r\n-NOPERM no\r\n*3\r\n$7\r\nmessage\r\n$1\r\nx\r\n$2\r\n\r\n\r\n")
+    fast = make_parser()
     monkeypatch.setitem(sys.modules, "hiredis", None)
-    transport = open_transport(f"redis://127.0.0.1:{free_port()}")
-    transport.close()
-    assert isinstance(transport, RedisPubSubTransport)
+    plain = make_parser()
+    assert type(plain) is not type(fast)
+    for start in range(len(stream)):
+        for parser in (fast, plain):
+            parser.feed(stream, start, 1)
+        assert str(plain.gets()) == str(fast.gets())
+    for parser in (fast, plain):
+        parser.feed(bytearray(b"HTTP\r\n"), 0, 6)
+        with pytest.raises(ValueError, match="H"):
+            parser.gets()
 
 
 def test_redis_py_is_not_imported_before_it_is_needed():
@@ -39,23 +38,14 @@ def test_redis_py_is_not_imported_before_it_is_needed():
     subprocess.run([sys.executable, "-c", program], check=True, cwd=Path(__file__).parents[2])
 
 
-def test_where_poll_is_missing_the_transport_over_redis_py_is_chosen(monkeypatch):
-    monkeypatch.delattr(select, "poll")
-    assert fastest_transport() is RedisPubSubTransport
-
-
-@pytest.mark.parametrize("kind", [RedisPubSubTransport, RedisSocketTransport])
-def test_a_mistake_in_a_program_is_raised_and_not_retried(monkeypatch, kind):
-    monkeypatch.setattr("redpaxos.transport.redis.login.ask", None)
-    monkeypatch.setattr("redpaxos.transport.redis.login.connect", lambda pool: None)
+def test_a_mistake_in_a_program_is_raised_and_not_retried(monkeypatch):
+    monkeypatch.setattr("redpaxos.transport.redis.dialer.Link", None)
     with pytest.raises(TypeError, match="not callable"):
-        kind("redis://127.0.0.1:1")
-
-
-def test_the_thread_of_a_polled_transport_gets_a_mistake_in_a_program_too():
-    transport = PolledTransport(None, "nowhere")
+        open_transport("redis://127.0.0.1:1")
+    transport = PolledTransport([parse_url("redis://127.0.0.1:1")])
     with pytest.raises(TypeError, match="not callable"):
         transport.subscribe("x", print)
+    transport.release()
 
 
 def test_too_few_file_descriptors_are_named(monkeypatch):
@@ -64,7 +54,7 @@ def test_too_few_file_descriptors_are_named(monkeypatch):
 
     monkeypatch.setattr(socket, "socket", refuse)
     with pytest.raises(TransportDownError, match=r"Too many open files; .*, ulimit -n"):
-        connect(make_pool("redis://127.0.0.1:1"))
+        connect(parse_url("redis://127.0.0.1:1"))
 
 
 def parsers():
@@ -73,7 +63,7 @@ def parsers():
 
 
 def test_failed_connections_leave_no_buffers_for_the_garbage_collector():
-    pool = make_pool("redis://127.0.0.1:1")
+    address = parse_url("redis://127.0.0.1:1")
     gc.collect()
     gc.disable()
     try:
@@ -81,7 +71,7 @@ def test_failed_connections_leave_no_buffers_for_the_garbage_collector():
         others = parsers()
         for _ in range(5):
             with pytest.raises(TransportDownError):
-                connect(pool)
+                connect(address)
         # Some releases of redis-py leave the empty parsers themselves behind.
         assert [vars(parser) for parser in parsers() if all(parser is not other for other in others) and vars(parser)] == []
     finally:

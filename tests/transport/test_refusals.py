@@ -7,10 +7,8 @@ from contextlib import suppress
 import pytest
 
 from redpaxos.transport.base import TransportDownError, TransportError
-from redpaxos.transport.redis.socket import RedisSocketTransport
 from tests.servers import RedisServer
 from tests.transport.inbox import Inbox, publish_until_received, wait_until
-from tests.transport.polling_thread import PollingThread
 
 pytestmark = pytest.mark.server
 
@@ -97,7 +95,6 @@ def test_a_server_needs_no_other_commands_than_those_that_publish_and_subscribe(
         assert transport.stats().reconnects == 0
 
 
-@pytest.mark.parametrize("connect", [RedisSocketTransport, PollingThread], indirect=True)
 def test_the_replies_of_a_server_that_cannot_be_told_to_send_none_are_discarded(server, connect):
     server.cli("ACL", "SETUSER", "node", "on", ">pw", "allchannels", "-@all", "+publish", "+subscribe")
     transport = connect(server.unix_url.replace("://", "://node:pw@"))

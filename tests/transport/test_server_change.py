@@ -2,9 +2,9 @@
 
 import pytest
 
-from redpaxos.transport.redis import heartbeat, server_change
-from redpaxos.transport.redis.connector import Connector
+from redpaxos.transport.redis import dialer, heartbeat
 from redpaxos.transport.redis.polled import PolledTransport
+from redpaxos.transport.redis.threaded import ThreadedTransport
 from tests.servers import RedisServer
 from tests.transport.inbox import Inbox, wait_until
 
@@ -15,11 +15,11 @@ pytestmark = pytest.mark.server
 def quick_heartbeats(monkeypatch):
     """A server counts as another one after six heartbeats, which would take three seconds."""
     monkeypatch.setattr(heartbeat, "BEAT_SECONDS", 0.1)
-    monkeypatch.setattr(server_change, "_LEAST_PAUSE_SECONDS", 0.1)
+    monkeypatch.setattr(dialer, "_LEAST_PAUSE_SECONDS", 0.1)
 
 
 def check_often(monkeypatch):
-    for kind in (Connector, PolledTransport):
+    for kind in (ThreadedTransport, PolledTransport):
         monkeypatch.setattr(kind, "server_check_seconds", 0.2)
 
 

@@ -1,50 +1,24 @@
 """A link that is slow to connect is not taken for a silent server."""
 
 import time
+from types import SimpleNamespace
 
-from redpaxos.transport.redis import connector
+import pytest
+
+from redpaxos.transport.redis import dialer, polled, session
 from redpaxos.transport.redis.heartbeat import SILENCE_SECONDS
-from redpaxos.transport.redis.threaded import ThreadedTransport
+from redpaxos.transport.redis.link import Link
 
 
-class SlowLink:
-    """Takes longer to send the first subscriptions than a server may be silent, as a TLS connection over a slow network does."""
+@pytest.mark.server
+def test_a_connection_that_takes_longer_than_a_server_may_be_silent_is_kept(monkeypatch, redis_server, connect):
+    delays = []
 
-    is_replica = False
+    def connect_slowly(*arguments):
+        delays.append(2 * SILENCE_SECONDS)
+        return Link(*arguments)
 
-    def __init__(self, clock):
-        self._clock = clock
-        self._frames = []
-
-    def subscribe(self, subscriptions):
-        self._clock.late_seconds += 2 * SILENCE_SECONDS
-        self._frames += [[b"psubscribe" if one.is_prefix else b"subscribe", one.key, 1] for one in subscriptions]
-
-    def publish(self, frames):
-        self._frames += [[b"message", channel, payload] for channel, payload in frames]
-
-    def read(self, timeout_seconds):
-        return (self._frames.pop(0),) if timeout_seconds and self._frames else None
-
-    def abort(self):
-        pass
-
-    close = abort
-
-
-class Clock:
-    """The time, with what the link took."""
-
-    late_seconds = 0.0
-
-    def monotonic(self):
-        return time.monotonic() + self.late_seconds
-
-
-def test_a_connection_that_takes_longer_than_a_server_may_be_silent_is_kept(monkeypatch):
-    clock = Clock()
-    monkeypatch.setattr(connector, "time", clock)
-    transport = ThreadedTransport(lambda heartbeat: SlowLink(clock), "slow")
-    stats = transport.stats()
-    transport.close()
-    assert (stats.connected, stats.reconnects) == (True, 0)
+    monkeypatch.setattr(dialer, "Link", connect_slowly)
+    for module in (polled, session):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: time.monotonic() + sum(delays)))
+    assert (connect(redis_server.url).stats().connected, len(delays)) == (True, 1)

@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.redis.login import connect_to_publish
-from redpaxos.transport.redis.pool import make_pool
+from redpaxos.transport.redis.urls import parse_url
 from tests.servers import RedisServer, free_port
 from tests.transport.inbox import Inbox, wait_until
 
@@ -57,7 +57,7 @@ def test_small_and_large_payloads_arrive(files, tls_port, connect):
 def why_not(url):
     """Return why no connection can be made."""
     with pytest.raises(TransportDownError) as refused:
-        connect_to_publish(make_pool(url), b"")
+        connect_to_publish(parse_url(url), b"")
     return str(refused.value).removeprefix("cannot connect: ")
 
 
@@ -83,7 +83,7 @@ def test_a_certificate_for_another_host_is_refused(files):
     with server:
         url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={files}/elsewhere.pem"
         assert why_not(url).endswith("; use a name that it is for, or rediss://…?ssl_check_hostname=false")
-        connect_to_publish(make_pool(f"{url}&ssl_check_hostname=false"), b"").disconnect()
+        connect_to_publish(parse_url(f"{url}&ssl_check_hostname=false"), b"").disconnect()
 
 
 def test_a_server_that_wants_certificates_of_its_clients_is_explained(files):
@@ -91,7 +91,7 @@ def test_a_server_that_wants_certificates_of_its_clients_is_explained(files):
     with server:
         url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={files}/here.pem"
         assert why_not(url).endswith("; if it wants a certificate of each client, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE")
-        connect_to_publish(make_pool(f"{url}&ssl_certfile={files}/here.pem&ssl_keyfile={files}/here.key"), b"").disconnect()
+        connect_to_publish(parse_url(f"{url}&ssl_certfile={files}/here.pem&ssl_keyfile={files}/here.key"), b"").disconnect()
 
 
 @pytest.mark.parametrize("login", ["", ":password@"])

@@ -8,16 +8,18 @@ import redis
 from redpaxos.config import read_config
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.transport.base import TransportUrlError
-from redpaxos.transport.redis.pool import address_of, make_pool
+from redpaxos.transport.redis.urls import find_addresses, parse_url
 
 ESCAPES = "in a user name or password write %23 for #, %2F for /, %3F for ?, %5B for [ and %5D for ]"
-SCHEMES = "expected redis://, rediss:// or unix:// and a server, such as redis://localhost:6379"
+SEVERAL = "give several servers as whole URLs with only spaces between them"
+SERVICE = "expected sentinel://HOST:PORT,HOST:PORT/SERVICE, with the addresses of the Sentinels"
+SCHEMES = "expected redis://, rediss://, unix://, sentinel:// or sentinels:// and a server, such as redis://localhost:6379"
 
 
 def refusal(source):
     """Return the error as people see it in a log: with its traceback."""
     with pytest.raises(TransportUrlError) as caught:
-        make_pool(source)
+        find_addresses(source)
     assert "\n" not in str(caught.value)
     return "".join(traceback.format_exception(caught.value)).rstrip("\n")
 
@@ -29,6 +31,9 @@ def refusal(source):
         "rediss://user:{}@127.0.0.1/0",
         "redis://user:1{}@127.0.0.1",  # What stands before the character looks like a port.
         "redis://{}@127.0.0.1",
+        "sentinel://user:{}@127.0.0.1:1,127.0.0.1:2/main",
+        "sentinels://user:1{}@127.0.0.1:1/main",
+        "redis://127.0.0.1:1 redis://:{}@127.0.0.1:2",
         "unix://:{}@/run/redis.sock",
         "redis://127.0.0.1?password={}",
     ],
@@ -36,7 +41,7 @@ def refusal(source):
 @pytest.mark.parametrize("password", ["zx7#qw9", "zx7/qw9", "zx7?qw9", "zx7?a=qw9", "zx7[qw9", "#zx7", "zx7@qw9#zx7"])
 def test_no_part_of_a_password_is_shown_where_one_of_its_characters_ends_it(url, password):
     if "password=" in url and "#" not in password:
-        assert make_pool(url.format(password)).connection_kwargs["password"] == password
+        assert parse_url(url.format(password)).settings["password"] == password
         return
     told = refusal(url.format(password))
     assert ESCAPES in told
@@ -45,7 +50,7 @@ def test_no_part_of_a_password_is_shown_where_one_of_its_characters_ends_it(url,
 
 
 def test_a_password_may_have_any_character_in_its_percent_encoding():
-    settings = make_pool("redis://us%2Fer:%23%2F%3F%5B%5D%40%25@127.0.0.1:7000").connection_kwargs
+    settings = parse_url("redis://us%2Fer:%23%2F%3F%5B%5D%40%25@127.0.0.1:7000").settings
     assert (settings["username"], settings["password"], settings["port"]) == ("us/er", "#/?[]@%", 7000)
 
 
@@ -66,6 +71,23 @@ def test_a_password_may_have_any_character_in_its_percent_encoding():
         ("redis://:hunter2@h:1?colour=red&password=hunter2", "cannot use redis://h:1: unknown option colour"),
         ("redis://h?ssl_ca_certs=ca.pem", "cannot use redis://h: option ssl_ca_certs needs rediss://"),
         ("rediss://h?ssl_keyfile=key.pem", "cannot use rediss://h: ssl_keyfile needs ssl_certfile"),
+        ([], "the list of servers is empty: give a URL such as redis://localhost:6379"),
+        (["redis://h", ""], f"cannot use an empty URL: {SCHEMES}"),
+        ("redis://:hunter2@h/0 redis://h:6379/1", "the server h:6379 is named twice; pub/sub is the same in all its databases"),
+        ("redis://:hunter2@a,redis://:hunter2@b", SEVERAL),
+        ("redis://a?password=hunter2, redis://b", SEVERAL),
+        ("redis://a:1,b:2", SEVERAL),
+        ("redis://a b", SEVERAL),
+        ("unix:///a http://:hunter2@b", SEVERAL),
+        (":hunter2@a,redis://b", SCHEMES),
+        ("sentinel://:hunter2@a:1,b:2", f"cannot use sentinel://a:1,b:2: {SERVICE}"),
+        ("sentinel://a:1,/main", SERVICE),
+        ("sentinel://a/main/0", SERVICE),
+        ("sentinel://a/main?ssl_ca_certs=ca.pem", "option ssl_ca_certs needs sentinels://"),
+        ("sentinel://a/main?sentinel_password=x&hunter2=y", "in a password write %26 for &"),
+        ("redis://a?sentinel_password=hunter2", "option sentinel_password needs sentinel://"),
+        (redis.Sentinel([]), "give sentinel.master_for(SERVICE)"),
+        (redis.asyncio.Redis(password="hunter2"), "give its URL or a redis.Redis, which blocks no event loop here"),
         ("unix://", "cannot use unix://: it has no path of a socket"),
     ],
 )
@@ -77,22 +99,18 @@ def test_the_cause_is_named(url, told):
 
 @pytest.mark.parametrize("url", ["redis://h/1", "redis://h/", "redis://h?db=7", "rediss://h/3", "unix:///run/user@host/redis.sock?db=2"])
 def test_the_number_of_a_database_is_never_selected(url):
-    assert make_pool(url).connection_kwargs["db"] == 0
+    assert parse_url(url).settings["db"] == 0
 
 
-@pytest.mark.parametrize("source", [redis.Redis(), redis.ConnectionPool(), b"redis://h", None, 6379])
+@pytest.mark.parametrize("source", [redis.ConnectionPool(), b"redis://h", None, 6379])
 def test_an_object_in_the_place_of_a_url_is_named_by_its_type(source):
     name = type(source).__name__
-    assert refusal(source).endswith(f"expected a URL such as redis://localhost:6379, found an object of type {name}")
-
-
-def test_an_object_in_the_place_of_a_client_is_named_by_its_type():
-    assert refusal(lambda: "redis://h").endswith("expected a client of redis-py, found an object of type str")
+    assert refusal(source).endswith(f"expected a URL such as redis://localhost:6379 or a redis.Redis, found an object of type {name}")
 
 
 def test_an_address_has_no_credentials():
-    assert address_of(make_pool("redis://user:hunter2@h:1/0")) == "h:1"
-    assert address_of(make_pool("unix://user:hunter2@/run/redis.sock")) == "/run/redis.sock"
+    assert (parse_url("redis://user:hunter2@h:1/0")).name == "h:1"
+    assert (parse_url("unix://user:hunter2@/run/redis.sock")).name == "/run/redis.sock"
 
 
 @pytest.mark.parametrize(
@@ -100,12 +118,17 @@ def test_an_address_has_no_credentials():
     [("", True), ("?ssl_cert_reqs=none", False), ("?ssl_check_hostname=false", False), ("?ssl_cert_reqs=optional", True)],
 )
 def test_a_certificate_has_to_be_for_the_host_with_every_release_of_redis_py(options, is_checked):
-    pool = make_pool(f"rediss://h{options}")
-    assert pool.connection_class(**pool.connection_kwargs).check_hostname is is_checked
+    address = parse_url(f"rediss://h{options}")
+    assert address.connection_class(**address.settings).check_hostname is is_checked
 
 
-def test_a_configuration_file_with_a_list_of_urls_is_refused_without_showing_them(tmp_path):
+def test_a_configuration_file_with_a_wrong_list_of_urls_is_refused_without_showing_them(tmp_path):
     file = tmp_path / "redpaxos.toml"
-    file.write_text('redis = ["redis://:hunter2@127.0.0.1"]')
-    with pytest.raises(ConfigurationError, match=r"redis = …: Expected 'str', got 'array'$"):
+    file.write_text('redis = ["redis://:hunter2@127.0.0.1", 6379]')
+    with pytest.raises(ConfigurationError, match=r"redis = …: Expected 'str', got 'int'$"):
         read_config(file)
+
+
+def test_spaces_separate_urls_but_may_be_in_a_password_or_a_path():
+    first, second, third = find_addresses(" redis://:two words@a\n unix:///my files/s sentinel://b,[::1]:1,[::2]:2/main ")
+    assert (first.settings["password"], second.name, third.name) == ("two words", "/my files/s", "b:26379,::1:1,::2:2/main")

@@ -1,18 +1,22 @@
-"""Carry payloads over Redis or Valkey.
+"""Carry payloads over one or several Redis or Valkey servers.
 
-    pubsub         through redis-py, also to fakeredis
-    socket         over raw sockets: faster
+The transports
+    polled         over all servers, on the thread that polls it
+    threaded       the same with a thread of its own
+    fake           over fakeredis, which has no sockets
+    subscriptions  a transport's subscriptions, and delivery to them
 
-What they share
-    connector      connects, listens, detects silence and reconnects
-    threaded       a connector that has a thread of its own
-    polled         a connector that an actor's thread polls
-    link           one session with the server, until its first error
-    pool           from a URL to the settings of a connection
+One server
+    dialer         connects on a thread of its own, and notices a fail-over
+    session        subscribes and sends heartbeats over one link
+    link           two sockets that never block
+    heartbeat      when to send a heartbeat, to give up, and to reconnect
+    fallbacks      what replaces hiredis and poll() where they are missing
+
+Finding a server
+    urls           from URLs to addresses
+    address        the settings of a connection, also from a user's client
+    sentinel       asks Sentinels for the primary
     login          how redis-py connects and logs in
     explanations   why a server cannot be used
-    subscriptions  the subscriptions, and which of them the server has confirmed
-    dispatch       delivers what arrives to the subscribers
-    server_change  notices that new connections reach another server
-    heartbeat      when to send a heartbeat, to give up, and to reconnect
 """

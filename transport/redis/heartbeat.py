@@ -4,6 +4,7 @@ A frozen server and a half-open connection look like silence. So a transport pub
 Its echo proves that both directions work. A frozen server is noticed within BEAT_SECONDS + SILENCE_SECONDS.
 """
 
+import math
 from random import SystemRandom
 from typing import Final
 
@@ -23,6 +24,7 @@ class Heartbeat:
     def __init__(self, now: float) -> None:
         self._unanswered_since: float | None = now  # Since when an answer is missing; None if none is.
         self._next_at = now  # The earliest time for the next heartbeat.
+        self._active_at = now  # Nothing has arrived since then.
 
     def is_due(self, now: float) -> bool:
         """Return whether to send a heartbeat now; never while an echo is missing."""
@@ -33,24 +35,26 @@ class Heartbeat:
         self._unanswered_since = now
         self._next_at = now + BEAT_SECONDS
 
-    def postponed(self, now: float) -> None:
-        """Try again soon: the heartbeat could not be published, mostly because the connection was busy."""
-        self._next_at = now + BEAT_SECONDS / 10
-
     def heard(self) -> None:
         """Note that the echo arrived."""
         self._unanswered_since = None
 
     def is_lost(self, now: float, idle: bool) -> bool:
-        """Return whether to give up the session; `idle` means that the last read received nothing."""
-        if self._unanswered_since is None:
-            return False
-        return now - self._unanswered_since >= (SILENCE_SECONDS if idle else LOST_ECHO_SECONDS)
+        """Return whether to give up the session; `idle` means that nothing has arrived since the last call."""
+        if not idle:
+            self._active_at = now
+        return now >= self._lost_at()
 
     def seconds_to_next(self, now: float) -> float:
         """Return how long a read may block until a heartbeat is due or its echo is late."""
-        event_at = self._next_at if self._unanswered_since is None else self._unanswered_since + SILENCE_SECONDS
-        return max(0.0, event_at - now)
+        if self._unanswered_since is None:
+            return max(0.0, self._next_at - now)
+        return max(0.0, min(self._lost_at() - now, SILENCE_SECONDS / 4))
+
+    def _lost_at(self) -> float:
+        if self._unanswered_since is None:
+            return math.inf
+        return min(max(self._unanswered_since, self._active_at) + SILENCE_SECONDS, self._unanswered_since + LOST_ECHO_SECONDS)
 
 
 class Backoff:

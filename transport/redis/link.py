@@ -1,54 +1,140 @@
-"""Define the link: one session with a server, from a successful connect to the first error.
+"""Write to a server and read from it over raw sockets, after redis-py has connected and logged in. Only opening a link blocks.
 
-The transports over Redis differ only in their links; connector.py does everything else (subscriptions, heartbeats, reconnecting,
-counting). A link has two connections, one to publish and one to listen. All its errors are TransportErrors.
+- The connection that publishes has CLIENT REPLY OFF, so a publish is one send, and the server spends nothing on replies. If the server has
+  no such command, or an ACL forbids it, replies are discarded as they arrive.
+- The price: no publish learns that an ACL refuses it. So one PUBLISH is tried before. Heartbeats prove that the connection works.
+- What a full socket does not take waits in a backlog.
 """
 
-from collections.abc import Iterable, Sequence
-from typing import Any, Protocol
+import socket
+import ssl
+from collections import deque
+from typing import Any
 
-from redpaxos.transport.redis.subscriptions import Subscription
+import redis
 
-Frame = Sequence[Any]
-"""One reply on the listening connection, as in RESP2: [b"message", channel, payload], [b"pmessage", pattern, channel, payload],
-[b"subscribe", channel, count] and so on. An error reply to a subscription is [REFUSED, text]."""
+from redpaxos.transport.base import TransportDownError
+from redpaxos.transport.redis.address import Address
+from redpaxos.transport.redis.fallbacks import make_parser
+from redpaxos.transport.redis.login import ask, close, connect, connect_to_publish, is_replica
 
-REFUSED = b"refused"
+BACKLOG_BYTES = 64 * 1024 * 1024
+CHUNK_BYTES = 256 * 1024
+"""Received at once. It is more than one TLS record (16 KiB), so that nothing stays in the TLS layer, where poll() cannot see it."""
+PUBLISH = b"*3\r\n$7\r\nPUBLISH\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n"
+
+_CHUNK_COUNT = 16
+_REPLY_COUNT = 500
+_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
-class Link(Protocol):
-    """Any thread may call abort(), and one at a time publish(). All other methods belong to the thread that opened the link."""
+class Stream:
+    """One connection, for one thread at a time. It raises no error of the socket, but keeps it as its `problem`."""
 
-    is_replica: bool
-    """Whether what is published here reaches only the subscribers of this server, and not those of its primary."""
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection  # It awaits no reply, and is kept only to be closed.
+        self._socket: socket.socket = connection._sock  # noqa: SLF001 - redis-py has no public way to it.
+        self._socket.setblocking(False)
+        self.descriptor = self._socket.fileno()
+        self._backlog: deque[memoryview] = deque()
+        self.backlog_bytes = 0
+        self.problem = ""  # Why it is broken; empty while it works.
 
-    def publish(self, frames: Sequence[tuple[bytes, bytes]]) -> None:
-        """Publish payloads, each on its channel.
+    def send(self, data: bytes) -> bool:
+        """Send data, or keep it for flush(), or drop it if the backlog is full. Returns whether the socket took all of it at once."""
+        if self.problem or self.backlog_bytes > BACKLOG_BYTES:
+            return False
+        try:
+            sent = 0 if self._backlog else self._send(data)
+            if sent == len(data):
+                return True
+            self._backlog.append(memoryview(data)[sent:])
+            self.backlog_bytes += len(data) - sent
+            self.flush()
+        except BaseException:
+            # A signal handler raised, perhaps in the middle of a command. The server would take the next one for the rest of it.
+            self.problem = "sending was interrupted"
+            raise
+        return False
 
-        Raises TransportDownError if the link is already broken, and plain TransportError if it breaks now or the server refuses.
-        """
-        ...
+    def flush(self) -> None:
+        """Send as much of the backlog as the socket takes."""
+        while self._backlog and not self.problem and (sent := self._send(self._backlog[0])):
+            self.backlog_bytes -= sent
+            if rest := self._backlog.popleft()[sent:]:
+                self._backlog.appendleft(rest)
 
-    def subscribe(self, subscriptions: Iterable[Subscription]) -> None:
-        """Request subscriptions. The server confirms or refuses each with a frame, in the same order."""
-        ...
-
-    def read(self, timeout_seconds: float) -> Sequence[Frame] | None:
-        """Return the next frames: None if nothing arrived in time, an empty sequence if something did, but no whole frame."""
-        ...
-
-    def abort(self) -> None:
-        """Break the link, so that calls of publish() and read() soon end with an error."""
-        ...
+    def receive(self, chunk: bytearray) -> int:
+        """Receive into the chunk, and return how many bytes had arrived."""
+        try:
+            if size := self._socket.recv_into(chunk):
+                return size
+            self.problem = "the server closed the connection"
+        except _WOULD_BLOCK:
+            pass
+        except OSError as error:
+            self.problem = f"the connection broke: {error}"
+        return 0
 
     def close(self) -> None:
-        """Close both connections. No thread may be inside publish()."""
-        ...
+        """Close the connection."""
+        close(self._connection)
+
+    def _send(self, data: bytes | memoryview) -> int:
+        try:
+            return self._socket.send(data)
+        except _WOULD_BLOCK:
+            pass
+        except OSError as error:
+            self.problem = f"the connection broke: {error}"
+        return 0
 
 
-class InterruptibleLink(Link, Protocol):
-    """A link whose read() also returns when a file becomes readable."""
+class Link:
+    """Two connections to one server: one publishes, and one listens."""
 
-    def watch(self, descriptor: int) -> None:
-        """Let read() also return as soon as this file is readable. It reads nothing from the file."""
-        ...
+    def __init__(self, address: Address, heartbeat: bytes) -> None:
+        """Connect and log in. Raises TransportDownError if that fails."""
+        writer = connect_to_publish(address, heartbeat)
+        # Whether what is published here reaches only the subscribers of this server, and not those of its primary.
+        self.is_replica = is_replica(writer)
+        # OFF has no reply, so ON tells whether the server would obey it.
+        obeys = not isinstance(ask(writer, "CLIENT", "REPLY", "ON"), redis.ResponseError)
+        try:
+            self.listening = Stream(connect(address))
+        except TransportDownError:
+            close(writer)
+            raise
+        self.publishing = Stream(writer)
+        self._parser = make_parser()
+        self._chunk = bytearray(CHUNK_BYTES)
+        if obeys:
+            self.publishing.send(b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$3\r\nOFF\r\n")
+
+    def read(self) -> list[Any]:
+        """Return the replies that have arrived: lists such as [b"message", channel, payload], and errors.
+
+        It receives many chunks, so that payloads wait here and not in the server's buffer, which has a limit. Fewer if they hold many small
+        payloads: to handle those takes long, and heartbeats would be late.
+        """
+        replies: list[Any] = []
+        try:
+            for _ in range(_CHUNK_COUNT):
+                size = self.listening.receive(self._chunk)
+                self._parser.feed(self._chunk, 0, size)
+                while (reply := self._parser.gets()) is not False:
+                    replies.append(reply)
+                if size < CHUNK_BYTES or len(replies) >= _REPLY_COUNT:
+                    break
+        except ValueError as error:
+            self.listening.problem = f"the server does not speak RESP: {error}"
+        return replies
+
+    def discard_replies(self) -> None:
+        """Discard what has arrived on the connection that publishes."""
+        self.publishing.receive(self._chunk)
+
+    def close(self) -> None:
+        """Close both connections."""
+        self.publishing.close()
+        self.listening.close()

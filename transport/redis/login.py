@@ -1,21 +1,21 @@
 """Connect and log in with redis-py.
 
 - Every wait has a bound. For the look-up of the server's name that is the system's bound.
-- The errors of redis-py are translated here and in the links, and go no further.
+- The errors of redis-py are translated here, and go no further.
 """
 
 from typing import Any
 
 import redis
-from redis.connection import ConnectionPool
 
 from redpaxos.transport.base import TransportDownError
+from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.explanations import explain_failure, explain_reply
 
 
-def connect(pool: ConnectionPool) -> Any:
-    """Open a connection that the pool does not count, and log in. Raises TransportDownError if that fails."""
-    connection = pool.connection_class(**pool.connection_kwargs)
+def connect(address: Address) -> Any:
+    """Open a connection, and log in. Raises TransportDownError if that fails."""
+    connection = address.connection_class(**address.settings)
     try:
         connection.connect()
     except (redis.RedisError, OSError, ValueError) as error:
@@ -24,9 +24,9 @@ def connect(pool: ConnectionPool) -> Any:
     return connection
 
 
-def connect_to_publish(pool: ConnectionPool, heartbeat: bytes) -> Any:
+def connect_to_publish(address: Address, heartbeat: bytes) -> Any:
     """Open a connection that may publish on the heartbeat channel. Raises TransportDownError if there is none."""
-    connection = connect(pool)
+    connection = connect(address)
     reply = ask(connection, "PUBLISH", heartbeat, b"")
     if isinstance(reply, redis.ResponseError):
         close(connection)

@@ -1,117 +1,302 @@
-"""Run a transport on the thread that uses it, which polls it.
+"""Publish and subscribe over any number of servers, on the thread that polls the transport.
 
 So the thread that reads from Redis also handles the payloads. To wake another thread would cost more than a hop through Redis
-(docs/adr/0009). Other threads may only call close().
+(docs/adr/0009). No server blocks that thread: dialers connect, one wait covers all sockets, and a full socket is not waited for.
 """
 
 import math
-import select
+import secrets
+import socket
+import threading
 import time
-from collections.abc import Callable
-from typing import Protocol, runtime_checkable
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
 
-from redpaxos.transport.base import TransportError
-from redpaxos.transport.redis.connector import SUBSCRIBE_SECONDS, Connector, Session
-from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM
-from redpaxos.transport.redis.link import InterruptibleLink, Link
-from redpaxos.transport.redis.subscriptions import Subscription
+from redpaxos.transport.base import (
+    MAX_PAYLOAD_BYTES,
+    OPEN_FILES_ADVICE,
+    Deliver,
+    PayloadTooLargeError,
+    ServerStats,
+    TransportClosedError,
+    TransportDownError,
+    TransportError,
+    TransportStats,
+)
+from redpaxos.transport.channel_names import HEARTBEAT_PREFIX, encode_name
+from redpaxos.transport.paths import REVIEW_SECONDS, Paths
+from redpaxos.transport.redis.address import Address
+from redpaxos.transport.redis.dialer import Dialer
+from redpaxos.transport.redis.fallbacks import READABLE, WRITABLE, make_poller
+from redpaxos.transport.redis.link import PUBLISH
+from redpaxos.transport.redis.session import SERVER_CHANGED, Session
+from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, make_subscription
+
+ANSWER_SECONDS = 2.0
+"""How long a caller waits for the first server to confirm a subscription."""
+OTHERS_SECONDS = 0.2
+"""How long it then waits for the others."""
+_JOIN_SECONDS = 0.2
 
 
-class PolledTransport(Connector):
-    """A transport that delivers payloads only while its thread is inside poll() or subscribe()."""
+class PolledTransport:
+    """A transport that delivers payloads only while its thread is inside poll() or subscribe(). Any thread may publish and close.
+
+    An ACL has to allow its own channels, `redpaxos:heartbeat:*`.
+    """
 
     server_check_seconds = 10.0
-    """Shorter than for other transports, because nodes use this one, and every client needs them."""
+    """The mean time between two checks for a fail-over. Each check costs the server a connection."""
 
-    def __init__(self, open_link: Callable[[bytes], InterruptibleLink], address: str) -> None:
-        super().__init__(self._open_wakeable_link, address)
-        self._open_plain_link = open_link
-        self._session: Session | None = None
-        self._next_attempt = 0.0  # The earliest time to connect, by the monotonic clock.
-        self._waker = -1  # The file that ends poll() early; below 0 if there is none.
-        self._poller = select.poll()
+    def __init__(self, addresses: Sequence[Address]) -> None:
+        self._addresses = addresses
+        self._paths = Paths(len(addresses)) if len(addresses) > 1 else None  # One server leaves no choice.
+        self._subscriptions = Subscriptions(MAX_PAYLOAD_BYTES, self._paths)
+        self._heartbeat_channel = make_subscription(HEARTBEAT_PREFIX + secrets.token_hex(8))
+        self._lock = threading.Lock()  # Held to publish and to change a session, and never while waiting or delivering.
+        self._changed = threading.Condition(self._lock)  # Notified by _maintain().
+        self._ready: dict[int, Session] = {}  # By server. Replaced, never changed.
+        self._due_at = 0.0  # When to call _maintain().
+        self._woken, self._waker = _open_socket_pair()
+        self._wakers: dict[int, Callable[[], None]] = {self._woken.fileno(): self._clear_wakeup}
+        self._handlers = self._wakers  # What to do when a file is ready.
+        self._poller = make_poller()
+        self._dialers = [
+            Dialer(server, address, self._heartbeat_channel, self._wake, self.server_check_seconds)
+            for server, address in enumerate(addresses)
+        ]
+
+    def subscribe(self, channel: str, deliver: Deliver) -> None:
+        """Deliver every payload of a channel or, with a final `*`, of a prefix; see the port."""
+        with self._lock:
+            self._refuse_when_closed()
+            subscription = self._subscriptions.add(channel, deliver)
+        self._wake()
+        self._await_answers(subscription)
+        with self._lock:
+            answers = {self._dialers[server].name: session.answers.get(subscription) for server, session in self._ready.items()}
+            if answers and all(answers.values()):
+                self._subscriptions.by_key.pop(subscription.key, None)
+                raise TransportError(
+                    ", and ".join(f"{name} refuses the subscription to {channel!r}: {why}" for name, why in answers.items())
+                )
+            subscription.has_returned = True
+
+    def publish(self, channel: str, payload: bytes) -> None:
+        """Publish a payload; see the port."""
+        self.publish_together(((channel, payload),))
+
+    def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
+        """Publish several payloads, in one send for each server; see the port."""
+        commands: dict[int, list[bytes]] = {}
+        paths, oversize_bytes = self._paths, 0
+        with self._lock:
+            if self._subscriptions.is_stopped or not self._ready:
+                self._refuse_when_closed()
+                raise TransportDownError(self.stats().problem)
+            now = time.monotonic() if paths else 0.0
+            for channel, payload in frames:
+                if (size := len(payload)) > MAX_PAYLOAD_BYTES:
+                    oversize_bytes = size
+                    continue
+                name = encode_name(channel)
+                command = PUBLISH % (len(name), name, size, payload)
+                for server in paths.servers_for(channel, payload, now) if paths else self._ready:
+                    commands.setdefault(server, []).append(command)
+            for server, some in commands.items():
+                self._send(self._ready[server], some)
+            if paths and self._due_at > now + REVIEW_SECONDS and paths.needs_review:
+                self._wake()
+        if oversize_bytes:
+            raise PayloadTooLargeError(f"a payload of {oversize_bytes} bytes is over the limit of {MAX_PAYLOAD_BYTES}")
+
+    def stats(self) -> TransportStats:
+        """Return the counters as they are now."""
+        ready = self._ready
+        servers = tuple(
+            ServerStats(dialer.name, "", ready[server].recent_count)
+            if server in ready
+            else ServerStats(dialer.name, dialer.problem or "not connected yet", 0)
+            for server, dialer in enumerate(self._dialers)
+        )
+        reconnects = sum(max(0, dialer.ready_count - 1) for dialer in self._dialers)
+        return TransportStats(servers, reconnects, self._subscriptions.gaps, self._subscriptions.oversize)
 
     def wake_on(self, descriptor: int) -> None:
-        """Let poll() return as soon as this file is readable. Call this before anything else, and at most once."""
-        self._waker = descriptor
-        self._poller.register(descriptor, select.POLLIN)
+        """Let poll() return as soon as this file is readable. It reads nothing from the file."""
+        self._wakers[descriptor] = lambda: None
+        self._due_at = 0.0
 
     def poll(self, longest_seconds: float) -> None:
-        """Wait until something arrives, the file of wake_on() is readable or the time is over, and deliver what arrived.
-
-        While there is no connection, this tries to connect, with bounded back-off. An attempt may last longer than `longest_seconds`, up to
-        the bounds of connecting. If the first one fails with an error that does not concern the connection, this raises it.
-        """
-        try:
-            if self._session is None and self._may_connect(longest_seconds):
-                self._session = self._begin_session()
-            elif self._session is not None:
-                self._step(self._session, longest_seconds)
-        except TransportError as error:
-            self._disconnect(str(error))
-        except Exception as error:  # The transport has to reconnect after any error, or its node would receive nothing any more.
-            if self._session is None and not self._next_attempt:
-                raise
-            self._disconnect(repr(error), with_traceback=True)
+        """Wait until something arrives, the file of wake_on() is readable or the time is over, and deliver what arrived."""
+        now = time.monotonic()
+        seconds = self._due_at - now
+        for descriptor, _ in self._poller.poll(1000 * (longest_seconds if longest_seconds < seconds else max(0.0, seconds))):
+            self._handlers[descriptor]()
+        # By the time before the wait: a server is not silent because this thread was busy or stood still.
+        if now >= self._due_at:
+            with self._lock:
+                self._maintain(now)
 
     def close(self) -> None:
-        """Stop delivering, and break the connection. The polling thread frees it with release()."""
-        self._closing.set()
-        self._dispatcher.stop()
-        if self._server_change_check is not None:
-            self._server_change_check.end()
-        opened = self._session_link
-        if opened is not None:
-            opened.abort()
+        """Stop delivering and publishing. release() frees the connections."""
+        self._subscriptions.is_stopped = True
+        self._wake()
 
     def release(self) -> None:
-        """Close the transport, and free its connections. The polling thread calls this last."""
-        self.close()
-        if self._session is not None:
-            self._end_session(self._session.link)
-            self._session = None
-        self._end_server_change_check()
+        """Close the transport, its connections and its dialers. No thread may be polling."""
+        with self._lock:
+            self._subscriptions.is_stopped, self._ready = True, {}
+            for dialer in self._dialers:
+                dialer.close()
+            self._changed.notify_all()
+        # Nothing interrupts an attempt to connect.
+        until = time.monotonic() + _JOIN_SECONDS
+        for dialer in self._dialers:
+            dialer.thread.join(max(0.0, until - time.monotonic()))
+        self._waker.close()
+        self._woken.close()
 
-    def _may_connect(self, longest_seconds: float) -> bool:
-        """Return whether to connect now. If it is too early, this first waits for at most `longest_seconds`."""
-        pause = math.inf if self._closing.is_set() else self._next_attempt - time.monotonic()
-        if pause > 0:
-            self._poller.poll(min(longest_seconds, pause) * 1000)
-        return pause <= 0
+    def _refuse_when_closed(self) -> None:
+        if self._subscriptions.is_stopped:
+            raise TransportClosedError(f"the transport to {' and '.join(dialer.name for dialer in self._dialers)} is closed")
 
-    def _await_answer(self, subscription: Subscription) -> None:
-        """Poll until the server has answered and publishing is open, at most SUBSCRIBE_SECONDS."""
-        until = time.monotonic() + SUBSCRIBE_SECONDS
-        if self._session is not None:
-            self._request_subscriptions(self._session, self._table.take_unrequested())
-        while not (subscription.is_answered and self._ready_link is not None) and (now := time.monotonic()) < until:
-            self.poll(until - now if self._session is not None else 0.0)
-            if self._session is None:
-                return
+    def _send(self, session: Session, commands: list[bytes]) -> None:
+        session.sent_count += len(commands)
+        if not session.link.publishing.send(b"".join(commands)):
+            self._wake()
 
-    def _open_check_link(self) -> Link:
-        # The file of wake_on() concerns only poll().
-        return self._open_plain_link(self._heartbeat_subscription.key)
+    def _wake(self) -> None:
+        """Have the polling thread call _maintain()."""
+        with suppress(OSError):  # It is woken already, or has ended.
+            self._waker.send(b"!")
 
-    def _open_wakeable_link(self, heartbeat: bytes) -> Link:
-        link = self._open_plain_link(heartbeat)
-        if self._waker >= 0:
-            link.watch(self._waker)
-        return link
+    # ---- waiting for servers -----------------------------------------------------------------------------------------------------
 
-    def _disconnect(self, reason: str, with_traceback: bool = False) -> None:
-        """End the session, if there is one, log the reason, and choose the time of the next attempt."""
-        self._log_down_reason(reason, with_traceback)
-        if self._session is not None:
-            self._end_session(self._session.link)
-            self._session = None
-        self._next_attempt = time.monotonic() + self._backoff.next_delay(SYSTEM_RANDOM.random())
+    def _await_answers(self, subscription: Subscription) -> None:
+        """Wait until each server has answered or failed. Raises the error of a first attempt that does not concern the connection."""
+
+        def answer(server: int) -> str | None:
+            session = self._ready.get(server)
+            return session.answers.get(subscription) if session else self._dialers[server].problem or None
+
+        def silent() -> list[Dialer]:
+            return [dialer for server, dialer in enumerate(self._dialers) if answer(server) is None and not self._subscriptions.is_stopped]
+
+        self._wait(lambda: not silent() or "" in map(answer, self._ready), ANSWER_SECONDS)
+        self._wait(lambda: not any(dialer.is_awaited for dialer in silent()), OTHERS_SECONDS)
+        for dialer in silent():
+            dialer.is_awaited = False
+        for dialer in self._dialers:
+            if dialer.mistake is not None and not self._ready:
+                raise dialer.mistake
+
+    def _wait(self, is_over: Callable[[], bool], seconds: float) -> None:
+        until = time.monotonic() + seconds
+        while not is_over() and (now := time.monotonic()) < until:
+            self.poll(until - now)
+
+    # ---- the polling thread ------------------------------------------------------------------------------------------------------
+
+    def _clear_wakeup(self) -> None:
+        with suppress(BlockingIOError):
+            self._woken.recv(4096)
+        self._due_at = 0.0
+
+    def _read(self, session: Session) -> None:
+        session.is_idle = False
+        listening = session.link.listening
+        try:
+            for reply in session.link.read():
+                if not self._subscriptions.dispatch(session.server, reply):
+                    with self._lock:
+                        self._handle_reply(session, reply)
+        except (IndexError, TypeError, AttributeError):
+            listening.problem = "the server sends what Redis would not"
+        if listening.problem or listening.backlog_bytes:
+            listening.flush()
+            self._due_at = 0.0
+
+    def _write(self, session: Session) -> None:
+        publishing = session.link.publishing
+        with self._lock:
+            session.link.discard_replies()
+            if publishing.backlog_bytes:
+                session.is_idle = False
+                publishing.flush()
+                if not publishing.backlog_bytes:
+                    self._due_at = 0.0
+            if publishing.problem:
+                self._due_at = 0.0
+
+    def _handle_reply(self, session: Session, reply: Any) -> None:
+        """Handle a reply that is not for a subscriber."""
+        dialer = self._dialers[session.server]
+        if type(reply) is not list or reply[0] in (b"subscribe", b"psubscribe"):
+            session.note_answer(self._subscriptions, reply)
+            self._due_at = 0.0
+        elif reply[1] == SERVER_CHANGED.key:
+            dialer.check_soon()
+        elif reply[-1] == session.beat:
+            session.note_echo()
+            dialer.is_awaited, self._due_at = True, 0.0
+        elif self._paths:
+            for other in self._ready.values():
+                if reply[-1] == other.beat:
+                    self._paths.note_relay(other.server, session.server)
+
+    def _maintain(self, now: float) -> None:
+        """Do everything that is not needed for each payload: begin, keep and end sessions, and send again what is in doubt."""
+        sessions = []
+        for dialer in self._dialers:
+            if (session := dialer.session) is None:
+                continue
+            if problem := session.maintain(self._subscriptions, now):
+                dialer.end_session(problem)
+            else:
+                sessions.append(session)
+        self._set_ready({session.server: session for session in sessions if session.is_ready})
+        now = time.monotonic()
+        seconds = min((session.seconds_to_next(now) for session in sessions), default=math.inf)
+        if self._paths and self._paths.needs_review:
+            for server, channel, payload in self._paths.review(now):
+                name = encode_name(channel)
+                self._send(self._ready[server], [PUBLISH % (len(name), name, len(payload), payload)])
+            seconds = min(seconds, REVIEW_SECONDS)
+        self._due_at = now + seconds
+        self._watch(sessions)
+        self._changed.notify_all()
+
+    def _set_ready(self, ready: dict[int, Session]) -> None:
+        if ready == self._ready:
+            return
+        for server in ready.keys() - self._ready.keys():
+            self._dialers[server].note_ready(ready[server])
+        self._ready = ready
+        if self._paths:
+            self._paths.set_up(ready)
+            for session in ready.values():
+                # Shows at once which servers pass on to each other.
+                session.signal(self._heartbeat_channel)
+
+    def _watch(self, sessions: Iterable[Session]) -> None:
+        """Wait for the sockets of these sessions from now on."""
+        self._poller, self._handlers = make_poller(), dict(self._wakers)
+        for descriptor in self._wakers:
+            self._poller.register(descriptor, READABLE)
+        for session in sessions:
+            for stream, handler in ((session.link.listening, self._read), (session.link.publishing, self._write)):
+                self._poller.register(stream.descriptor, READABLE | (WRITABLE if stream.backlog_bytes else 0))
+                self._handlers[stream.descriptor] = partial(handler, session)
 
 
-@runtime_checkable
-class Pollable(Protocol):
-    """A transport that can make polled transports to the same server, each for one thread."""
-
-    def polled(self) -> PolledTransport:
-        """Return a new transport to the same server."""
-        ...
+def _open_socket_pair() -> tuple[socket.socket, socket.socket]:
+    try:
+        pair = socket.socketpair()
+    except OSError as error:
+        raise TransportError(f"cannot wait for messages ({error.strerror}): {OPEN_FILES_ADVICE}") from error
+    for end in pair:
+        end.setblocking(False)
+    return pair

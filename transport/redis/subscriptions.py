@@ -1,14 +1,18 @@
-"""Keep the subscriptions of one transport, and note which of them the server has confirmed.
+"""Keep the subscriptions of one transport, and deliver payloads to them. This is the hot path of receiving."""
 
-The server forgets a subscription when the connection is lost; the transport keeps it and asks again. So a repeated confirmation is the
-sign, and the only one, that payloads may have been lost on the channel.
-"""
-
-import threading
-from dataclasses import dataclass
+import logging
+import time
+from dataclasses import dataclass, field
+from typing import Any
 
 from redpaxos.transport.base import Deliver
-from redpaxos.transport.channel_names import encode_name, glob_pattern, is_prefix
+from redpaxos.transport.channel_names import HEARTBEAT_PREFIX, decode_name, encode_name, glob_pattern, is_prefix
+from redpaxos.transport.paths import Paths
+
+_log = logging.getLogger(__name__)
+# Limits of the cache of names. Names of redpaxos are shorter than this; others may have megabytes.
+_NAME_COUNT = 10_000
+_NAME_BYTES = 300
 
 
 @dataclass(eq=False, slots=True)
@@ -17,79 +21,79 @@ class Subscription:
 
     name: str
     key: bytes  # The channel as the server sees it, or the glob pattern of a prefix.
-    is_prefix: bool
     callbacks: tuple[Deliver, ...] = ()  # Replaced, never changed, so that the reading thread needs no lock.
-    is_requested: bool = False  # Whether it was requested in this session, or is about to be.
-    in_force: bool = False  # Whether the server has confirmed it in this session.
-    confirmed_count: int = 0
-    refusal: str = ""  # The server's last error for it; empty if there is none.
+    confirmed_by: set[int] = field(default_factory=set)  # The servers that have ever confirmed it.
     has_returned: bool = False  # Whether subscribe() has returned, so that it cannot raise a later refusal.
     error_count: int = 0  # How many deliver calls have raised.
 
     @property
-    def is_answered(self) -> bool:
-        """Whether the server has confirmed or refused it."""
-        return self.in_force or bool(self.refusal)
+    def command(self) -> bytes:
+        """The command that requests it, which has one answer."""
+        verb = b"PSUBSCRIBE" if is_prefix(self.name) else b"SUBSCRIBE"
+        return b"*2\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(verb), verb, len(self.key), self.key)
 
 
 def make_subscription(name: str) -> Subscription:
     """Return a subscription without deliver functions."""
-    prefix = is_prefix(name)
-    return Subscription(name, glob_pattern(name) if prefix else encode_name(name), prefix)
+    return Subscription(name, glob_pattern(name) if is_prefix(name) else encode_name(name))
 
 
-class SubscriptionTable:
-    """All subscriptions of a transport. Any thread may call add(), and only the reading thread the other methods."""
+class Subscriptions:
+    """All subscriptions of a transport. One thread at a time may change them, while the reading thread calls dispatch()."""
 
-    def __init__(self) -> None:
-        self.channels: dict[bytes, Subscription] = {}
-        self.patterns: dict[bytes, Subscription] = {}
-        self._lock = threading.Lock()
-        self._unrequested: list[Subscription] = []  # Those to request in this session.
+    def __init__(self, max_payload_bytes: int, paths: Paths | None = None) -> None:
+        self.by_key: dict[bytes, Subscription] = {}
+        self._max_payload_bytes = max_payload_bytes
+        self._paths = paths
+        self._names: dict[bytes, str] = {}  # A cache of decoded channel names.
+        self.is_stopped = False  # Once set, no deliver call starts, apart from one that another thread is just about to make.
+        self.oversize = 0
+        # How often a server confirmed a subscription again. That is the only sign that payloads may have been lost.
+        self.gaps = 0
 
     def add(self, name: str, deliver: Deliver) -> Subscription:
         """Add a deliver function to the subscription of a name, and return the subscription."""
-        with self._lock:
-            subscription = make_subscription(name)
-            known = self.patterns if subscription.is_prefix else self.channels
-            subscription = known.setdefault(subscription.key, subscription)
-            subscription.callbacks += (deliver,)
-            if not subscription.is_requested:
-                subscription.is_requested = True
-                subscription.refusal = ""
-                self._unrequested.append(subscription)
-            return subscription
+        new = make_subscription(name)
+        subscription = self.by_key.setdefault(new.key, new)
+        subscription.callbacks += (deliver,)
+        return subscription
 
-    def start_session(self) -> None:
-        """Mark every subscription as not yet requested, since the server of a new session knows none."""
-        with self._lock:
-            self._unrequested = [*self.channels.values(), *self.patterns.values()]
-            for subscription in self._unrequested:
-                subscription.is_requested = True
-                subscription.in_force = False
-
-    def take_unrequested(self) -> list[Subscription]:
-        """Return the subscriptions to request now, each once a session."""
-        if not self._unrequested:
-            return []
-        with self._lock:
-            taken, self._unrequested = self._unrequested, []
-            return taken
-
-    def confirm(self, key: bytes, is_prefix: bool) -> bool:
-        """Note a confirmation. Returns whether it is a repeated one, which means a gap."""
-        subscription = (self.patterns if is_prefix else self.channels).get(key)
-        if subscription is None:
+    def dispatch(self, server: int, reply: Any) -> bool:
+        """Deliver a server's message to its subscribers. Returns False if the reply is not for a subscriber."""
+        if type(reply) is not list or reply[0] not in (b"pmessage", b"message") or (subscription := self.by_key.get(reply[1])) is None:
             return False
-        subscription.in_force = True
-        subscription.refusal = ""
-        subscription.confirmed_count += 1
-        return subscription.confirmed_count > 1
+        channel, payload = self._names.get(reply[-2]), reply[-1]
+        if channel is None and (channel := self._decode_name(reply[-2])) is None:
+            return True
+        if len(payload) > self._max_payload_bytes:
+            self._note_oversize(channel, payload)
+        elif self._paths is None or self._paths.is_new(server, channel, payload, time.monotonic()):
+            for deliver in subscription.callbacks:
+                try:
+                    if not self.is_stopped:
+                        deliver(channel, payload)
+                except Exception:
+                    self._note_failure(subscription)
+        return True
 
-    def refuse(self, subscription: Subscription, reason: str) -> bool:
-        """Note a refusal. Returns whether its reason is new."""
-        with self._lock:
-            is_news = subscription.refusal != reason
-            subscription.is_requested = False
-            subscription.refusal = reason
-            return is_news
+    def _decode_name(self, raw: bytes) -> str | None:
+        """Decode the name of a channel, and remember it. Returns None for a heartbeat channel."""
+        name = decode_name(raw)
+        if name.startswith(HEARTBEAT_PREFIX):
+            return None
+        if len(raw) <= _NAME_BYTES:
+            if len(self._names) >= _NAME_COUNT:
+                self._names.clear()
+            self._names[raw] = name
+        return name
+
+    def _note_oversize(self, channel: str, payload: bytes) -> None:
+        self.oversize += 1
+        if self.oversize == 1:
+            _log.warning("dropped a payload of %d bytes on %r: the limit is %d", len(payload), channel, self._max_payload_bytes)
+
+    def _note_failure(self, subscription: Subscription) -> None:
+        """Log the first error of each subscription. A deliver function that raises is a bug of the subscriber."""
+        subscription.error_count += 1
+        if subscription.error_count == 1:
+            _log.exception("a subscriber of %r raised; its further errors are only counted", subscription.name)

@@ -1,77 +1,61 @@
-"""Run a transport with a thread of its own, which connects and reads."""
+"""Run a transport with a thread of its own, which polls it."""
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from redpaxos.transport.base import TransportError
-from redpaxos.transport.redis.connector import SUBSCRIBE_SECONDS, Connector, Session
-from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM
-from redpaxos.transport.redis.link import Link
-from redpaxos.transport.redis.subscriptions import Subscription
+from redpaxos.transport.base import ServerTransport
+from redpaxos.transport.redis.address import Address
+from redpaxos.transport.redis.fake import FakeRedisTransport
+from redpaxos.transport.redis.polled import PolledTransport
+from redpaxos.transport.redis.urls import find_addresses
 
-FIRST_ATTEMPT_SECONDS = 2.0
-CLOSE_SECONDS = 5.0
-UNOPENED_SECONDS = 0.5
+_POLL_SECONDS = 60.0
+_CLOSE_SECONDS = 5.0
 
 
-class ThreadedTransport(Connector):
-    """A transport with a reading thread of its own.
+def open_servers(servers: object) -> ServerTransport:
+    """Open a transport with a thread of its own; see open_transport()."""
+    addresses = find_addresses(servers)
+    return FakeRedisTransport(addresses[0]) if addresses[0].is_fake else ThreadedTransport(addresses)
 
-    The constructor returns once the first attempt to connect has succeeded or failed, at the latest after FIRST_ATTEMPT_SECONDS. It raises
-    no error if the server is unreachable, but any that is a mistake in a program, since the next attempt would fail with it too.
+
+class ThreadedTransport(PolledTransport):
+    """A transport that any thread may use.
+
+    The constructor waits for the first attempts to connect as subscribe() does for answers. It raises no error if the servers are
+    unreachable, but any that is a mistake in a program, since the next attempt would fail with it too.
     """
 
-    _mistake: Exception | None = None  # The error of the first attempt, if it does not concern the connection.
+    server_check_seconds = 60.0
+    """Longer than for actors, because clients are many, and the nodes tell them."""
 
-    def __init__(self, open_link: Callable[[bytes], Link], address: str) -> None:
-        super().__init__(open_link, address)
-        self._tried = threading.Event()  # The first attempt to connect has succeeded or failed.
-        self._thread = threading.Thread(target=self._run, name=f"transport {address}", daemon=True)
+    def __init__(self, addresses: Sequence[Address]) -> None:
+        super().__init__(addresses)
+        self._thread = threading.Thread(target=self._run, name=f"transport {addresses[0].name}", daemon=True)
         self._thread.start()
-        self._tried.wait(FIRST_ATTEMPT_SECONDS)
-        if self._mistake is not None:
+        try:
+            self._await_answers(self._heartbeat_channel)
+        except BaseException:
             self.close()
-            raise self._mistake
+            raise
+
+    def polled(self) -> PolledTransport:
+        """Return another transport to the same servers, for one thread that polls it."""
+        return PolledTransport(self._addresses)
 
     def close(self) -> None:
-        """End the reading thread and both connections; see the port."""
-        self._closing.set()
-        self._dispatcher.stop()
-        self._send_heartbeat()  # Its echo wakes the reading thread if abort() cannot.
-        opened = self._session_link
-        if opened is not None:
-            opened.abort()
+        """End all threads and connections; see the port."""
+        super().close()
         if threading.current_thread() is not self._thread:
-            # Nothing interrupts the look-up of a name, but without a link there is nothing to close either.
-            self._thread.join(CLOSE_SECONDS if opened is not None else UNOPENED_SECONDS)
-        self._end_server_change_check()
+            self._thread.join(_CLOSE_SECONDS)
 
-    def _await_answer(self, subscription: Subscription) -> None:
-        self._send_heartbeat()  # Its echo wakes the reading thread, which alone may use the link to subscribe.
+    def _wait(self, is_over: Callable[[], bool], seconds: float) -> None:
         with self._changed:
-            self._changed.wait_for(lambda: subscription.is_answered or self._ready_link is None, SUBSCRIBE_SECONDS)
+            self._changed.wait_for(is_over, seconds)
 
     def _run(self) -> None:
-        while not self._closing.is_set():
-            try:
-                self._run_session()
-            except TransportError as error:
-                self._log_down_reason(str(error))
-            except Exception as error:  # The transport has to reconnect after any error, or its node would receive nothing any more.
-                if not self._tried.is_set():
-                    self._mistake = error
-                self._log_down_reason(repr(error), with_traceback=True)
-            self._tried.set()
-            self._closing.wait(self._backoff.next_delay(SYSTEM_RANDOM.random()))
-
-    def _run_session(self) -> None:
-        session = self._begin_session()
         try:
-            while not self._closing.is_set():
-                self._step(session)
+            while not self._subscriptions.is_stopped:
+                self.poll(_POLL_SECONDS)
         finally:
-            self._end_session(session.link)
-
-    def _connected(self, session: Session) -> None:
-        super()._connected(session)
-        self._tried.set()
+            self.release()

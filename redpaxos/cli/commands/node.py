@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from redpaxos.paxos.context import Machines
     from redpaxos.paxos.membership import Membership
     from redpaxos.paxos.replica.replica import Replica
-    from redpaxos.transport.redis.threaded import ThreadedTransport
+    from redpaxos.transport.base import ServerTransport
 
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 # These ask other programs to open their files again, which a node never has to do.
@@ -41,7 +41,7 @@ class _Running(NamedTuple):
     """One incarnation of the node, and its transport."""
 
     node: "Node"
-    transport: "ThreadedTransport"
+    transport: "ServerTransport"
 
 
 @click.group()

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from redpaxos.client import Client
 
 _CHECK_SECONDS = 3.0
+# A server with less than this share of what the busiest one gets has only heartbeats and probes.
+_CARRYING_SHARE = 0.25
 _NO_ANSWER = "no answer"
 # Keys of a report that are about the node, and not about one of its actors.
 _OF_NODE = ("node", "kind", "actors", "members")
@@ -127,7 +129,7 @@ def by_node(reports: list[Report]) -> list[dict[str, Any]]:
         empty = {"node": report["node"], "members": report["members"], "actors": dict.fromkeys(report["actors"])}
         node = nodes.setdefault(report["node"], empty)
         node["actors"][report["kind"]] = {key: value for key, value in report.items() if key not in _OF_NODE}
-    return [nodes[name] for name in sorted(nodes)]
+    return [nodes[name] | {"servers": _servers_of([report for report in reports if report["node"] == name])} for name in sorted(nodes)]
 
 
 def _print_table(reports: list[Report], expected: set[str]) -> None:
@@ -143,6 +145,23 @@ def _print_table(reports: list[Report], expected: set[str]) -> None:
     for node in nodes:
         if refused := sum((Counter(report["refused"]) for report in reports if report["node"] == node), Counter[str]()):
             click.echo(f"{node} refused: {', '.join(f'{kind} {count}' for kind, count in sorted(refused.items()))}")
+    servers = {node: _servers_of([report for report in reports if report["node"] == node]) for node in nodes}
+    if any(len(some) > 1 for some in servers.values()):
+        for node, some in servers.items():
+            for server in some:
+                line = f"{node} redis {server['address']}: {server['state']}"
+                click.echo(click.style(f"{line}: {server['problem']}", fg="yellow") if server["problem"] else line)
+
+
+def _servers_of(reports: list[Report]) -> list[dict[str, str]]:
+    """Return the state of each server of one node, from the reports of its actors. A node of release 1 reports none."""
+    sent: Counter[str] = Counter()
+    problems: dict[str, str] = {}
+    for server in (server for report in reports for server in report.get("servers", ())):
+        sent[server["address"]] += server["sent"]
+        problems[server["address"]] = problems.get(server["address"]) or server["problem"]
+    states = {address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby" for address, count in sent.items()}
+    return [{"address": address, "state": "unreachable" if why else states[address], "problem": why} for address, why in problems.items()]
 
 
 def _row(node: str, reports: list[Report]) -> tuple[str, ...]:

@@ -1,0 +1,85 @@
+"""Publish and subscribe over fakeredis, which has no sockets, and executes a command before the call that sends it returns."""
+
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+import redis
+
+from redpaxos.transport.base import (
+    MAX_PAYLOAD_BYTES,
+    Deliver,
+    PayloadTooLargeError,
+    ServerStats,
+    TransportClosedError,
+    TransportDownError,
+    TransportStats,
+)
+from redpaxos.transport.channel_names import encode_name
+from redpaxos.transport.redis.address import Address
+from redpaxos.transport.redis.login import connect
+from redpaxos.transport.redis.subscriptions import Subscriptions
+
+_READ_SECONDS = 0.02
+
+
+class FakeRedisTransport:
+    """A transport over one FakeServer, with a thread that delivers."""
+
+    def __init__(self, address: Address) -> None:
+        self._publishing, self._listening = connect(address), connect(address)
+        self._subscriptions = Subscriptions(MAX_PAYLOAD_BYTES)
+        self._lock = threading.Lock()
+        self._thread = threading.Thread(target=self._run, name="transport fakeredis", daemon=True)
+        self._thread.start()
+
+    def subscribe(self, channel: str, deliver: Deliver) -> None:
+        """Deliver every payload of a channel or, with a final `*`, of a prefix; see the port."""
+        with self._sending():
+            self._listening.send_packed_command([self._subscriptions.add(channel, deliver).command])
+
+    def publish(self, channel: str, payload: bytes) -> None:
+        """Publish a payload; see the port."""
+        self.publish_together(((channel, payload),))
+
+    def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
+        """Publish the payloads one after the other; see the port."""
+        with self._sending():
+            for channel, payload in frames:
+                if len(payload) <= MAX_PAYLOAD_BYTES:
+                    self._publishing.send_command("PUBLISH", encode_name(channel), payload)
+                    self._publishing.read_response()
+        if (size := max((len(payload) for _, payload in frames), default=0)) > MAX_PAYLOAD_BYTES:
+            raise PayloadTooLargeError(f"a payload of {size} bytes is over the limit of {MAX_PAYLOAD_BYTES}")
+
+    def stats(self) -> TransportStats:
+        """Return the counters as they are now."""
+        return TransportStats((ServerStats("fakeredis", "", 0),), 0, 0, self._subscriptions.oversize)
+
+    def close(self) -> None:
+        """End the thread and both connections; see the port."""
+        self._subscriptions.is_stopped = True
+        if threading.current_thread() is not self._thread:
+            self._thread.join()
+
+    @contextmanager
+    def _sending(self) -> Iterator[None]:
+        with self._lock:
+            if self._subscriptions.is_stopped:
+                raise TransportClosedError("the transport to fakeredis is closed")
+            try:
+                yield
+            except redis.RedisError as error:
+                raise TransportDownError(f"no connection to fakeredis: {error}") from error
+
+    def _run(self) -> None:
+        while not self._subscriptions.is_stopped:
+            try:
+                if self._listening.can_read(_READ_SECONDS):
+                    self._subscriptions.dispatch(0, self._listening.read_response(disconnect_on_error=False))
+            except redis.ConnectionError:  # A test has switched the server off, which keeps its subscriptions.
+                time.sleep(_READ_SECONDS)
+        with self._lock:
+            self._publishing.disconnect()
+            self._listening.disconnect()

@@ -1,0 +1,83 @@
+"""Replace hiredis and poll() where they are missing. hiredis is optional, eventlet takes poll() away, and Windows has none."""
+
+import select
+from typing import Any
+
+READABLE: int = getattr(select, "POLLIN", 1)
+WRITABLE: int = getattr(select, "POLLOUT", 4)
+
+
+def make_poller() -> Any:
+    """Return select.poll(), or its replacement."""
+    return select.poll() if hasattr(select, "poll") else SelectPoller()
+
+
+def make_parser() -> Any:
+    """Return a hiredis.Reader, or its replacement."""
+    try:
+        import hiredis
+    except ModuleNotFoundError:
+        return PlainParser()
+    return hiredis.Reader(protocolError=ValueError)
+
+
+class SelectPoller:
+    """Waits for files as select.poll() does, through select()."""
+
+    def __init__(self) -> None:
+        self._reading: list[int] = []
+        self._writing: list[int] = []
+
+    def register(self, descriptor: int, events: int) -> None:
+        """Wait for a file to be readable and, if the events say so, writable."""
+        self._reading.append(descriptor)
+        if events & WRITABLE:
+            self._writing.append(descriptor)
+
+    def poll(self, milliseconds: float) -> list[tuple[int, int]]:
+        """Return the files that are ready, each with its event."""
+        readable, writable, _ = select.select(self._reading, self._writing, [], milliseconds / 1000)
+        return [(each, READABLE) for each in readable] + [(each, WRITABLE) for each in writable]
+
+
+class PlainParser:
+    """Parses the replies of RESP2 that a subscriber gets, as hiredis.Reader does."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def feed(self, chunk: bytearray, start: int, size: int) -> None:
+        """Add received bytes."""
+        self._buffer += chunk[start : start + size]
+
+    def gets(self) -> Any:
+        """Return the next reply, or False if it is not whole yet. An error is text. Raises ValueError for what is not RESP."""
+        try:
+            reply, end = self._parse(0)
+        except EOFError:
+            return False
+        del self._buffer[:end]
+        return reply
+
+    def _parse(self, start: int) -> tuple[Any, int]:
+        """Return the reply that begins here, and where it ends."""
+        buffer = self._buffer
+        line_end = buffer.find(b"\r\n", start)
+        if line_end < 0:
+            raise EOFError
+        kind, line, end = bytes(buffer[start : start + 1]), buffer[start + 1 : line_end], line_end + 2
+        if kind == b"$" and (size := int(line)) >= 0:
+            if len(buffer) < end + size + 2:
+                raise EOFError
+            return bytes(buffer[end : end + size]), end + size + 2
+        if kind == b"*":
+            items = []
+            for _ in range(int(line)):
+                item, end = self._parse(end)
+                items.append(item)
+            return items, end
+        if kind == b":":
+            return int(line), end
+        if kind in (b"-", b"+"):
+            return line.decode(errors="replace"), end
+        raise ValueError(f"a reply begins with {kind!r}")

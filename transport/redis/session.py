@@ -1,0 +1,98 @@
+"""Subscribe and send heartbeats over one link, from connecting to the first error.
+
+A session requests every subscription and, last, the transport's private heartbeat channel. Once that one is confirmed, all others are in
+force, and publishing opens. From then on heartbeats go through the server and back, and a missing echo ends the session.
+"""
+
+import secrets
+import time
+from collections import deque
+from typing import Any
+
+from redpaxos.transport.channel_names import HEARTBEAT_PREFIX
+from redpaxos.transport.redis.explanations import explain_reply
+from redpaxos.transport.redis.heartbeat import Heartbeat
+from redpaxos.transport.redis.link import PUBLISH, Link
+from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, make_subscription
+
+SERVER_CHANGED = make_subscription(HEARTBEAT_PREFIX + "moved")
+"""Here a transport tells all others on its server that new connections reach another server."""
+
+
+class Session:
+    """One session. A dialer makes it, and the polling thread calls its methods, under the transport's lock."""
+
+    def __init__(self, server: int, link: Link, heartbeat_channel: Subscription) -> None:
+        self.server = server  # Its place in the user's list.
+        self.link = link
+        self.beat = secrets.token_bytes(8)  # The payload of its heartbeats, which tells them from those that anyone else publishes.
+        self.answers: dict[Subscription, str | None] = {}  # Empty if confirmed, else the server's refusal; None until it answers.
+        self.is_ready = False
+        self.is_idle = True  # Whether no socket has made progress since the last call of maintain().
+        self.has_moved = False  # Set by the dialer when the address leads to another server.
+        self.echo_count = 0
+        self.sent_count = 0
+        self._sent_counts = deque([0], maxlen=3)  # The same at the last heartbeats.
+        self._heartbeat_channel = heartbeat_channel
+        self._heartbeat: Heartbeat | None = None  # None before the first request.
+        self._unanswered: deque[Subscription] = deque()  # In the order in which the server will answer.
+
+    @property
+    def recent_count(self) -> int:
+        """How many payloads were published in the last second or so."""
+        return self.sent_count - self._sent_counts[0]
+
+    def maintain(self, subscriptions: Subscriptions, now: float) -> str:
+        """Request new subscriptions, and send or check the heartbeat. Returns why the session is over, or an empty string."""
+        heartbeat = self._heartbeat = self._heartbeat or Heartbeat(time.monotonic())
+        if new := [each for each in (*subscriptions.by_key.values(), SERVER_CHANGED, self._heartbeat_channel) if each not in self.answers]:
+            self.answers.update(dict.fromkeys(new))
+            self._unanswered += new
+            self.link.listening.send(b"".join(each.command for each in new))
+        if self.has_moved:
+            self.signal(SERVER_CHANGED)
+            return "it now leads to another server"
+        is_idle, self.is_idle = self.is_idle, True
+        if heartbeat.is_lost(now, idle=is_idle):
+            return "no heartbeat came back"
+        if heartbeat.is_due(now):
+            self.signal(self._heartbeat_channel)
+            heartbeat.sent(time.monotonic())
+            self._sent_counts.append(self.sent_count)
+        return self._refusal() or self.link.listening.problem or self.link.publishing.problem
+
+    def seconds_to_next(self, now: float) -> float:
+        """Return when maintain() is due."""
+        return self._heartbeat.seconds_to_next(now) if self._heartbeat else 0.0
+
+    def signal(self, channel: Subscription) -> None:
+        """Publish the heartbeat's payload on a channel."""
+        self.link.publishing.send(PUBLISH % (len(channel.key), channel.key, len(self.beat), self.beat))
+
+    def note_echo(self) -> None:
+        """Note that a heartbeat has come back."""
+        if self._heartbeat:
+            self._heartbeat.heard()
+        self.echo_count += 1
+
+    def note_answer(self, subscriptions: Subscriptions, reply: Any) -> None:
+        """Note that the server has confirmed or refused the oldest request."""
+        subscription = self._unanswered.popleft() if self._unanswered else self._heartbeat_channel
+        refusal = self.answers[subscription] = "" if type(reply) is list else explain_reply(str(reply))
+        if refusal or subscription is SERVER_CHANGED:
+            return
+        if subscription is not self._heartbeat_channel:
+            subscriptions.gaps += self.server in subscription.confirmed_by
+            subscription.confirmed_by.add(self.server)
+        elif self._heartbeat:
+            self._heartbeat.heard()
+            self.is_ready = True
+
+    def _refusal(self) -> str:
+        """Return a refusal that subscribe() cannot raise. The next session makes the request again."""
+        if refusal := self.answers[self._heartbeat_channel]:
+            return f"the server refuses the heartbeat channels {HEARTBEAT_PREFIX}*: {refusal}"
+        for subscription, refusal in self.answers.items():
+            if refusal and subscription.has_returned:
+                return f"the server refuses the subscription to {subscription.name!r}: {refusal}"
+        return ""

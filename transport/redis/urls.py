@@ -1,0 +1,140 @@
+"""Turn the URLs and clients that a user gives into addresses, and say what is wrong with them.
+
+redis-py knows credentials, TLS and Unix sockets. Its errors may quote a part of a password, so their text and traceback go no further.
+"""
+
+import re
+from dataclasses import replace
+from urllib.parse import SplitResult, unquote, urlsplit
+
+import redis
+from redis.connection import ConnectionPool
+
+from redpaxos.transport.base import TransportUrlError
+from redpaxos.transport.redis.address import Address, addresses_of_client, make_address
+
+# Each scheme of Sentinel, with that of its connections.
+_SENTINEL_SCHEMES = {"sentinel": "redis", "sentinels": "rediss"}
+_SCHEMES = ("redis", "rediss", "unix", *_SENTINEL_SCHEMES)
+_SENTINEL_PORT = 26379
+# A space alone does not end a URL, because a password or a path may have one.
+_BETWEEN_URLS = re.compile(rf"(?<![\s,;])\s+(?=(?:{'|'.join(_SCHEMES)})://)")
+_SEVERAL = "give several servers as whole URLs with only spaces between them"
+_ESCAPES = "in a user name or password write %23 for #, %2F for /, %3F for ?, %5B for [ and %5D for ]"
+_HOST = re.compile(r"([\w.-]*|\[[\w.:]*\])(:\d{1,5})?")
+_OPTION = re.compile(r"(?:unexpected keyword argument|Invalid value for) '(\w+)'")
+
+
+def find_addresses(servers: object) -> list[Address]:
+    """Return the addresses of URLs and clients, or of a list of them. Raises TransportUrlError if one could never be used."""
+    addresses: list[Address] = []
+    for server in servers if isinstance(servers, list | tuple) else [servers]:
+        addresses += map(parse_url, _BETWEEN_URLS.split(server.strip())) if isinstance(server, str) else addresses_of_client(server)
+    names = [address.name for address in addresses]
+    if not names:
+        raise TransportUrlError("the list of servers is empty: give a URL such as redis://localhost:6379")
+    if len(names) > 1 and any(address.is_fake for address in addresses):
+        raise TransportUrlError("cannot use fakeredis together with other servers")
+    if twice := [name for name in names if names.count(name) > 1]:
+        raise TransportUrlError(f"the server {twice[0]} is named twice; pub/sub is the same in all its databases")
+    return addresses
+
+
+def parse_url(url: str) -> Address:
+    """Return the address of one URL. Raises TransportUrlError if it could never be used."""
+    problem = _address_problem(url)
+    if not problem:
+        parts = _split(url)
+        try:
+            if parts.scheme in _SENTINEL_SCHEMES:
+                return _behind_sentinels(parts)
+            pool = ConnectionPool.from_url(url)
+            return make_address(pool.connection_class, pool.connection_kwargs)
+        except (ValueError, TypeError, redis.RedisError) as error:
+            problem = _option_problem(parts, str(error))
+    raise TransportUrlError(f"cannot use {_without_secrets(url)}: {problem}")
+
+
+def _behind_sentinels(parts: SplitResult) -> Address:
+    """Return the address of a service. Its Sentinels have the same options, but credentials of their own."""
+    login, at, _ = parts.netloc.rpartition("@")
+    pool = ConnectionPool.from_url(f"{_SENTINEL_SCHEMES[parts.scheme]}://{login}{at}primary?{parts.query}")
+    settings = dict(pool.connection_kwargs)
+    credentials = {name: settings.pop(f"sentinel_{name}", None) for name in ("username", "password")}
+    sentinel = make_address(pool.connection_class, settings | credentials)
+    sentinels = tuple(sentinel.at(host, port or _SENTINEL_PORT) for host, port in _hosts(parts))
+    return replace(make_address(pool.connection_class, settings), sentinels=sentinels, service=unquote(parts.path.strip("/")))
+
+
+def _split(url: str) -> SplitResult:
+    """Return the parts of a URL. urlsplit() alone may refuse a list of hosts with an IPv6 address."""
+    found = re.fullmatch(r"(sentinels?://(?:[^/?#]*@)?)([^/?#]*)(.*)", url)
+    if found is None:
+        return urlsplit(url)
+    parts = urlsplit(found[1] + found[3])
+    return parts._replace(netloc=parts.netloc + found[2])
+
+
+def _hosts(parts: SplitResult) -> list[tuple[str, int | None]]:
+    """Return the hosts and ports of a URL. Raises ValueError if a port is invalid."""
+    hosts = [urlsplit(f"//{host}") for host in parts.netloc.rpartition("@")[2].split(",")]
+    return [(host.hostname or "", host.port) for host in hosts]
+
+
+def _address_problem(url: str) -> str:
+    """Return what is wrong with a URL up to its options, or an empty string."""
+    scheme = url.partition("://")[0].lower()
+    if scheme not in _SCHEMES:
+        return "expected redis://, rediss://, unix://, sentinel:// or sentinels:// and a server, such as redis://localhost:6379"
+    if re.search(r"[\s,;]\w+://", url):
+        return _SEVERAL
+    try:
+        parts = _split(url)
+        hosts = [host for host, _ in _hosts(parts)]
+    except ValueError:
+        return f"expected HOST:PORT or :PASSWORD@HOST:PORT after {scheme}://; {_ESCAPES}"
+    if _has_cut_password(parts):
+        return _ESCAPES
+    if scheme == "unix":
+        return "" if parts.path else "it has no path of a socket"
+    path = parts.path.strip("/")
+    if scheme in _SENTINEL_SCHEMES:
+        is_whole = all(hosts) and path and "/" not in path and " " not in "".join([*hosts, path])
+        return "" if is_whole else f"expected {scheme}://HOST:PORT,HOST:PORT/SERVICE, with the addresses of the Sentinels"
+    if len(hosts) > 1 or " " in hosts[0] + path:
+        return _SEVERAL
+    return f"{path!r} is not the number of a database" if path and not path.isdigit() else ""
+
+
+def _has_cut_password(parts: SplitResult) -> bool:
+    """Return whether a character of the password seems to have ended the part of the URL that holds it."""
+    flags = [option for option in parts.query.split("&") if "=" not in option]
+    rest = [parts.fragment, *flags, "" if parts.scheme == "unix" else parts.path]
+    return "@" in "".join(rest) or bool(parts.fragment and "password=" in parts.query)
+
+
+def _option_problem(parts: SplitResult, reason: str) -> str:
+    """Return what is wrong with the options of a URL, for which redis-py gives this reason."""
+    if "@" in parts.query:
+        return f"its options are invalid; {_ESCAPES}"
+    option = _OPTION.search(reason)
+    if option is None:
+        return reason.rstrip(".")
+    if reason.startswith("Invalid"):
+        return f"the value of {option[1]} is invalid"
+    if option[1] in ("sentinel_username", "sentinel_password"):
+        return f"option {option[1]} needs sentinel://"
+    if option[1].startswith("ssl") and parts.scheme not in ("rediss", "sentinels"):
+        return f"option {option[1]} needs {'sentinels' if parts.scheme == 'sentinel' else 'rediss'}://"
+    if f"&{option[1]}=" in parts.query.partition("password=")[2]:
+        return "an option after the password is unknown; in a password write %26 for &"
+    return f"unknown option {option[1]}"
+
+
+def _without_secrets(url: str) -> str:
+    """Return the beginning of a URL, with the host only where it cannot be a part of a password."""
+    scheme, separator, rest = url.partition("://") if re.match(r"[\w+]*://", url) else ("", "", url)
+    address, _, options = rest.partition("?")
+    host = address.rpartition("@")[2].partition("/")[0]
+    shown = host if all(map(_HOST.fullmatch, host.split(","))) and "@" not in options else "…"
+    return f"{scheme}{separator}{shown}" if url else "an empty URL"
