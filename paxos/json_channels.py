@@ -208,6 +208,6 @@ class JsonAnnouncer:
         if isinstance(message, Elected):
             self._ballot = message.ballot
             return NOTHING
-        if message.ballot != self._ballot:
+        if message.ballot != self._ballot or not message.entries:
             return NOTHING
         return Effects(announce=tuple(chosen(self.group, entry) for entry in message.entries))

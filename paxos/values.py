@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain
+from operator import attrgetter
 from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
@@ -122,8 +123,12 @@ _HEADER_BYTES = 24
 _BODY_BYTES = 4
 
 
-def merge_operations(actions: Iterable[Operations | Other]) -> Iterator[Operations | Other]:
+def merge_operations(actions: Sequence[Operations | Other]) -> tuple[Operations | Other, ...]:
     """Return the same actions, with consecutive operations of a session merged."""
+    return tuple(_merged(actions) if len(actions) > 1 else actions)
+
+
+def _merged(actions: Iterable[Operations | Other]) -> Iterator[Operations | Other]:
     row: list[Operations] = []
     end_number = count = 0
     for action in actions:
@@ -138,7 +143,7 @@ def merge_operations(actions: Iterable[Operations | Other]) -> Iterator[Operatio
             yield from _merge(row)
             row, count = [], len(action.bodies)
         row.append(action)
-        end_number = action.end_number
+        end_number = action.number + len(action.bodies)
     yield from _merge(row)
 
 
@@ -147,7 +152,7 @@ def _merge(row: list[Operations]) -> Iterable[Operations]:
     if len(row) < 2:
         return row
     first, last = row[0], row[-1]
-    bodies = tuple(chain.from_iterable(operations.bodies for operations in row))
+    bodies = tuple(chain.from_iterable(map(attrgetter("bodies"), row)))
     return (Operations(first.session, first.number, last.first_unanswered, first.machine, bodies),)
 
 

@@ -9,6 +9,7 @@ may be executed in any order. Ongaro, "Consensus: Bridging Theory and Practice",
 
 from collections import deque
 from collections.abc import Hashable, Iterator
+from operator import attrgetter
 from typing import assert_never
 
 from redpaxos.paxos.client.operation import OUTCOMES, OperationOutcome, OperationOutcomeKind, PendingOperation
@@ -174,26 +175,24 @@ class ClientSession:
         if not batch:
             return NOTHING
         self._sent = True
-        first_unanswered = next(iter(self._unanswered))
+        self._forget_attempts()
         sends: list[Send] = []
-        part: list[Operations] = []
-        size = 0
-        for pending in batch:
-            if part and size + len(pending.body) > self._settings.call_bytes:
-                sends.append(self._attempt(leader, part))
-                part, size = [], 0
+        begin = size = 0
+        for place, pending in enumerate(batch):
+            if place > begin and size + len(pending.body) > self._settings.call_bytes:
+                sends.append(self._attempt(leader, batch[begin:place]))
+                begin, size = place, 0
             pending.open_count += 1
             pending.resend_round = self._resend_round
-            part.append(Operations(self._session, pending.number, first_unanswered, pending.machine, (pending.body,)))
             size += len(pending.body)
-        sends.append(self._attempt(leader, part))
-        return Effects(send=tuple(sends)) + self._keep_resending()
+        sends.append(self._attempt(leader, batch[begin:]))
+        return Effects(send=tuple(sends), timers=self._keep_resending().timers)
 
-    def _attempt(self, leader: ProposerId, operations: list[Operations]) -> Send:
-        attempt = next(self._numbers)
-        self._forget_attempts()
-        self._attempts[attempt] = tuple(operation.number for operation in operations)
-        return Send(leader.node, Call(tuple(merge_operations(operations)), attempt, leader.incarnation))
+    def _attempt(self, leader: ProposerId, part: list[PendingOperation]) -> Send:
+        attempt, first_unanswered = next(self._numbers), next(iter(self._unanswered))
+        self._attempts[attempt] = tuple(map(attrgetter("number"), part))
+        operations = [Operations(self._session, one.number, first_unanswered, one.machine, (one.body,)) for one in part]
+        return Send(leader.node, Call(merge_operations(operations), attempt, leader.incarnation))
 
     def _forget_attempts(self) -> None:
         """Drop attempts whose operations have all ended. Later attempts have a last number that is at least as high."""

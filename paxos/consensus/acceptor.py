@@ -36,6 +36,7 @@ class Acceptor:
         state = store_reader.acceptor_state(group)
         self.group = group
         self._node = node
+        self._is_decree = is_decree(group)
         # Never decreases, and is at least the ballot of every vote.
         self.promised = state.promised
         # Every slot below is chosen. Its vote is rarely needed, and is read from the store.
@@ -43,7 +44,7 @@ class Acceptor:
         # The latest vote of each slot, except for those that are read from the store. A vote's ballot never decreases.
         self.votes = {vote.slot: Vote(vote.slot, vote.ballot, vote.value) for vote in state.votes}
         # Every slot below is chosen, and its vote is dropped.
-        self.truncated_end = 0 if is_decree(group) else store_reader.truncated(group)
+        self.truncated_end = 0 if self._is_decree else store_reader.truncated(group)
         # Slots whose vote this acceptor did not cast. It got the vote from other members when it replaced a lost one.
         self._inherited = {vote.slot for vote in state.votes if vote.inherited}
         # Slots below chosen_through whose latest vote an earlier cycle has written, so that it can be read from the store.
@@ -94,7 +95,7 @@ class Acceptor:
         if message.slot < self.truncated_end:
             # The proposal is late. A vote for it would be on this disk, while other acceptors have dropped theirs.
             return self._refer_to_learner(source)
-        digest = value_digest(message.value) if is_decree(self.group) else 0
+        digest = value_digest(message.value) if self._is_decree else 0
         accepted = Send(source, Accepted(message.ballot, message.slot, message.slot, digest))
         vote = Vote(message.slot, message.ballot, message.value)
         known = self.votes.get(message.slot)
@@ -108,7 +109,7 @@ class Acceptor:
         self._stored_slots.discard(message.slot)
         self.chosen_through = max(self.chosen_through, message.chosen_through)
         # The one vote of a decree also records the promise.
-        promised = () if is_decree(self.group) else promise
+        promised = () if self._is_decree else promise
         return Effects(persist=(*promised, Voted(self.group, vote.slot, vote.ballot, vote.value)), send=(accepted,))
 
     def _send_votes(self, source: str, message: AskVotes) -> Effects:

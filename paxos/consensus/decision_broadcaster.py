@@ -6,6 +6,7 @@ them together. Three kinds of decision never wait: large values, decrees, and sl
 message does no harm, since learners that are behind ask. Lamport, "Paxos Made Simple", section 2.3; ladder 2 in docs/protocol.md.
 """
 
+from functools import partial
 from typing import assert_never, get_args
 
 from redpaxos.paxos.ballot import ZERO, Ballot
@@ -33,7 +34,7 @@ class DecisionBroadcaster:
         # The ballot that this node last led with. What was decided at it stays decided.
         self._ballot: Ballot = ZERO
         # Decisions at this ballot that were not sent yet.
-        self._unsent: list[Chosen] = []
+        self._unsent: list[Decided] = []
         self._is_timer_running = False
         # Decisions below this slot are sent at once, because a fresh read on another node waits for them.
         self._awaited_end = 0
@@ -45,7 +46,7 @@ class DecisionBroadcaster:
         match message:
             case Chosen():
                 if message.ballot == self._ballot:
-                    self._unsent.append(message)
+                    self._unsent.append(Decided(message.ballot, message.slot, message.value))
                 return NOTHING
             case Elected():
                 self._ballot = message.ballot
@@ -68,13 +69,15 @@ class DecisionBroadcaster:
         """Send the decisions that wait, or start the timer that will."""
         if not self._unsent:
             return NOTHING
-        is_urgent = any(decision.slot < self._awaited_end or len(decision.value) > SLOW_VALUE_BYTES for decision in self._unsent)
-        if is_urgent or self._now >= self._next_broadcast_at or not self._may_wait:
+        if self._now >= self._next_broadcast_at or not self._may_wait or any(map(self._is_urgent, self._unsent)):
             return self._broadcast()
         if self._is_timer_running:
             return NOTHING
         self._is_timer_running = True
         return Effects(timers=(StartTimer(BROADCAST, self._settings.tell_seconds),))
+
+    def _is_urgent(self, decision: Decided) -> bool:
+        return decision.slot < self._awaited_end or len(decision.value) > SLOW_VALUE_BYTES
 
     def _expired(self, message: Expired) -> Effects:
         if message.timer == BROADCAST:
@@ -88,7 +91,7 @@ class DecisionBroadcaster:
     def _broadcast(self) -> Effects:
         if not self._unsent:
             return NOTHING
-        sends = tuple(Send(LEARNERS, Decided(decision.ballot, decision.slot, decision.value)) for decision in self._unsent)
+        sends = tuple(map(partial(Send, LEARNERS), self._unsent))
         self._unsent = []
         self._next_broadcast_at = self._now + round(self._settings.tell_seconds * 1000)
         timers = (CancelTimer(BROADCAST),) if self._is_timer_running else ()

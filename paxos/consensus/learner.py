@@ -8,6 +8,8 @@ section 2.3 (the distinguished learner); ladders 2 and 4 in docs/protocol.md.
 
 from typing import assert_never, get_args
 
+from msgspec import Struct
+
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, StartTimer, sending
@@ -27,18 +29,16 @@ NEXT_PAGE = "next-page"
 _HORIZON_SLOTS = 4096
 
 
-class _Tally:
+class _Tally(Struct):
     """What is known of one slot that is not learned yet."""
 
-    __slots__ = ("decided", "values", "voters")
-
-    def __init__(self) -> None:
-        # At most one value for each ballot, because a proposer proposes only one at it.
-        self.values: dict[Ballot, bytes] = {}
-        # The acceptors that voted at each ballot.
-        self.voters: dict[Ballot, set[str]] = {}
-        # Ballots at which the value was chosen, as their owners say.
-        self.decided: set[Ballot] = set()
+    # At most one value for each ballot, because a proposer proposes only one at it.
+    values: dict[Ballot, bytes] = {}
+    # The acceptors that voted at each ballot.
+    voters: dict[Ballot, set[str]] = {}
+    # Ballots at which a quorum of them voted, and those at which the value was chosen as their owners say.
+    won: set[Ballot] = set()
+    decided: set[Ballot] = set()
 
 
 class Learner:
@@ -114,6 +114,7 @@ class Learner:
             for ballot in [ballot for ballot in tally.values if ballot < message.ballot]:
                 self._noted_bytes -= len(tally.values.pop(ballot))
             tally.voters.pop(message.ballot, None)
+            tally.won.discard(message.ballot)
         self._note_value(message.slot, message.ballot, message.value, is_own=True)
         return NOTHING
 
@@ -126,7 +127,8 @@ class Learner:
         last_slot = min(message.last_slot, self.next_slot + _HORIZON_SLOTS)
         for slot in range(max(message.first_slot, self.next_slot), last_slot + 1):
             self._note_vote(slot, message.ballot, source)
-        return self._deliver_chosen() + self._wait_if_behind()
+        chosen = self._deliver_chosen()
+        return chosen if self.next_slot >= self.known_end else chosen + self._wait_if_behind()
 
     def _is_for_own_proposal(self, message: Accepted) -> bool:
         """Return whether the vote is for this node's own proposal. Raise OldCopyError if it is for another value at the same ballot."""
@@ -148,7 +150,9 @@ class Learner:
         self._note_value(message.slot, message.ballot, message.value)
         if (tally := self._tallies.get(message.slot)) is not None and tally.values.get(message.ballot, message.value) == message.value:
             tally.decided.add(message.ballot)
-        return self._deliver_chosen() + self._note_chosen_end(source, message.slot + 1)
+        chosen = self._deliver_chosen()
+        is_behind = self.next_slot < max(self.known_end, message.slot + 1)
+        return chosen + self._note_chosen_end(source, message.slot + 1) if is_behind else chosen
 
     def _votes_page(self, source: str, message: VotesPage) -> Effects:
         if source not in self._quorum.members:
@@ -177,15 +181,20 @@ class Learner:
         return self._tallies[vote.slot].values.get(vote.ballot, vote.value) == vote.value
 
     def _note_vote(self, slot: int, ballot: Ballot, acceptor: str) -> None:
-        voters = self._tallies.setdefault(slot, _Tally()).voters.setdefault(ballot, set())
+        tally = self._tallies.setdefault(slot, _Tally())
+        voters = tally.voters.setdefault(ballot, set())
         voters.add(acceptor)
         if self._quorum.accepted(voters):
+            tally.won.add(ballot)
             self.known_end = max(self.known_end, slot + 1)
 
     def _deliver_chosen(self) -> Effects:
         """Send Chosen for each next slot whose value is known to be chosen."""
         chosen = []
-        while (tally := self._tallies.get(self.next_slot)) is not None and (ballot := self._winner(tally)) is not None:
+        while (tally := self._tallies.get(self.next_slot)) is not None and (won := tally.values.keys() & (tally.won | tally.decided)):
+            if len(won) > 1 and len({tally.values[ballot] for ballot in won}) > 1:
+                raise InvariantViolation(f"{self.group}: two values chosen for slot {self.next_slot} at {sorted(won)}")
+            ballot = max(won)
             chosen.append(Chosen(self.next_slot, ballot, tally.values[ballot]))
             self._advance()
         return Effects(send_local=tuple(chosen)) if chosen else NOTHING
@@ -201,15 +210,6 @@ class Learner:
         for slot in [slot for slot in self._tallies if slot < end_slot]:
             self._noted_bytes -= sum(map(len, self._tallies.pop(slot).values.values()))
         self.next_slot = end_slot
-
-    def _winner(self, tally: _Tally) -> Ballot | None:
-        """Return the highest ballot at which a value is chosen and known here, or None."""
-        won = [ballot for ballot in tally.values if ballot in tally.decided or self._quorum.accepted(tally.voters.get(ballot, ()))]
-        if len(won) < 2:
-            return won[0] if won else None
-        if len({tally.values[ballot] for ballot in won}) > 1:
-            raise InvariantViolation(f"{self.group}: two values chosen for slot {self.next_slot} at {sorted(won)}")
-        return max(won)
 
     # ---- catch-up ----------------------------------------------------------------------------------------------------------------
 

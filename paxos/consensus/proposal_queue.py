@@ -14,12 +14,12 @@ from redpaxos.paxos.values import Action, Command, Operations, split_operations
 class ProposalQueue:
     """The actions that one group's proposer has yet to propose."""
 
-    __slots__ = ("_actions", "_batch_bytes", "_is_decree", "_piggybacked", "_proposed", "size_bytes")
+    __slots__ = ("_batch_bytes", "_is_decree", "_piggybacked", "_proposed", "actions", "size_bytes")
 
     def __init__(self, batch_bytes: int, *, is_decree: bool) -> None:
         self._batch_bytes = batch_bytes
         self._is_decree = is_decree
-        self._actions: deque[Action] = deque()
+        self.actions: deque[Action] = deque()
         # Roughly the bytes that all waiting actions would take in a batch.
         self.size_bytes = 0
         # Actions that go along with the next batch, but do not cause one.
@@ -28,17 +28,19 @@ class ProposalQueue:
         self._proposed: dict[Action, None] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._actions)
+        return bool(self.actions)
 
     def add(self, actions: Collection[Action]) -> None:
         """Queue the actions. Operations that are too large for a batch are split."""
-        pieces = [
-            piece
-            for action in actions
-            for piece in (split_operations(action, self._batch_bytes) if isinstance(action, Operations) else (action,))
-        ]
-        self._actions.extend(pieces)
-        self.size_bytes += sum(map(action_size, pieces))
+        for action in actions:
+            size = action_size(action)
+            if size > self._batch_bytes and isinstance(action, Operations):
+                pieces = split_operations(action, self._batch_bytes)
+                self.actions.extend(pieces)
+                self.size_bytes += sum(map(action_size, pieces))
+            else:
+                self.actions.append(action)
+                self.size_bytes += size
 
     def piggyback(self, action: Action) -> None:
         """Add an action to the next batch, whenever there is one. It is too small to count."""
@@ -49,7 +51,7 @@ class ProposalQueue:
 
         Commands share a slot with no other actions, because the log keeps their slots for ever.
         """
-        actions, limit_bytes = self._actions, self._batch_bytes
+        actions, limit_bytes = self.actions, self._batch_bytes
         batch: list[Action] = []
         size = 0
         has_commands = bool(actions) and isinstance(actions[0], Command)
@@ -66,20 +68,20 @@ class ProposalQueue:
 
     def withdraw(self, wanted: Collection[Action]) -> tuple[Action, ...]:
         """Remove and return those of the actions that were never proposed."""
-        withdrawn = tuple(action for action in self._actions if action in wanted and action not in self._proposed)
+        withdrawn = tuple(action for action in self.actions if action in wanted and action not in self._proposed)
         gone = set(withdrawn)
-        self._keep([action for action in self._actions if action not in gone])
+        self._keep([action for action in self.actions if action not in gone])
         return withdrawn
 
     def step_down(self) -> tuple[Action, ...]:
         """Empty the log's queue and return its actions. A decree's proposed commands are queued again, before the others."""
         if not self._is_decree:
-            left = tuple(self._actions)
+            left = tuple(self.actions)
             self._keep(())
             self._piggybacked.clear()
             return left
-        again = [action for action in reversed(self._proposed) if action not in self._actions]
-        self._keep((*again, *self._actions))
+        again = [action for action in reversed(self._proposed) if action not in self.actions]
+        self._keep((*again, *self.actions))
         return ()
 
     def clear(self) -> None:
@@ -88,5 +90,5 @@ class ProposalQueue:
         self._proposed.clear()
 
     def _keep(self, actions: Iterable[Action]) -> None:
-        self._actions = deque(actions)
-        self.size_bytes = sum(map(action_size, self._actions))
+        self.actions = deque(actions)
+        self.size_bytes = sum(map(action_size, self.actions))

@@ -146,11 +146,11 @@ class Proposer:
         phase = self.phase
         if isinstance(phase, Preparing) and not self._is_decree:
             return self._repropose(phase)
-        if not isinstance(phase, Leading):
+        if not isinstance(phase, Leading) or not (self.queue.actions or phase.lost):
             return NOTHING
-        again = self._resend_accepts(phase, phase.continue_resend(self.next_slot))
+        again = self._resend_accepts(phase, phase.continue_resend(self.next_slot)) if phase.lost else ()
         proposed = []
-        while self._may_propose(phase):
+        while self.queue.actions and not phase.is_paused and phase.next_slot < self._end_slot and phase.has_room(self._settings):
             proposed.append(phase.propose_next(encode_batch(phase.ballot, self.queue.next_batch(), self.clock)))
         if not again and not proposed:
             return NOTHING
@@ -268,9 +268,6 @@ class Proposer:
         return effects
 
     # ---- phase 2 -----------------------------------------------------------------------------------------------------------------
-
-    def _may_propose(self, phase: Leading) -> bool:
-        return not phase.is_paused and bool(self.queue) and phase.next_slot < self._end_slot and phase.has_room(self._settings)
 
     def _chosen(self, message: Chosen) -> Effects:
         self._check_own_ballot(message.ballot)

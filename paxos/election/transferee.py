@@ -65,7 +65,7 @@ class Transferee:
                 return self._answer()
             case Chosen():
                 self._next_slot = message.slot + 1
-                return self._answer()
+                return NOTHING if self._requested_by == ZERO else self._answer()
             case TakeOver():
                 return sending_local(TakeLeadership(message.ballot)) if self._may_take_over(source, message.ballot) else NOTHING
             case Heartbeat():

@@ -9,7 +9,7 @@ import inspect
 import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import groupby
+from itertools import groupby, repeat
 
 import msgspec
 from msgspec import Struct
@@ -144,7 +144,8 @@ class Executor:
                 case Operations():
                     # A session that has ended has no client to reply to.
                     if (session := self.sessions.enter(action, is_late=not is_current)) is not None:
-                        self._execute_operations(session, action, replies)
+                        execute = self._execute_new if action.number >= session.end_number else self._execute_repeated
+                        replies += zip(repeat(session.client), execute(session, action))
                 case OpenSession() if len(self.sessions) < SESSION_COUNT:
                     # A client without a reply asks again, and the leader then tells it that there is no room.
                     replies.append((action.client, Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",))))
@@ -158,7 +159,9 @@ class Executor:
                     self._check_majority_digest(slot, action, is_replay=is_replay)
                 case _:
                     continue
-        self._add_to_digest(replies)
+        for client, result in replies:
+            # One by one, since all results together may be large.
+            self.digest = zlib.crc32(b"".join((client.encode(), *result.bodies)), self.digest)
         if wants_digest:
             self._store_digest(slot)
         self.end_slot = slot + 1
@@ -207,12 +210,8 @@ class Executor:
                 self.sessions.restore(session for piece in pieces for session in _sessions_decoder.decode(piece.body))
         _check_digests(head.digests, self.machines)
 
-    def _execute_operations(self, session: Session, run: Operations, replies: list[Reply]) -> None:
-        """Execute the operations that are new, and reply to all that the client has not settled."""
-        if run.number >= session.end_number:
-            replies += [(session.client, result) for result in self._carry_out(session, run)]
-            return
-        # Some of them may have been executed, so each one is checked, as long as the session lasts.
+    def _execute_repeated(self, session: Session, run: Operations) -> Iterator[Result]:
+        """Execute those of the operations that are new, while the session lasts. Yield the results that the client has not settled."""
         for place in range(len(run.bodies)):
             operation = run.part(place, place + 1)
             if operation.number < session.first_unanswered or self.sessions.find(run.session) is None:
@@ -223,10 +222,9 @@ class Executor:
                     # The client asks again, and is answered without the log.
                     continue
                 self._result_limit_bytes -= len(known.bodies[0])
-            results = self._carry_out(session, operation) if known is None else (known,)
-            replies += [(session.client, result) for result in results]
+            yield from self._execute_new(session, operation) if known is None else (known,)
 
-    def _carry_out(self, session: Session, run: Operations) -> list[Result]:
+    def _execute_new(self, session: Session, run: Operations) -> list[Result]:
         """Execute operations while the session has room for results, and refuse the rest for good; stop if the session ends."""
         self.change_count += 1
         if run.machine and run.machine not in self.machines and len(self._missing_machines) < _MISSING_COUNT:
@@ -265,11 +263,6 @@ class Executor:
         self.change_count += 1
         for machine in self._session_machines.values():
             machine.end_session(session)
-
-    def _add_to_digest(self, replies: list[Reply]) -> None:
-        for client, result in replies:
-            # One by one, since all results together may be large.
-            self.digest = zlib.crc32(b"".join((client.encode(), *result.bodies)), self.digest)
 
     def _store_digest(self, slot: int) -> None:
         """Store a digest of all results and of the state after this slot."""

@@ -137,11 +137,15 @@ class Replica:
         self.next_slot += 1
         self.next_revision += len(entries)
         # A decree has one command, so its id cannot be repeated.
-        new_ids = () if is_decree(self.group) else tuple((entry.id, entry.revision) for entry in entries if entry.id)
+        new_ids = () if not entries or is_decree(self.group) else tuple((entry.id, entry.revision) for entry in entries if entry.id)
         learned = Learned(self.group, message.slot, message.ballot, message.value, first_revision, len(entries), new_ids)
         digest, clock = self.executor.digest_after(message.slot), self.executor.sessions.clock
         executed = Executed(message.slot, message.ballot, entries, replies, digest, clock)
-        return Effects(persist=(learned,), send_local=(executed,)) + self._save_if_due(message.value)
+        effects = Effects(persist=(learned,), send_local=(executed,))
+        if not self.executor.machines:
+            return effects
+        self._count_executed(self.next_slot, message.value)
+        return effects if self._unsaved_bytes < max(self._settings.snapshot_bytes, self.saved_bytes) else effects + self.begin_saving()
 
     def flush(self) -> Effects:
         """End the cycle: the store is about to have all records."""
@@ -164,14 +168,6 @@ class Replica:
         return tuple(entries)
 
     # ---- snapshots ---------------------------------------------------------------------------------------------------------------
-
-    def _save_if_due(self, value: bytes) -> Effects:
-        if not self.executor.machines:
-            return NOTHING
-        self._count_executed(self.next_slot, value)
-        if self._unsaved_bytes < max(self._settings.snapshot_bytes, self.saved_bytes):
-            return NOTHING
-        return self.begin_saving()
 
     def _count_executed(self, end_slot: int, value: bytes) -> None:
         """Count what was executed before this slot, and record a position at regular distances."""

@@ -95,7 +95,8 @@ class CommandHandler:
             case Submit():
                 return self._submit(source, message)
             case Executed():
-                return self._executed(message)
+                self._next_slot = message.slot + 1
+                return self._executed(message) if self._requests else NOTHING
             case JsonRequest():
                 return self._json_request(message)
             case FindLeader():
@@ -242,7 +243,6 @@ class CommandHandler:
         return Effects(send=tuple(sends))
 
     def _executed(self, message: Executed) -> Effects:
-        self._next_slot = message.slot + 1
         sends: list[Send] = []
         for entry in message.entries:
             request = self._find(Command(entry.id, entry.value))

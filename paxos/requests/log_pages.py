@@ -46,7 +46,7 @@ class LogPageHandler:
         """Read a page, or send new entries to the clients that wait for them."""
         match message:
             case Executed():
-                return self._send_executed(message)
+                return self._send_executed(message) if message.entries else NOTHING
             case ReadLog() if message.first_revision >= self._end_revision:
                 return self._await_next(source, message)
             case ReadLog() | ReadSlots():
@@ -97,7 +97,7 @@ class LogPageHandler:
 
     def _send_executed(self, message: Executed) -> Effects:
         self._end_revision += len(message.entries)
-        if not message.entries or not self._waiting_reads:
+        if not self._waiting_reads:
             return NOTHING
         reads, self._waiting_reads = self._waiting_reads, {}
         return Effects(send=tuple(Send(name, self._page(read, message.entries)) for (name, _), read in reads.items()))

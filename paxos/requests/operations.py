@@ -59,14 +59,15 @@ class OperationHandler:
 
     def handle(self, source: str, message: OperationMessage) -> Effects:
         """Accept operations, and collect the results to send."""
-        if isinstance(message, Call) and self._extend_last(source, message):
+        if self._last is not None and isinstance(message, Call) and self._extend_last(source, message, *self._last):
             return NOTHING
         self._last = None
         match message:
             case Call():
                 return self._call(source, message)
             case Executed():
-                self._note_executed(message)
+                if self._in_flight:
+                    self._note_executed(message)
                 # What a successor got chosen, the successor answers once it has executed it. A client with an answer from this node might
                 # read at the successor too early, and not find its write.
                 if message.ballot <= self._ballot:
@@ -94,13 +95,13 @@ class OperationHandler:
         taken, self._new_actions, self._last = self._new_actions, [], None
         if self._ballot != ZERO:
             taken += self._leases.find_expired(self._now, self._proposer.clock)
-        effects = sending_local(Propose(tuple(merge_operations(taken)))) if taken else NOTHING
-        return effects + self._answer() if self._results else effects
-
-    def _answer(self) -> Effects:
-        results, self._results = self._results, {}
-        pages = [(client, page) for client, found in results.items() for page in _pages(found, self._context.settings.page_bytes)]
-        return Effects(send=tuple(Send(client, Results(page, self._executor.end_slot)) for client, page in pages))
+        if not (taken or self._results):
+            return NOTHING
+        sends: list[Send] = []
+        for client, results in self._results.items():
+            sends += [Send(client, Results(page, self._executor.end_slot)) for page in _pages(results, self._context.settings.page_bytes)]
+        self._results = {}
+        return Effects(send=tuple(sends), send_local=(Propose(merge_operations(taken)),) if taken else ())
 
     def _announce(self) -> Effects:
         """Tell the clients of open sessions that this node leads, so that they need not wait for a timeout."""
@@ -114,11 +115,11 @@ class OperationHandler:
             return sending(source, CallDeclined(message.attempt, "another node leads" if self.leader else "nobody leads", self.leader))
         return self._take(source, message)
 
-    def _extend_last(self, source: str, message: Call) -> bool:
+    def _extend_last(self, source: str, message: Call, client: str, last: Operations) -> bool:
         """Accept a single operation that directly follows the last one; the checks of that one hold for it as well."""
-        if self._last is None or len(message.actions) != 1 or message.incarnation != self._context.incarnation:
+        if len(message.actions) != 1 or message.incarnation != self._context.incarnation:
             return False
-        (client, last), (run,) = self._last, message.actions
+        (run,) = message.actions
         if client != source or not isinstance(run, Operations) or run.session != last.session or run.machine != last.machine:
             return False
         number, in_flight = run.number, self._in_flight[run.session]
@@ -171,7 +172,8 @@ class OperationHandler:
                     new_actions.append(OpenSession(client, nonce, min(expiry, _LONGEST_MILLISECONDS)))
                 case _:
                     assert_never(action)
-        return self._queue_for_proposer(source, message.attempt, new_actions) + sending_local(*keep_alives)
+        refusal = self._queue_for_proposer(source, message.attempt, new_actions)
+        return refusal + sending_local(*keep_alives) if keep_alives else refusal
 
     def _queue_for_proposer(self, source: str, attempt: int, new_actions: list[Action]) -> Effects:
         """Keep these actions for the proposer, unless too much waits for it."""

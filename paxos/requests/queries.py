@@ -119,7 +119,8 @@ class QueryHandler:
 
     def flush(self) -> Effects:
         """End the cycle: start one round, or send one request to the leader, for all new queries."""
-        effects = self._notify_watchers() + self._answer_late()
+        self._changed = self._changed and self._watchers.size_bytes > 0
+        effects = self._notify_watchers() + self._answer_late() if self._watchers.size_bytes else NOTHING
         if self._new_queries and self._round is None:
             effects += self._ask_for_next()
         if self._is_sweep_due:

@@ -43,7 +43,8 @@ class Watchers:
         # The oldest first.
         self._watchers: OrderedDict[Asker, Watcher] = OrderedDict()
         self._askers: dict[Waiter, Asker] = {}
-        self._size_bytes = 0
+        # 0 only if there are no watches.
+        self.size_bytes = 0
         # The clients whose watches a change may concern.
         self._affected: dict[Asker, None] = {}
         # This node's clock at the start of the cycle.
@@ -57,9 +58,9 @@ class Watchers:
         self._watchers[asker] = Watcher(registry, waiter, size_bytes, self.milliseconds)
         self._askers[waiter] = asker
         self._affected[asker] = None
-        self._size_bytes += size_bytes
+        self.size_bytes += size_bytes
         evicted: list[Asker] = []
-        while len(self._watchers) > _WATCHER_COUNT or self._size_bytes > self._limit_bytes:
+        while len(self._watchers) > _WATCHER_COUNT or self.size_bytes > self._limit_bytes:
             evicted.append(next(iter(self._watchers)))
             self.remove(evicted[-1])
         return evicted
@@ -67,7 +68,7 @@ class Watchers:
     def remove(self, asker: Asker) -> None:
         """Remove a watch, if it is there."""
         if (watcher := self._watchers.pop(asker, None)) is not None:
-            self._size_bytes -= watcher.size_bytes
+            self.size_bytes -= watcher.size_bytes
             self._affected.pop(asker, None)
             del self._askers[watcher.waiter]
             watcher.machine.dismiss(watcher.waiter)

@@ -103,5 +103,6 @@ LAZY = (Learned, KnownChosen)
 
 def in_order(records: Sequence[Record]) -> Sequence[Record]:
     """Return the records of one write in the order in which they apply. So a store may merge several writes."""
-    truncated = [record for record in records if isinstance(record, Truncated)]
-    return [*(record for record in records if not isinstance(record, Truncated)), *truncated] if truncated else records
+    if Truncated not in map(type, records):
+        return records
+    return sorted(records, key=lambda record: isinstance(record, Truncated))

@@ -89,7 +89,7 @@ MISTAKES = (
     Mistake(
         "a decree's proposer forgets what it proposed when it is refused",
         "paxos/consensus/proposal_queue.py",
-        "self._keep((*again, *self._actions))",
+        "self._keep((*again, *self.actions))",
         "pass",
         "progress: whoever waits is answered",
         DECREE + "test_a_value_refused_in_phase_two_is_proposed_again_after_the_back_off",

@@ -20,8 +20,8 @@ MISTAKES = (
     Mistake(
         "a learner adds up votes of different ballots",
         LEARNER,
-        "self._quorum.accepted(tally.voters.get(ballot, ()))]",
-        "self._quorum.accepted(set().union(*tally.voters.values()))]",
+        "(tally.won | tally.decided)",
+        "(set(tally.values) if self._quorum.accepted(set().union(*tally.voters.values())) else tally.decided)",
         "PMS 2.2: chosen is what a majority accepted at one number",
         SCRIPT + "votes_of_different_ballots_never_add_up]",
         "agreement",
@@ -29,9 +29,8 @@ MISTAKES = (
     Mistake(
         "a learner counts votes again at the next ballot",
         LEARNER,
-        "voters = self._tallies.setdefault(slot, _Tally()).voters.setdefault(ballot, set())",
-        """earlier = self._tallies.setdefault(slot, _Tally()).voters
-        voters = earlier.setdefault(ballot, set().union(*earlier.values()))""",
+        "tally.voters.setdefault(ballot, set())",
+        "tally.voters.setdefault(ballot, set().union(*tally.voters.values()))",
         "Ongaro 3.6.2: nothing is chosen by counting who has it from an earlier term",
         SCRIPT + "a_majority_that_has_a_value_has_not_chosen_it]",
         "agreement",
@@ -39,8 +38,8 @@ MISTAKES = (
     Mistake(
         "a learner believes one acceptor",
         LEARNER,
-        "self._quorum.accepted(tally.voters.get(ballot, ()))]",
-        "tally.voters.get(ballot)]",
+        "(tally.won | tally.decided)",
+        "(tally.voters.keys() | tally.decided)",
         "PMS 2.3",
         SCRIPT + "one_vote_convinces_nobody]",
         "agreement",
@@ -66,8 +65,8 @@ MISTAKES = (
     Mistake(
         "a learner takes what was decided at one ballot for a value of another",
         LEARNER,
-        "if ballot in tally.decided or",
-        "if tally.decided or",
+        "(tally.won | tally.decided)",
+        "(set(tally.values) if tally.decided else tally.won)",
         "PMS 2.2: chosen is what a majority accepted at one number",
         SCRIPT + "a_leader_learns_what_another_decided]",
         "two values chosen",
@@ -75,8 +74,8 @@ MISTAKES = (
     Mistake(
         "a learner takes what is proposed beside it for chosen",
         LEARNER,
-        "if ballot in tally.decided or",
-        "if ballot in tally.values or",
+        "(tally.won | tally.decided)",
+        "tally.values.keys()",
         "PMS 2.3: a majority of acceptors",
         SCRIPT + "one_vote_convinces_nobody]",
         "agreement",

@@ -100,8 +100,8 @@ MISTAKES = (
     Mistake(
         "an operation is executed each time that it is chosen",
         "paxos/replica/executor.py",
-        "self._carry_out(session, operation) if known is None else (known,)",
-        "self._carry_out(session, operation)",
+        "self._execute_new(session, operation) if known is None else (known,)",
+        "self._execute_new(session, operation)",
         "Ongaro 6.3: an operation is executed once",
         EXECUTOR + "test_a_repeated_operation_is_answered_with_its_first_result",
     ),
@@ -116,8 +116,8 @@ MISTAKES = (
     Mistake(
         "a run of operations is executed again because one of them is new",
         "paxos/replica/executor.py",
-        "if run.number >= session.end_number:",
-        "if run.end_number > session.end_number:",
+        "if action.number >= session.end_number",
+        "if action.end_number > session.end_number",
         "Ongaro 6.3: an operation is executed once",
         EXECUTOR + "test_only_new_operations_are_executed_and_settled_ones_are_not_answered",
     ),

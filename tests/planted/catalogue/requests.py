@@ -211,10 +211,8 @@ MISTAKES = (
     Mistake(
         "a session's client settles what was not answered",
         "paxos/client/session.py",
-        """first_unanswered = next(iter(self._unanswered))
-        sends""",
-        """first_unanswered = next(reversed(self._unanswered))
-        sends""",
+        "next(self._numbers), next(iter(self._unanswered))",
+        "next(self._numbers), next(reversed(self._unanswered))",
         "Ongaro 6.3: an operation is executed once",
         CALLS + "test_waiting_operations_are_sent_together_with_the_first_unanswered_number",
     ),
