@@ -183,8 +183,10 @@ class RoleActor(pykka.ThreadingActor):
         self._post(LOG, Send(self._node, AskReport()))
 
     def _begin_cycle(self) -> list[Item]:
-        """Return what waits for this cycle."""
-        return self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
+        """Return what waits for this cycle. The roles get a time at which all of it had arrived."""
+        items = self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
+        self._wiring.context.time.milliseconds = self._wiring.clock()
+        return items
 
     def _handle(self, items: Iterable[Item]) -> None:
         """Handle what the mailbox had for this cycle."""
@@ -287,8 +289,6 @@ class RoleActor(pykka.ThreadingActor):
         touched = self._touched
         while True:
             for group, role_group in touched.items():
-                if group == LOG:
-                    role_group.tick(self._wiring.clock())
                 if (effects := role_group.flush()) is not NOTHING:
                     self._collect(group, effects)
             self._outbox.write_then_send()

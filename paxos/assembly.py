@@ -40,7 +40,7 @@ def assemble_acceptor(
     acceptor = Acceptor(group, store_reader, context.node)
     roles: list[Role] = [acceptor]
     if not is_decree(group):
-        roles += [ElectionResponder(context.settings, acceptor, context.priority), StateSource(context, store_reader)]
+        roles += [ElectionResponder(context, acceptor), StateSource(context, store_reader)]
         # All groups share the store, so only the log's role group handles the messages of its admission.
         roles += [] if admission is None else [admission]
     return RoleGroup(context.node, roles) if admission is None else GuardedRoleGroup(context.node, group, tuple(roles), admission)
@@ -123,7 +123,7 @@ def _state_roles(context: NodeContext, store_reader: StoreReader, replica: Repli
     if replica.is_without_state:
         return [SnapshotTransfer(context, store_reader, replica)]
     query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer)
-    return [query_handler, SnapshotSource(store_reader, replica), Truncation(context, store_reader, replica)]
+    return [query_handler, SnapshotSource(store_reader, replica, context.time), Truncation(context, store_reader, replica)]
 
 
 def _learner_roles(

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -20,6 +20,18 @@ NUMBER_BITS = 29
 """One incarnation numbers fewer than 2**29 requests. With 32 bits of the incarnation, each number fits a message."""
 
 
+class CycleTime:
+    """When the present cycle began, by the node's clock, which counts only elapsed time. The actor sets it, and the roles read it.
+
+    Every message of the cycle had arrived by then. So a lease that is counted from here does not end early.
+    """
+
+    __slots__ = ("milliseconds",)
+
+    def __init__(self) -> None:
+        self.milliseconds = 0
+
+
 class NodeContext(Struct, frozen=True):
     """A node's name, voters, settings, incarnation and priority."""
 
@@ -33,6 +45,8 @@ class NodeContext(Struct, frozen=True):
     priority: int = 1
     # Sent to nodes that count other members.
     membership: Membership = Membership()
+    # Each actor has its own.
+    time: CycleTime = field(default_factory=CycleTime)
 
     @property
     def first_number(self) -> int:

@@ -42,14 +42,6 @@ class Working(Protocol):
         ...
 
 
-class Timed(Protocol):
-    """A role of the log that needs the time."""
-
-    def tick(self, milliseconds: int) -> None:
-        """Take the time of this node's clock, which counts only elapsed time. It is called at the end of a cycle, before any flush()."""
-        ...
-
-
 class _Handlers(dict[type, list[Role]]):
     """The roles that handle each type of message. They are looked for when the first message of a type comes."""
 
@@ -68,7 +60,6 @@ class RoleGroup:
         self._roles = tuple(roles)
         self._handlers = _Handlers(self._roles)
         self._flushing = [cast(Flushing, role) for role in roles if hasattr(role, "flush")]
-        self._timed = [cast(Timed, role) for role in roles if hasattr(role, "tick")]
         self.workers = [cast(Working, role) for role in roles if hasattr(role, "work")]
 
     @property
@@ -88,11 +79,6 @@ class RoleGroup:
             if (more := role.handle(source, message)) is not NOTHING:
                 effects = more if effects is NOTHING else effects + more
         return self._with_local_messages(effects) if effects.send_local else effects
-
-    def tick(self, milliseconds: int) -> None:
-        """Tell the time to each role that needs it."""
-        for role in self._timed:
-            role.tick(milliseconds)
 
     def flush(self) -> Effects:
         """Flush each role in turn. A role's local messages are handled before the next role is flushed."""

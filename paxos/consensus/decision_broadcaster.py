@@ -38,8 +38,9 @@ class DecisionBroadcaster:
         self._is_timer_running = False
         # Decisions below this slot are sent at once, because a fresh read on another node waits for them.
         self._awaited_end = 0
-        # This node's clock, and the time from which the next decisions are sent at once, in milliseconds.
-        self._now = self._next_broadcast_at = 0
+        self._time = context.time
+        # The time from which the next decisions are sent at once.
+        self._next_broadcast_at = 0
 
     def handle(self, source: str, message: DecisionBroadcasterMessage) -> Effects:
         """Note a decision, or send the ones that wait."""
@@ -61,15 +62,11 @@ class DecisionBroadcaster:
             case _:
                 assert_never(message)
 
-    def tick(self, milliseconds: int) -> None:
-        """Take the time of this node's clock."""
-        self._now = milliseconds
-
     def flush(self) -> Effects:
         """Send the decisions that wait, or start the timer that will."""
         if not self._unsent:
             return NOTHING
-        if self._now >= self._next_broadcast_at or not self._may_wait or any(map(self._is_urgent, self._unsent)):
+        if self._time.milliseconds >= self._next_broadcast_at or not self._may_wait or any(map(self._is_urgent, self._unsent)):
             return self._broadcast()
         if self._is_timer_running:
             return NOTHING
@@ -93,7 +90,7 @@ class DecisionBroadcaster:
             return NOTHING
         sends = tuple(map(partial(Send, LEARNERS), self._unsent))
         self._unsent = []
-        self._next_broadcast_at = self._now + round(self._settings.tell_seconds * 1000)
+        self._next_broadcast_at = self._time.milliseconds + round(self._settings.tell_seconds * 1000)
         timers = (CancelTimer(BROADCAST),) if self._is_timer_running else ()
         self._is_timer_running = False
         return Effects(send=sends, timers=timers)

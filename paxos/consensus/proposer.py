@@ -92,8 +92,8 @@ class Proposer:
         self.queue = ProposalQueue(self._settings.batch_bytes, is_decree=self._is_decree)
         # The log's clock in milliseconds: for the next batch, and after the last executed slot.
         self.clock = self._executed_clock = clock
-        # This node's own clock at the last tick; -1 before the first tick as leader.
-        self._now = -1
+        # This node's own time, and what it was when the log's clock last advanced; -1 before that in a term.
+        self._time, self._now = context.time, -1
         # A client asked what was decided. Only a campaign that begins after the question can tell.
         self._is_finding_decision = False
         # Whether the retry timer runs.
@@ -151,17 +151,18 @@ class Proposer:
         again = self._resend_accepts(phase, phase.continue_resend(self.next_slot)) if phase.lost else ()
         proposed = []
         while self.queue.actions and not phase.is_paused and phase.next_slot < self._end_slot and phase.has_room(self._settings):
-            proposed.append(phase.propose_next(encode_batch(phase.ballot, self.queue.next_batch(), self.clock)))
+            proposed.append(phase.propose_next(encode_batch(phase.ballot, self.queue.next_batch(), self.advance_clock())))
         if not again and not proposed:
             return NOTHING
         effects = _proposing(proposed, self.next_slot, self._keep_retrying(phase))
         return Effects(send=again) + effects if again else effects
 
-    def tick(self, milliseconds: int) -> None:
-        """Advance the log's clock by the time that elapsed while leading. So a wrong date on a node cannot make it jump."""
-        if isinstance(self.phase, Leading) and self._now >= 0:
-            self.clock += max(0, milliseconds - self._now)
-        self._now = milliseconds
+    def advance_clock(self) -> int:
+        """Advance the log's clock by the time that elapsed while leading, and return it. A wrong date on a node cannot make it jump."""
+        if self._now >= 0 and not self._is_decree:
+            self.clock += max(0, self._time.milliseconds - self._now)
+        self._now = self._time.milliseconds
+        return self.clock
 
     def _take(self, message: Propose) -> Effects:
         """Queue work. An idle proposer of the log returns it instead, or it would be proposed twice."""

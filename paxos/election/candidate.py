@@ -127,7 +127,7 @@ class Candidate:
         # Acceptors that told this incarnation what they have promised. A campaign goes above every ballot that an earlier one led with.
         self._acceptors_heard: set[str] = set()
         # Whether the leader is alive, by its heartbeats and decisions.
-        self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds)
+        self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
         # Elections in a row that this node skipped because it was behind or outranked.
         self._skipped_elections = 0
         # How many time-outs an attempt to lead waits for answers, and how many of them are left.
@@ -197,10 +197,6 @@ class Candidate:
         # A follower competes with no candidate, so the plain jitter is enough.
         timer = StartTimer(ELECTION, self._settings.election_timeout_seconds, self._settings.election_jitter_seconds)
         return Effects(timers=(timer,), send_local=() if known else (Following(source),))
-
-    def tick(self, milliseconds: int) -> None:
-        """Take the time of this node's clock."""
-        self._leader_timeout.set_time(milliseconds)
 
     def _hear_decision(self, source: str, message: Decided) -> Effects:
         """Note that the leader is alive, but restart no timer. Under load there are many decisions, and the timer looks at the last one."""

@@ -8,13 +8,13 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.consensus.acceptor import Acceptor
+from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.election.candidate import LEADER_HEARD
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
 from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Probe, ProbeReply
-from redpaxos.paxos.settings import Settings
 
 ElectionResponderMessage = Heartbeat | Probe | Expired | Accept | Resigned
 
@@ -24,16 +24,16 @@ class ElectionResponder:
 
     handles = get_args(ElectionResponderMessage)
 
-    def __init__(self, settings: Settings, acceptor: Acceptor, priority: int = 0) -> None:
-        self._settings = settings
+    def __init__(self, context: NodeContext, acceptor: Acceptor) -> None:
+        self._settings = context.settings
         self._acceptor = acceptor
         # The priority of this node's proposer; 0 if it has none.
-        self._priority = priority
+        self._priority = context.priority
         # The highest ballot whose heartbeat was heard. Lower ballots get no echo.
         self.highest = ZERO
         self._hears_leader = False
         # Whether the leader is alive, by its heartbeats and proposals.
-        self._leader_timeout = LeaderTimeout(settings.election_timeout_seconds)
+        self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
         self._chosen_through = 0
         # The highest ballot whose owner has resigned.
         self._resigned = ZERO
@@ -55,10 +55,6 @@ class ElectionResponder:
                 return self._resign(source, message)
             case _:
                 assert_never(message)
-
-    def tick(self, milliseconds: int) -> None:
-        """Take the time of this node's clock."""
-        self._leader_timeout.set_time(milliseconds)
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
         self._chosen_through = max(self._chosen_through, message.chosen_through)

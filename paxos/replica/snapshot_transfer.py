@@ -11,11 +11,12 @@ from typing import assert_never, get_args
 
 from msgspec import Struct
 
-from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.context import CycleTime, NodeContext
 from redpaxos.paxos.effects import LEARNERS, NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.messages.local import Begin, Executed, Expired, MissingState, Restored, SlotsSkipped
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
+from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotPart
@@ -44,20 +45,22 @@ class _OpenSnapshot(Struct):
 class SnapshotSource:
     """Sends this node's snapshot to replicas without state."""
 
-    handles = (AskSnapshot,)
+    handles = (AskSnapshot, Heartbeat)
 
-    def __init__(self, store_reader: StoreReader, replica: Replica) -> None:
+    def __init__(self, store_reader: StoreReader, replica: Replica, time: CycleTime) -> None:
         self._store_reader = store_reader
         self._replica = replica
         # By the replica that reads it, the latest last; a replica that has to make room starts again from the first part.
         self._open_snapshots: OrderedDict[str, _OpenSnapshot] = OrderedDict()
-        # This node's clock at the last tick, in milliseconds.
-        self._now = 0
+        self._time = time
         # Whether the file ended before the last part.
         self._is_damaged = False
 
-    def handle(self, source: str, message: AskSnapshot) -> Effects:
-        """Answer with pages of the snapshot, or save one if there is none that is recent enough."""
+    def handle(self, source: str, message: AskSnapshot | Heartbeat) -> Effects:
+        """Answer with pages of the snapshot, or save one if there is none that is recent enough. A heartbeat is the time to tidy up."""
+        if isinstance(message, Heartbeat):
+            self._close_idle()
+            return NOTHING
         if self._replica.durable_slot < message.from_slot:
             return self._replica.begin_saving() if self._replica.next_slot >= message.from_slot else NOTHING
         pages = tuple(Send(source, page) for page in self._pages(source, message))
@@ -67,13 +70,11 @@ class SnapshotSource:
         is_damaged, self._is_damaged = self._is_damaged, False
         return self._replica.begin_saving() if is_damaged else NOTHING
 
-    def tick(self, milliseconds: int) -> None:
+    def _close_idle(self) -> None:
         """Close snapshots that are no longer read."""
-        self._now = milliseconds
-        for source in [
-            source for source, snapshot in self._open_snapshots.items() if milliseconds - snapshot.asked_at > _IDLE_MILLISECONDS
-        ]:
-            del self._open_snapshots[source]
+        for source, snapshot in list(self._open_snapshots.items()):
+            if self._time.milliseconds - snapshot.asked_at > _IDLE_MILLISECONDS:
+                del self._open_snapshots[source]
 
     def _pages(self, source: str, message: AskSnapshot) -> Iterator[SnapshotPage]:
         """Yield the requested page and, unless all replicas were asked, the pages after it: each request takes a round trip."""
@@ -106,7 +107,7 @@ class SnapshotSource:
             if part is None:
                 self._is_damaged = not snapshot.part.digest
                 return None
-            snapshot.part, snapshot.asked_at = part, self._now
+            snapshot.part, snapshot.asked_at = part, self._time.milliseconds
         return snapshot.part if snapshot is not None else None
 
     def _open(self, source: str) -> _OpenSnapshot | None:
@@ -118,7 +119,7 @@ class SnapshotSource:
             return None
         if len(self._open_snapshots) >= _MAX_OPEN_SNAPSHOTS:
             self._open_snapshots.popitem(last=False)
-        snapshot = self._open_snapshots[source] = _OpenSnapshot(first, parts, self._now)
+        snapshot = self._open_snapshots[source] = _OpenSnapshot(first, parts, self._time.milliseconds)
         return snapshot
 
 

@@ -45,8 +45,6 @@ class OperationHandler:
         self._ballot: Ballot = ZERO
         # Of the current term of leadership, or the last one.
         self._leases = SessionLeases(executor.sessions)
-        # This node's clock at the last tick, in milliseconds.
-        self._now = 0
         # What this cycle has to propose.
         self._new_actions: list[Action] = []
         # Operations that were proposed in this term and are not executed yet, by session. A repeated one is not proposed again.
@@ -86,15 +84,11 @@ class OperationHandler:
             case _:
                 assert_never(message)
 
-    def tick(self, milliseconds: int) -> None:
-        """Note the time of this cycle."""
-        self._now = milliseconds
-
     def flush(self) -> Effects:
         """End the cycle, before the proposer does: propose all new actions together, and send each client its results."""
         taken, self._new_actions, self._last = self._new_actions, [], None
         if self._ballot != ZERO:
-            taken += self._leases.find_expired(self._now, self._proposer.clock)
+            taken += self._leases.find_expired(self._context.time.milliseconds, self._proposer.advance_clock())
         if not (taken or self._results):
             return NOTHING
         sends: list[Send] = []

@@ -77,16 +77,15 @@ class QueryHandler:
         self._answered_bytes = 0
         self._is_timer_running = False
         # Watches: queries that wait for a change. A client whose watch is removed asks again.
-        self._watchers = Watchers(executor.machines, context.settings.waiting_bytes)
+        self._watchers = Watchers(executor.machines, context.settings.waiting_bytes, context.time)
         # Whether a machine may have changed since the watches were last checked, or some of them are still to be answered.
         self._changed = False
         self._change_count = executor.change_count
-        # When to sweep next, by this node's clock in milliseconds, and whether it is time.
+        # When to sweep next, by this node's clock in milliseconds.
         self._sweep_milliseconds = context.settings.patience_seconds * 1000 / _SWEEPS_PER_PATIENCE
-        self._sweeps_at = 0.0
+        self._sweeps_at = self._sweep_milliseconds
         # How many sweeps a query may wait; the number grows if the leader's replies come late.
         self._most_sweeps = _SWEEPS_PER_PATIENCE
-        self._is_sweep_due = False
 
     def handle(self, source: str, message: QueryMessage) -> Effects:
         """Take a query, or a message on which queries wait."""
@@ -111,19 +110,13 @@ class QueryHandler:
             case _:
                 assert_never(message)
 
-    def tick(self, milliseconds: int) -> None:
-        """Note the time, and whether a sweep is due."""
-        self._watchers.milliseconds = milliseconds
-        if milliseconds >= self._sweeps_at:
-            self._is_sweep_due, self._sweeps_at = True, milliseconds + self._sweep_milliseconds
-
     def flush(self) -> Effects:
         """End the cycle: start one round, or send one request to the leader, for all new queries."""
         self._changed = self._changed and self._watchers.size_bytes > 0
         effects = self._notify_watchers() + self._answer_late() if self._watchers.size_bytes else NOTHING
         if self._new_queries and self._round is None:
             effects += self._ask_for_next()
-        if self._is_sweep_due:
+        if self._context.time.milliseconds >= self._sweeps_at:
             effects += self._sweep()
         self._answered_bytes = 0
         if self._is_timer_running or not (self._ready or self._changed):
@@ -179,7 +172,7 @@ class QueryHandler:
 
     def _sweep(self) -> Effects:
         """Refuse reads that have waited too long: the leader's reply was lost, or their slot does not arrive."""
-        self._is_sweep_due = False
+        self._sweeps_at = self._context.time.milliseconds + self._sweep_milliseconds
         forwarded = list(self._forwarded.items())
         for pending in (*self._waiting, *(pending for _, pending in forwarded)):
             pending.age += 1

@@ -11,6 +11,7 @@ from itertools import islice
 
 from msgspec import Struct
 
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.machines.port import Machine, Waiter, WatchRegistry, watched
 
 Asker = tuple[str, int]
@@ -37,7 +38,7 @@ class Watcher(Struct):
 class Watchers:
     """All watches on one node."""
 
-    def __init__(self, machines: Mapping[str, Machine], limit_bytes: int) -> None:
+    def __init__(self, machines: Mapping[str, Machine], limit_bytes: int, time: CycleTime) -> None:
         self._machines = {name: watched(machine) for name, machine in machines.items()}
         self._limit_bytes = limit_bytes
         # The oldest first.
@@ -47,15 +48,14 @@ class Watchers:
         self.size_bytes = 0
         # The clients whose watches a change may concern.
         self._affected: dict[Asker, None] = {}
-        # This node's clock at the start of the cycle.
-        self.milliseconds = 0.0
+        self._time = time
 
     def add(self, asker: Asker, machine: str, question: bytes, size_bytes: int) -> list[Asker]:
         """Add a watch, or replace the one of the same number; return those that had to make room. Raises what the machine raises."""
         self.remove(asker)
         registry = self._machines[machine]
         waiter = registry.waiter(question)
-        self._watchers[asker] = Watcher(registry, waiter, size_bytes, self.milliseconds)
+        self._watchers[asker] = Watcher(registry, waiter, size_bytes, self._time.milliseconds)
         self._askers[waiter] = asker
         self._affected[asker] = None
         self.size_bytes += size_bytes
@@ -90,7 +90,7 @@ class Watchers:
     def late(self) -> Iterator[tuple[Asker, bytes]]:
         """Yield some of the watches that have waited long enough, each with the machine's answer so far, and remove them."""
         for asker, watcher in list(islice(self._watchers.items(), _LATE_COUNT)):
-            if watcher.asked_at > self.milliseconds - _WAIT_MILLISECONDS:
+            if watcher.asked_at > self._time.milliseconds - _WAIT_MILLISECONDS:
                 return
             yield asker, watcher.machine.so_far(watcher.waiter)
             self.remove(asker)

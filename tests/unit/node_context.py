@@ -6,7 +6,7 @@ from typing import Protocol
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
-from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.context import CycleTime, NodeContext
 from redpaxos.paxos.effects import Effects, StartTimer
 from redpaxos.paxos.membership import Membership, first_members
 from redpaxos.paxos.settings import Settings
@@ -51,10 +51,11 @@ def context(
     incarnation: int = 1,
     priority: int = 1,
     membership: Membership | None = None,
+    time: CycleTime | None = None,
 ) -> NodeContext:
     """Return the context of a node in a cluster of these members, or with this membership."""
     voting = membership or first_members(members)
-    return NodeContext(node, voting.quorum, settings, incarnation, priority=priority, membership=voting)
+    return NodeContext(node, voting.quorum, settings, incarnation, priority=priority, membership=voting, time=time or CycleTime())
 
 
 def empty_store(node: str = "p1") -> MemoryStorage:

@@ -67,24 +67,9 @@ def test_local_messages_of_a_flush_are_handled_as_well() -> None:
     assert effects == Effects(persist=(RoundUsed(LOG, 1), RoundUsed(LOG, 2)), send_local=(FindDecision(), Undecided()))
 
 
-class TimedRole(RecordingRole):
-    """Records the time as well."""
-
-    def __init__(self) -> None:
-        super().__init__({})
-        self.ticks: list[int] = []
-
-    def tick(self, milliseconds: int) -> None:
-        self.ticks.append(milliseconds)
-
-
-def test_only_roles_that_need_the_time_get_it() -> None:
-    timed = TimedRole()
-    role_group = RoleGroup("n1", [RecordingRole({}), timed])
-    role_group.tick(7)
-    role_group.tick(8)
-    assert timed.ticks == [7, 8]
-    assert role_group.role(TimedRole) is timed
+def test_a_role_is_found_by_its_class() -> None:
+    worker = WorkingRole()
+    assert RoleGroup("n1", [RecordingRole({}), worker]).role(WorkingRole) is worker
 
 
 def test_a_message_that_no_role_handles_has_no_effect() -> None:

@@ -97,8 +97,8 @@ MISTAKES = (
     Mistake(
         "a proposer takes its own clock for the log's",
         PROPOSER,
-        "self.clock += max(0, milliseconds - self._now)",
-        "self.clock = milliseconds",
+        "self.clock += max(0, self._time.milliseconds - self._now)",
+        "self.clock = self._time.milliseconds",
         "Ongaro 6.3: no node's date ends a session",
         CLOCK + "test_the_clock_advances_by_the_time_that_the_node_has_led",
     ),

@@ -4,6 +4,7 @@ import pytest
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, DecisionBroadcaster
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Expired, SlotsAwaited
@@ -19,8 +20,9 @@ class Stage:
     """A decision broadcaster whose node leads with FIRST, and which has just sent a decision."""
 
     def __init__(self, group: str = LOG) -> None:
-        self.broadcaster = DecisionBroadcaster(group, context("p1"))
-        self.broadcaster.tick(1000)
+        self.time = CycleTime()
+        self.broadcaster = DecisionBroadcaster(group, context("p1", time=self.time))
+        self.time.milliseconds = 1000
         self.broadcaster.handle("p1", Elected(FIRST, 0))
         self.choose(9)
         assert self.broadcaster.flush() == Effects(send=decided(9))
@@ -55,11 +57,11 @@ def test_a_node_that_never_led_sends_nothing() -> None:
 def test_a_decision_is_sent_at_once_unless_another_was_just_sent(stage: Stage) -> None:
     stage.choose(0)
     assert stage.broadcaster.flush() == WAIT
-    stage.broadcaster.tick(1004)
+    stage.time.milliseconds = 1004
     assert stage.broadcaster.flush() == NOTHING
-    stage.broadcaster.tick(1005)
+    stage.time.milliseconds = 1005
     assert stage.broadcaster.flush() == Effects(send=decided(0), timers=(CancelTimer(BROADCAST),))
-    stage.broadcaster.tick(1010)
+    stage.time.milliseconds = 1010
     stage.choose(1)
     assert stage.broadcaster.flush() == Effects(send=decided(1))
 

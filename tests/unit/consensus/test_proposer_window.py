@@ -28,9 +28,9 @@ from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, co
 RETRYING = StartTimer(RETRY, SETTINGS.retry_seconds)
 
 
-def leading(*found: Vote, **settings: int) -> Proposer:
+def leading(*found: Vote, time=None, **settings: int) -> Proposer:
     """Return a proposer that leads at FIRST."""
-    proposer = Proposer(LOG, context(settings=Settings(**settings)), empty_store())
+    proposer = Proposer(LOG, context(settings=Settings(**settings), time=time), empty_store())
     proposer.handle("p1", StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
         proposer.handle(acceptor, Promise(FIRST, 0, END_SLOT, found))

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from redpaxos.paxos.ballot import ZERO, Ballot
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.election.candidate import ELECTION, Campaigning, Candidate, Leading, PreVoting, Waiting
 from redpaxos.paxos.messages.leadership import Resigned
@@ -410,11 +411,11 @@ def test_the_check_for_echoes_waits_for_two_beats_at_least() -> None:
 
 
 def test_a_leaders_decisions_postpone_the_next_election() -> None:
-    candidate = new_candidate()
+    candidate = Candidate(context(time=(time := CycleTime())), 0)
+    time.milliseconds = 1000
     candidate.handle("p2", Heartbeat(LEADER, 0))
-    candidate.tick(1000)
+    time.milliseconds = 1070
     assert candidate.handle("p2", Decided(LEADER, 0, b"")) == NOTHING
-    candidate.tick(1070)
     assert candidate.handle("p1", Expired(ELECTION)) == Effects(timers=(StartTimer(ELECTION, 0.07),))
     assert candidate.handle("p1", Expired(ELECTION)).send != ()
 

@@ -1,64 +1,65 @@
 """The leader time-out: an expired timer is extended to one time-out after the leader's last message."""
 
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
 
 
 def test_a_timer_is_extended_to_one_time_out_after_the_last_message() -> None:
-    leader_timeout = LeaderTimeout(1.0)
+    leader_timeout = LeaderTimeout(1.0, time := CycleTime())
+    time.milliseconds = 1000
     leader_timeout.restart()
-    leader_timeout.set_time(1000)
     seen = [leader_timeout.is_leader_heard]
-    leader_timeout.set_time(1050)
+    time.milliseconds = 1050
+    time.milliseconds = 1080
     leader_timeout.hear_leader()
-    leader_timeout.set_time(1080)
     seen.append(leader_timeout.is_leader_heard)
     assert leader_timeout.extend() == 0.08
     assert [*seen, leader_timeout.is_leader_heard] == [False, True, False]
 
 
 def test_the_next_extension_counts_from_the_end_of_the_last() -> None:
-    leader_timeout = LeaderTimeout(1.0)
+    leader_timeout = LeaderTimeout(1.0, time := CycleTime())
+    time.milliseconds = 1000
     leader_timeout.restart()
-    leader_timeout.set_time(1000)
     for now in (1080, 1200):
+        time.milliseconds = now
         leader_timeout.hear_leader()
-        leader_timeout.set_time(now)
+        time.milliseconds = now + 10
         leader_timeout.hear_leader()
-        leader_timeout.set_time(now + 10)
     assert leader_timeout.extend() == 0.21
+    time.milliseconds = 1300
     leader_timeout.hear_leader()
-    leader_timeout.set_time(1300)
     assert leader_timeout.extend() == 0.09
 
 
 def test_a_restart_forgets_earlier_messages() -> None:
-    leader_timeout = LeaderTimeout(1.0)
+    leader_timeout = LeaderTimeout(1.0, time := CycleTime())
+    time.milliseconds = 1000
     leader_timeout.hear_leader()
     leader_timeout.restart()
-    leader_timeout.set_time(1000)
     seen = [leader_timeout.is_leader_heard]
+    time.milliseconds = 1100
     leader_timeout.hear_leader()
     leader_timeout.restart()
     leader_timeout.hear_leader()
-    leader_timeout.set_time(1100)
     assert [*seen, leader_timeout.is_leader_heard] == [False, True]
     assert leader_timeout.extend() == 0.0
 
 
 def test_time_that_passes_without_a_message_does_not_extend_a_timer() -> None:
-    leader_timeout = LeaderTimeout(1.0)
+    leader_timeout = LeaderTimeout(1.0, time := CycleTime())
+    time.milliseconds = 1000
     leader_timeout.restart()
-    leader_timeout.set_time(1000)
+    time.milliseconds = 1100
     leader_timeout.hear_leader()
-    leader_timeout.set_time(1100)
-    leader_timeout.set_time(1200)
+    time.milliseconds = 1200
     assert leader_timeout.extend() == 0.1
 
 
 def test_a_clock_that_jumped_extends_a_timer_by_one_time_out_at_most() -> None:
-    leader_timeout = LeaderTimeout(1.0)
+    leader_timeout = LeaderTimeout(1.0, time := CycleTime())
+    time.milliseconds = 1000
     leader_timeout.restart()
-    leader_timeout.set_time(1000)
+    time.milliseconds = 3_601_000
     leader_timeout.hear_leader()
-    leader_timeout.set_time(3_601_000)
     assert leader_timeout.extend() == 1.0

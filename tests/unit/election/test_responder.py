@@ -4,6 +4,7 @@ import pytest
 
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.acceptor import Acceptor
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import NOTHING, Send, sending
 from redpaxos.paxos.election.candidate import LEADER_HEARD
 from redpaxos.paxos.election.responder import ElectionResponder
@@ -12,14 +13,14 @@ from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Prepare, Probe, ProbeReply
 from redpaxos.paxos.storage.records import KnownChosen
-from tests.unit.node_context import FIRST, SETTINGS, empty_store, started
+from tests.unit.node_context import FIRST, SETTINGS, context, empty_store, started
 
 LEADER = Ballot(3, "p2")
 
 
-def new_responder(acceptor: Acceptor | None = None, priority: int = 0) -> ElectionResponder:
+def new_responder(acceptor: Acceptor | None = None, priority: int = 0, time=None) -> ElectionResponder:
     """Return a responder that has heard no leader."""
-    return ElectionResponder(SETTINGS, acceptor or Acceptor(LOG, empty_store("a1")), priority)
+    return ElectionResponder(context("a1", priority=priority, time=time), acceptor or Acceptor(LOG, empty_store("a1")))
 
 
 @pytest.fixture
@@ -120,10 +121,12 @@ def test_a_candidate_is_told_the_priority_of_the_node() -> None:
     assert new_responder(priority=7).handle("p1", Probe(1)) == sending("p1", ProbeReply(1, False, ZERO, 0, 7))
 
 
-def test_a_leader_is_considered_dead_one_time_out_after_its_last_proposal(responder: ElectionResponder) -> None:
-    responder.tick(1000)
+def test_a_leader_is_considered_dead_one_time_out_after_its_last_proposal() -> None:
+    responder = new_responder(time=(time := CycleTime()))
+    time.milliseconds = 1000
+    responder.handle("p2", Heartbeat(LEADER, 0))
+    time.milliseconds = 1060
     responder.handle("p2", Accept(LEADER, 0, b"", 0))
-    responder.tick(1060)
     assert started(responder.handle("a1", Expired(LEADER_HEARD)))[LEADER_HEARD].after_seconds == 0.06
     assert responder.handle("a1", Expired(LEADER_HEARD)) == NOTHING
 

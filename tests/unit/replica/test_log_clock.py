@@ -3,6 +3,7 @@
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.messages.local import Executed, Propose, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Nack, Promise
@@ -10,6 +11,7 @@ from tests.unit.consensus.test_proposer_window import leading
 from tests.unit.node_context import BLUE, FIRST, RIVAL
 
 AGAIN = Ballot(2, "p1")
+TIME = CycleTime()
 
 
 def timestamps(effects: Effects) -> list[int]:
@@ -20,19 +22,19 @@ def timestamps(effects: Effects) -> list[int]:
 def propose_at(proposer: Proposer, milliseconds: int) -> list[int]:
     """The timestamp of a command that is proposed when the node's own clock shows this."""
     proposer.handle("p1", Propose((BLUE,)))
-    proposer.tick(milliseconds)
+    TIME.milliseconds = milliseconds
     return timestamps(proposer.flush())
 
 
 def test_the_clock_advances_by_the_time_that_the_node_has_led() -> None:
-    proposer = leading()
+    proposer = leading(time=TIME)
     assert propose_at(proposer, 5_000_000) == [0]
     assert propose_at(proposer, 5_000_250) == [250]
     assert propose_at(proposer, 5_000_200) == [250]
 
 
 def test_the_clock_continues_from_the_last_executed_timestamp() -> None:
-    proposer = leading()
+    proposer = leading(time=TIME)
     proposer.handle("p1", Executed(0, FIRST, (), clock=7_000))
     assert propose_at(proposer, 100) == [7_000]
     assert propose_at(proposer, 101) == [7_001]
@@ -40,16 +42,17 @@ def test_the_clock_continues_from_the_last_executed_timestamp() -> None:
 
 
 def test_the_clock_also_counts_from_zero() -> None:
-    proposer = leading()
+    proposer = leading(time=TIME)
     assert propose_at(proposer, 0) == [0]
     assert propose_at(proposer, 250) == [250]
 
 
 def test_the_time_of_a_former_term_does_not_count_in_the_next_one() -> None:
     """Otherwise a session that was renewed at the other leader would end too early."""
-    proposer = leading()
+    proposer = leading(time=TIME)
     for milliseconds in (0, 9_000):
-        proposer.tick(milliseconds)
+        TIME.milliseconds = milliseconds
+        assert proposer.advance_clock() == milliseconds
     proposer.handle("a1", Nack(FIRST, RIVAL))
     proposer.handle("p1", Executed(0, RIVAL, (), clock=100))
     proposer.handle("p1", StartCampaign(RIVAL))

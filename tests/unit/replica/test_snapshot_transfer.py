@@ -10,6 +10,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import EVERYONE, LEARNERS, NOTHING, Effects, Send, StartTimer, sending
 from redpaxos.paxos.errors import RestoreFailedError
 from redpaxos.paxos.groups import LOG
@@ -18,7 +19,7 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Begin, Chosen, Expired, MissingState, ReplicaStarted, Restored, SlotsSkipped, Stopping
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
-from redpaxos.paxos.messages.wire import ChosenPage, Prepare, Probe, ProbeReply, WireMessage
+from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Prepare, Probe, ProbeReply, WireMessage
 from redpaxos.paxos.replica.replica import SAVE, Replica
 from redpaxos.paxos.replica.snapshot_transfer import ASK, SnapshotSource, SnapshotTransfer
 from redpaxos.paxos.role_group import RoleGroup
@@ -61,7 +62,8 @@ class Other:
 
     def __init__(self, name: str = "a2", count: int = SLOT_COUNT) -> None:
         self.store_reader = MemoryStorage("demo", name, f"store-of-{name}")
-        self.role_group = assemble_learner(context(name, settings=SETTINGS), LOG, self.store_reader)
+        self.time = CycleTime()
+        self.role_group = assemble_learner(context(name, settings=SETTINGS, time=self.time), LOG, self.store_reader)
         for slot in range(count):
             page = ChosenPage(slot, ((FIRST, value_of(slot)),), slot + 1)
             end_cycle_and_save(self.store_reader, self.role_group, self.role_group.handle("n", page))
@@ -301,7 +303,8 @@ def test_a_snapshot_that_is_no_longer_read_is_closed(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(other.store_reader.snapshot_file, "saved", saved)
     for seconds, count in ((0, 1), (59, 1), (118, 1), (179, 2)):
-        other.role_group.tick(1000 * seconds)
+        other.time.milliseconds = 1000 * seconds
+        other.role_group.handle("p1", Heartbeat(FIRST, 0))
         assert other.answer(AskSnapshot(4, parts[0].slot, len(opened) + (seconds > 0))).send
         assert len(opened) == count
 

@@ -41,7 +41,9 @@ class Stage:
 
     def __init__(self, *, leads: bool = True) -> None:
         members = context(settings=SETTINGS)
-        self.proposer = Proposer(LOG, members, empty_store())
+        self.time = members.time
+        # Tests set the log's clock themselves, so the proposer's time stands still.
+        self.proposer = Proposer(LOG, context(settings=SETTINGS), empty_store())
         self.executor = Executor({"void": Void()})
         self.handler = OperationHandler(members, self.proposer, self.executor)
         if leads:
@@ -206,16 +208,16 @@ def test_an_overloaded_leader_still_renews_sessions() -> None:
     stage.proposer.queue.size_bytes = 101
     assert stage.call(keep_alive(1)) == sending_local(KeepAlive("c1", keep_alive(1)))
     assert stage.call(OPEN, operation(1)) == sending("c1", CallDeclined(3, "overloaded, try later", ""))
-    stage.handler.tick(1200)
+    stage.time.milliseconds = 1200
     assert stage.handler.flush() == NOTHING
     # The operations of another client do not renew the session.
     stage.handler.handle("c2", Call((OPEN, operation(1)), 3, 1))
-    stage.handler.tick(1300)
+    stage.time.milliseconds = 1300
     stage.handler.flush()
     stage.proposer.clock = 2000
-    stage.handler.tick(2199)
+    stage.time.milliseconds = 2199
     assert stage.handler.flush() == NOTHING
-    stage.handler.tick(2200)
+    stage.time.milliseconds = 2200
     assert stage.handler.flush() == sending_local(Propose((ExpireSession(1, 1000),)))
 
 
@@ -389,16 +391,16 @@ def with_silent_session(*, leads: bool = True) -> Stage:
     """Session 1 has been silent for its whole time, and nothing has gone through the log since."""
     stage = Stage(leads=leads)
     stage.open()
-    stage.handler.tick(1000)
+    stage.time.milliseconds = 1000
     stage.proposer.clock = 1000
     return stage
 
 
 def test_a_silent_session_expires_even_if_nothing_else_goes_through_the_log() -> None:
     stage = with_silent_session()
-    stage.handler.tick(999)
+    stage.time.milliseconds = 999
     assert stage.handler.flush() == NOTHING
-    stage.handler.tick(1000)
+    stage.time.milliseconds = 1000
     assert stage.handler.flush() == sending_local(Propose((ExpireSession(1, 1000),)))
     stage.execute(1, ExpireSession(1, 1000))
     assert (len(stage.executor.sessions), stage.handler.flush()) == (0, NOTHING)
@@ -413,7 +415,7 @@ def test_a_new_leader_counts_all_sessions_as_renewed_when_its_term_begins() -> N
     stage = with_silent_session()
     stage.handler.handle("p1", Elected(LATER, 1))
     assert stage.handler.flush() == NOTHING
-    stage.handler.tick(2000)
+    stage.time.milliseconds = 2000
     assert stage.handler.flush() == sending_local(Propose((ExpireSession(1, 1000),)))
 
 
@@ -426,12 +428,12 @@ def test_keep_alives_do_not_go_through_the_log() -> None:
     stage = Stage()
     stage.open()
     assert stage.call(keep_alive(1, 2)) == sending_local(KeepAlive("c1", keep_alive(1, 2)))
-    stage.handler.tick(600)
+    stage.time.milliseconds = 600
     assert stage.handler.flush() == NOTHING
     stage.proposer.clock = 1599
-    stage.handler.tick(1599)
+    stage.time.milliseconds = 1599
     assert stage.handler.flush() == NOTHING
-    stage.handler.tick(1600)
+    stage.time.milliseconds = 1600
     assert stage.handler.flush() == sending_local(Propose((ExpireSession(1, 1000),)))
 
 
@@ -468,7 +470,7 @@ def test_a_client_cannot_renew_the_session_of_another_client() -> None:
     stage = Stage()
     stage.open()
     assert stage.handler.handle("c2", Call((keep_alive(1),), 3, 1)) == NOTHING
-    stage.handler.tick(1000)
+    stage.time.milliseconds = 1000
     stage.proposer.clock = 1000
     assert stage.handler.flush().send_local == (Propose((ExpireSession(1, 1000),)),)
 

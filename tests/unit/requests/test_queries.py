@@ -6,6 +6,7 @@ import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
@@ -52,9 +53,8 @@ class Stage:
         self.counter = Counter()
         settings = Settings(waiting_bytes=waiting_bytes)
         self.executor = Executor({"counter": self.counter})
-        self.handler = QueryHandler(context(settings=settings), self.executor, 0, proposer)
-        # The node's clock in milliseconds; each cycle of wait() moves it on to the next sweep.
-        self.clock = 0
+        self.time = CycleTime()
+        self.handler = QueryHandler(context(settings=settings, time=self.time), self.executor, 0, proposer)
 
     def lead(self, free_slot: int = 0) -> None:
         """The node is elected."""
@@ -79,8 +79,7 @@ class Stage:
         effects = NOTHING
         for _ in range(cycles):
             assert effects == NOTHING
-            self.clock += 750
-            self.handler.tick(self.clock)
+            self.time.milliseconds += 750
             effects = self.handler.flush()
         return effects
 
@@ -443,10 +442,10 @@ def test_a_read_that_waits_too_long_for_a_slot_is_refused() -> None:
 def test_a_pause_of_the_node_does_not_count_as_waiting_time_of_queries() -> None:
     stage = Stage()
     stage.ask(session_read(5, 1))
-    stage.clock += 1_000_000
+    stage.time.milliseconds += 1_000_000
     for _ in range(9):
         assert stage.wait(1) == NOTHING
-        stage.clock -= 750
+        stage.time.milliseconds -= 750
     assert stage.execute(0).send == (answered(b"1"),)
 
 
@@ -562,7 +561,7 @@ def test_an_old_watch_is_refused_if_no_leader_is_known() -> None:
 
 def test_a_restarted_node_keeps_its_machines_but_not_their_watches() -> None:
     machines = {"kv": KeyValue()}
-    former, later = (Watchers(machines, 1000) for _ in range(2))
+    former, later = (Watchers(machines, 1000, CycleTime()) for _ in range(2))
     for watchers in (former, later):
         watchers.add(("c", 1), "kv", encode(Changes("a", 1)), 9)
         assert watchers.next_affected() is not None
@@ -618,8 +617,7 @@ def test_one_cycle_answers_watches_forwards_new_reads_and_refuses_old_ones() -> 
     stage.ask(fresh_read(2))
     stage.wait(4)
     stage.ask(watching(1))
-    stage.clock += 750
-    stage.handler.tick(stage.clock)
+    stage.time.milliseconds += 750
     stage.execute(0)
     sent = [type(send.message) for send in stage.ask(fresh_read(3)).send]
     assert sent == [Answer, ReadIndex, Answer]
