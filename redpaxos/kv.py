@@ -161,11 +161,15 @@ class KeyValueStore:
         seconds; then `reply` is never settled.
         """
         decode = self._decoder(command)
-        self._session.submit(KEY_VALUE, encode_command(command), decode, timeout=FOREVER_SECONDS, room_timeout=timeout, reply=reply)
+        self._session.submit(
+            KEY_VALUE, encode_command(command), decode, timeout=FOREVER_SECONDS, room_timeout=timeout, is_awaited=True, reply=reply
+        )
 
-    def give_back(self, command: CompareAndSet | Delete) -> "Future[KeyValueResult]":
+    def give_back(self, command: CompareAndSet | Delete, *, is_awaited: bool = False) -> "Future[KeyValueResult]":
         """Start a command that removes a key of this caller. It has no time limit, and this never waits for room."""
-        return self._session.submit(KEY_VALUE, encode_command(command), self._decoder(command), timeout=FOREVER_SECONDS, waits=False)
+        return self._session.submit(
+            KEY_VALUE, encode_command(command), self._decoder(command), timeout=FOREVER_SECONDS, waits=False, is_awaited=is_awaited
+        )
 
     def keep_alive(self, *, timeout: float) -> "Future[None]":
         """Tell the cluster that this client is alive, which adds nothing to the log.
@@ -283,7 +287,7 @@ class KeyValueStore:
         commands = (*command.then, *command.otherwise) if isinstance(command, Transaction) else (command,)
         appends = False
         for one in commands:
-            if isinstance(one, Put | CompareAndSet) and one.ephemeral:
+            if isinstance(one, (Put, CompareAndSet)) and one.ephemeral:
                 self._session.ephemerals.setdefault(one.key, 0)
             appends = appends or (isinstance(one, Append) and one.ephemeral)
         return partial(self._read_tracking_ephemerals, command) if self._session.ephemerals or appends else decode_answer

@@ -138,7 +138,7 @@ class Lock:
         if not token:
             raise RejectedError(f"lock {self.name!r} is not held")
         try:
-            given_back = self._store.give_back(CompareAndSet(key, token, None))
+            given_back = self._store.give_back(CompareAndSet(key, token, None), is_awaited=True)
             self.token = 0
             left = self._result_within(given_back, timeout)
         except (NotDoneError, OutcomeUnknownError) as error:

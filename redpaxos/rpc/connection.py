@@ -145,7 +145,7 @@ class Connection:
 
     def check_process(self) -> None:
         """Raise RejectedError in a fork. Nodes would take its messages for the parent's, and the parent's next ones for repetitions."""
-        if self.is_forked:
+        if os.getpid() != self._process:
             raise RejectedError(FORKED)
 
     def close(self) -> None:

@@ -8,7 +8,7 @@ import heapq
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context
@@ -21,7 +21,7 @@ from msgspec import Struct
 from redpaxos.errors import CLOSED, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.client.operation import OperationOutcome
 from redpaxos.paxos.client.session import ClientSession
-from redpaxos.paxos.effects import Effects, Send, StartTimer
+from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.messages.local import Expired
@@ -54,12 +54,20 @@ class Request(Struct, frozen=True):
     deadline: float
 
 
+class _Settling(threading.local):
+    """Whether this thread is setting results. Their callbacks may submit operations, but must not wait for room."""
+
+    is_active = False
+
+
 class Session:
     """A session that threads may share. Nothing is sent before the first operation. Close it when done."""
 
     def __init__(self, connection: Connection, numbers: Iterator[int], settings: CallSettings = CALL_SETTINGS) -> None:
         self._connection = connection
         self._client_session = ClientSession(connection.name, numbers, settings)
+        # What the cluster keeps as long as this session lasts, with its revision. While there is any, the session is kept alive.
+        self.ephemerals = self._client_session.ephemerals
         # New operations for the session's thread. They are added without the lock, so that callers do not delay answers.
         self._inbox: deque[Request] = deque()
         # About the size of the inbox, since threads may change it at the same time. It has no meaning while the inbox is empty.
@@ -84,14 +92,8 @@ class Session:
         # Wakes the thread earlier. A Condition would not do: a signal handler that raises in notify() can break it.
         self._alarms: SimpleQueue[float] = SimpleQueue()
         self._closed = False
-        # Marks threads that set results. Their callbacks may submit operations, but must not wait for room.
-        self._settling = threading.local()
+        self._settling = _Settling()
         connection.attach(self, LOCATED, SESSION_ANSWERS)
-
-    @property
-    def ephemerals(self) -> dict[Hashable, int]:
-        """What the cluster keeps as long as this session lasts, with its revision. While there is any, the session is kept alive."""
-        return self._client_session.ephemerals
 
     @property
     def is_closed(self) -> bool:
@@ -104,7 +106,7 @@ class Session:
 
     def call(self, machine: str, body: bytes, decode: Callable[[bytes], T], *, timeout: float) -> T:
         """Return the result of an operation. Raises RejectedError, NotDoneError, or OutcomeUnknownError after `timeout` seconds."""
-        return result_of(self._submit(machine, body, decode, timeout, alone=True, room_timeout=timeout))
+        return result_of(self.submit(machine, body, decode, timeout=timeout, is_awaited=True))
 
     def submit(
         self,
@@ -115,17 +117,37 @@ class Session:
         timeout: float,
         room_timeout: float | None = None,
         waits: bool = True,
+        is_awaited: bool = False,
         reply: InterruptibleFuture[T] | None = None,
     ) -> "Future[T]":
         """Start an operation. The returned future, a new one or `reply`, has the result or error that call() would have.
 
         If too many operations are waiting, this blocks until there is room: for `room_timeout` seconds, or else `timeout`. With
-        `waits=False` it never blocks.
+        `waits=False` it does not wait for room. If the operation `is_awaited` at once and no other is under way, this thread sends it.
 
         Callbacks of the future run on the thread on which answers arrive. They may submit operations, but must not block.
         """
-        longest = timeout if room_timeout is None else room_timeout
-        return self._submit(machine, body, decode, timeout, alone=False, room_timeout=longest if waits else None, reply=reply)
+        # Checked before any lock is taken: one that was held at the time of a fork is never released.
+        self._connection.check_process()
+        if len(body) > _OPERATION_BYTES:
+            raise RejectedError(f"the operation has {len(body)} bytes, at most {_OPERATION_BYTES} can be sent")
+        reply = reply or InterruptibleFuture()
+        request = Request(machine, body, reply, decode, timeout, time.monotonic() + timeout)
+        if is_awaited and not self._inbox and self._client_session.is_idle:
+            with self._lock:
+                if self._closed:
+                    raise NotDoneError(CLOSED)
+                self._start_thread()
+                self._change(partial(self._send_alone, request))
+            self._publish_all()
+            return reply
+        if self._closed or (waits and not self._has_room()):
+            self._await_room(timeout if room_timeout is None else room_timeout)
+        self._inbox_bytes += len(body)
+        self._inbox.append(request)
+        if not self._settling.is_active:
+            self._process_inbox()
+        return reply
 
     def close(self) -> None:
         """Close the session and end its thread. Open operations end as not done or unknown. Further calls do nothing."""
@@ -151,47 +173,15 @@ class Session:
         if not isinstance(message, LeaderInfo | Results | CallDeclined):
             return
         with self._lock:
-            self._apply(self._client_session.handle(source, message))
+            if (effects := self._client_session.handle(source, message)) is not NOTHING:
+                self._apply(effects)
+                self._wake(0.0 if self._outbox else self._next_due())
+            elif not self._client_session.outcomes:
+                return
             settled = self._take_outcomes()
-            self._wake(0.0 if self._outbox else self._next_due())
         self._settle_all(settled)
 
     # ---- submitting --------------------------------------------------------------------------------------------------------------
-
-    def _submit(
-        self,
-        machine: str,
-        body: bytes,
-        decode: Callable[[bytes], T],
-        timeout: float,
-        *,
-        alone: bool,
-        room_timeout: float | None,
-        reply: InterruptibleFuture[T] | None = None,
-    ) -> "Future[T]":
-        """Start an operation once there is room, or at once if there is no `room_timeout`."""
-        # Checked before any lock is taken: one that was held at the time of a fork is never released.
-        self._connection.check_process()
-        if len(body) > _OPERATION_BYTES:
-            raise RejectedError(f"the operation has {len(body)} bytes, at most {_OPERATION_BYTES} can be sent")
-        reply = reply or InterruptibleFuture()
-        reply.set_running_or_notify_cancel()  # From now on it cannot be cancelled.
-        request = Request(machine, body, reply, decode, timeout, time.monotonic() + timeout)
-        if self._closed or (room_timeout is not None and not self._has_room()):
-            self._await_room(room_timeout or 0.0)
-        if not alone or self._inbox or not self._client_session.is_idle:
-            self._inbox_bytes += len(body)
-            self._inbox.append(request)
-            if not self._is_settling:
-                self._process_inbox()
-            return reply
-        with self._lock:
-            if self._closed:
-                raise NotDoneError(CLOSED)
-            self._start_thread()
-            self._change(partial(self._send_alone, request))
-        self._publish_all()
-        return reply
 
     def _change(self, change: Callable[[], Effects]) -> None:
         """Change the client session on a caller's thread, which a signal handler may interrupt at any time: Ctrl-C, or a time limit."""
@@ -253,7 +243,7 @@ class Session:
             with self._lock:
                 if self._closed:
                     raise NotDoneError(CLOSED)
-                if self._has_room() or self._is_settling:
+                if self._has_room() or self._settling.is_active:
                     return
                 self._room_waiters.append(room)
             try:
@@ -320,8 +310,10 @@ class Session:
         for timer in [name for name, due in self._timers.items() if due <= now]:
             del self._timers[timer]
             self._apply(self._client_session.handle(self._connection.name, Expired(timer)))
-        while self._deadlines and self._deadlines[0][0] <= now:
-            self._client_session.give_up(heapq.heappop(self._deadlines)[1])
+        # The deadlines of operations that have ended go too, or each of them would wake the thread.
+        while self._deadlines and (self._deadlines[0][0] <= now or self._deadlines[0][1] not in self._requests):
+            if (ticket := heapq.heappop(self._deadlines)[1]) in self._requests:
+                self._client_session.give_up(ticket)
 
     # ---- carrying out ------------------------------------------------------------------------------------------------------------
 
@@ -336,27 +328,22 @@ class Session:
     def _take_outcomes(self) -> list[tuple[Request, OperationOutcome]]:
         """Return the operations that have ended, and wake callers if there is room now."""
         outcomes, self._client_session.outcomes = self._client_session.outcomes, []
-        if self._has_room():
+        if self._room_waiters and self._has_room():
             self._wake_room_waiters()
         return [(self._requests.pop(outcome.ticket), outcome) for outcome in outcomes]
 
     def _settle_all(self, settled: list[tuple[Request, OperationOutcome]]) -> None:
         if not settled:
             return
-        is_nested, self._settling.active = self._is_settling, True
+        is_nested, self._settling.is_active = self._settling.is_active, True
         try:
             for request, outcome in settled:
                 _settle(request, outcome, self._connection)
         finally:
-            self._settling.active = is_nested
+            self._settling.is_active = is_nested
         if self._inbox and not is_nested:
             # Callbacks may have submitted operations, which are sent together.
             self._process_inbox()
-
-    @property
-    def _is_settling(self) -> bool:
-        """Whether this thread is setting results and running callbacks."""
-        return getattr(self._settling, "active", False)
 
     def _publish_all(self) -> None:
         with self._lock:
@@ -379,7 +366,7 @@ def _settle(request: Request, outcome: OperationOutcome, connection: Connection)
     match outcome.kind:
         case OutcomeKind.DONE:
             try:
-                future.set_result(request.decode(outcome.body))
+                future.finish(request.decode(outcome.body), None)
             except Exception as error:
                 future.set_exception(error)
         case OutcomeKind.REJECTED:

@@ -1,5 +1,6 @@
 """A signal handler may raise at any line of a call: Ctrl-C in a notebook, or a worker's time limit. The client survives that."""
 
+import concurrent.futures
 import linecache
 import sys
 import threading
@@ -93,6 +94,24 @@ def test_threads_can_wait_for_a_future_after_an_interruption() -> None:
         other.join()
     assert [*found, reply.result()] == [7, 7, 7]
     assert reply.exception() is None
+
+
+def test_futures_work_with_the_functions_of_the_standard_library() -> None:
+    done, failed, never = (InterruptibleFuture() for _ in range(3))
+    called = []
+    failed.add_done_callback(called.append)
+    done.set_result(7)
+    completed = concurrent.futures.as_completed([done, failed], timeout=20)
+    assert next(completed).result() == 7
+    failed.set_exception(NotDoneError("no"))
+    assert [*completed] == called == [failed]
+    with pytest.raises(NotDoneError):
+        failed.result()
+    with pytest.raises(concurrent.futures.InvalidStateError):
+        done.set_result(8)
+    assert concurrent.futures.wait([done, failed, never], timeout=0) == ({done, failed}, {never})
+    assert (never.cancel(), never.running(), "running" in repr(never)) == (False, True, True)
+    assert vars(concurrent.futures.Future()).keys() <= vars(never).keys()
 
 
 def test_a_thread_that_times_out_as_the_result_is_set_does_not_keep_others_asleep(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -71,7 +71,7 @@ class VirtualThreads:
                 monotonic=lambda: self.world.now, monotonic_ns=lambda: int(self.world.now * 1e9) + self.world.moment(), sleep=self.sleep
             ),
             "threading": SimpleNamespace(
-                **{name: getattr(threading, name) for name in ("Event", "local", "TIMEOUT_MAX")},
+                **{name: getattr(threading, name) for name in ("Event", "RLock", "local", "TIMEOUT_MAX")},
                 current_thread=lambda: self.names.get(getcurrent()),
                 Lock=_Lock,
                 Thread=partial(_Thread, self),
