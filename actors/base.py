@@ -299,14 +299,14 @@ class RoleActor(pykka.ThreadingActor):
                 self.save(self._snapshot_parts.pop(0))
             if self._node_events.has_news:
                 self._node_events.notify_node()
-            has_log = touched.pop(LOG, None) is not None
+            touched.pop(LOG, None)
             if touched:
                 touched.clear()
                 self._decrees.evict_idle(self._running)
-            if not (has_log and self._log.workers) or (effects := self._log.work()) is NOTHING:
+            if self._log.worker is None or not self._log.worker.backlog:
                 return
             touched[LOG] = self._log
-            self._collect(LOG, effects)
+            self._collect(LOG, self._log.work())
 
     def save(self, part: SnapshotPart) -> None:
         """Save a part of a snapshot; only an actor with a replica has any."""

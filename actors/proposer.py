@@ -162,7 +162,11 @@ class ProposerActor(LearnerActor):
         """Handle a message for a decree whose roles are not in memory. A client's request waits until few enough decrees are open."""
         if not isinstance(message, Submit | Query) or not decree_name(group):
             super()._open_decree(group, source, message)
-        elif message.incarnation == self._identity.incarnation and not self._decree_queue.put(group, source, message):
+        elif message.incarnation != self._identity.incarnation:
+            return
+        elif not self._decree_queue.waiting and len(self._running) < _OPEN_TIMER_COUNT:
+            super()._open_decree(group, source, message)
+        elif not self._decree_queue.put(group, source, message):
             for request_id in request_ids(message):
                 # It is certainly not proposed.
                 self._post(group, Send(source, Outcome(request_id, OutcomeKind.NOT_DONE, (), OVERLOADED, "", (message.attempt,))))

@@ -4,7 +4,7 @@ Each role handles the messages of its types, from the network and from the other
 handled before the next message from the network. So a role group is deterministic, and is itself a role.
 """
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Sized
 from typing import Any, Protocol, TypeVar, cast
 
 from redpaxos.paxos.effects import NOTHING, Effects, merge_effects
@@ -35,10 +35,15 @@ class Flushing(Protocol):
 
 
 class Working(Protocol):
-    """A role that puts off long work until the cycle's messages are sent."""
+    """The one role of a group that puts off long work until the cycle's messages are sent."""
+
+    @property
+    def backlog(self) -> Sized:
+        """What the role has put off."""
+        ...
 
     def work(self) -> Effects:
-        """Do a part of the work. It is called after the cycle's messages are sent, until it returns no effects."""
+        """Do a part of the work. It is called after the cycle's messages are sent, until the backlog is empty."""
         ...
 
 
@@ -60,7 +65,7 @@ class RoleGroup:
         self._roles = tuple(roles)
         self._handlers = _Handlers(self._roles)
         self._flushing = [cast(Flushing, role) for role in roles if hasattr(role, "flush")]
-        self.workers = [cast(Working, role) for role in roles if hasattr(role, "work")]
+        self.worker = next((cast(Working, role) for role in roles if hasattr(role, "work")), None)
 
     @property
     def roles(self) -> tuple[Role, ...]:
@@ -90,11 +95,8 @@ class RoleGroup:
         return effects
 
     def work(self) -> Effects:
-        """Let a role do a part of the work that it put off."""
-        for role in self.workers:
-            if (effects := role.work()) is not NOTHING:
-                return self._with_local_messages(effects)
-        return NOTHING
+        """Let the worker do a part of its backlog."""
+        return NOTHING if self.worker is None else self._with_local_messages(self.worker.work())
 
     def _with_local_messages(self, effects: Effects) -> Effects:
         """Return these effects, and those of all local messages that follow from them."""

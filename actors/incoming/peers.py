@@ -81,6 +81,7 @@ class Peers:
         # The name of the actor's own store, and its id and incarnation.
         self._store = store
         self._identity = storage.identity
+        self._incarnation = storage.identity.incarnation
         self._storage = storage
         # Numbers the frames that this actor sends.
         self._sequence_counter = sequence_counter
@@ -193,7 +194,7 @@ class Peers:
             # A late message from a store that this node had before. No process uses that store, so none is told.
             store = f"{self._node}/{self._store}"
             raise EnvelopeRejectedError("stranger", store, f"{store} has store {envelope.store_id}, expected {store_id}")
-        mine = self._identity.incarnation
+        mine = self._incarnation
         # Each opening of a store has its own boot count. Only a copy can have the same count with another nonce.
         is_later = envelope.incarnation != mine and envelope.incarnation >> NONCE_BITS >= self._identity.boot_count
         is_unsent = envelope.incarnation == mine and envelope.sequence > self._sequence_counter.last(channel)

@@ -5,6 +5,7 @@ The messages for one target share frames of moderate size. Each frame has a numb
 """
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache, partial
 
 from redpaxos.actors.channels import LEARNER_SUFFIX
 from redpaxos.actors.incoming.rejections import Rejections
@@ -19,6 +20,7 @@ from redpaxos.paxos.messages.wire import Accepted, Echo, Nack, ProbeReply, Promi
 from redpaxos.paxos.storage.records import LAZY, Record
 from redpaxos.transport.base import TransportError
 
+_CHANNEL_COUNT = 4096
 _PORTION_BYTES = 8 * 1024 * 1024
 """At most about this much is published at a time, so that a very large output is never in memory as a whole."""
 
@@ -39,6 +41,7 @@ class Outbox:
         self._wiring = wiring
         identity = wiring.storage.identity
         self._sender = identity.cluster, wiring.context.node, store, identity.store_id, identity.incarnation
+        self._channel_of = lru_cache(_CHANNEL_COUNT)(partial(wiring.channels.outgoing, source=wiring.context.node))
         self._fingerprint = wiring.context.quorum.fingerprint
         self._sequence_counter = sequence_counter
         self._known_stores = known_stores
@@ -71,7 +74,7 @@ class Outbox:
         frames: list[tuple[str, bytes]] = []
         size = 0
         for (target, is_answer), letters in by_target.items():
-            channel = wiring.channels.outgoing(target + LEARNER_SUFFIX if is_answer else target, wiring.context.node)
+            channel = self._channel_of(target + LEARNER_SUFFIX if is_answer else target)
             # If a node has lost its store, the new one must not lead with promises that the lost one received.
             addressee = self._known_stores.get(f"{target}/log", "") if is_answer else ""
             for part in in_frames(merge_accepted(letters) if is_answer else letters) if len(letters) > 1 else (letters,):

@@ -1,5 +1,6 @@
 """Create, sync and rename files so that they survive a power failure."""
 
+import contextlib
 import fcntl
 import os
 from pathlib import Path
@@ -22,6 +23,18 @@ def sync_content(descriptor: int) -> None:
         os.fdatasync(descriptor)
     else:
         fcntl.fcntl(descriptor, _FULL_SYNC)
+
+
+def cache_in_small_pages(descriptor: int, size: int) -> None:
+    """Load a synced file into the system's cache page by page, where the system can be told to.
+
+    Linux caches a file that was written or read at once in pieces of megabytes. Each small write and sync then walks through a whole piece.
+    """
+    if hasattr(os, "posix_fadvise"):
+        for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_RANDOM):
+            with contextlib.suppress(OSError):
+                os.posix_fadvise(descriptor, 0, size, advice)
+        os.pread(descriptor, size, 0)
 
 
 def sync_entries(directory: Path) -> None:

@@ -24,7 +24,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from redpaxos.actors.storage.error_messages import as_storage_error, damaged, incomplete
-from redpaxos.actors.storage.files import move_durably, sync_content
+from redpaxos.actors.storage.files import cache_in_small_pages, move_durably, sync_content
 from redpaxos.paxos.errors import InvariantViolation
 
 SECTOR_BYTES = 512
@@ -53,7 +53,7 @@ class Journal:
 
     def __init__(self, descriptor: int, size: int, mark: bytes, synced_through: int) -> None:
         self._descriptor = descriptor
-        self._size = size
+        self.size = size
         self._mark = mark
         # Writes up to this number are on disk, here or in the database.
         self._synced_through = synced_through
@@ -73,15 +73,11 @@ class Journal:
             size = os.fstat(descriptor).st_size
             os.pwrite(descriptor, _top(store_id, size, mark), 0)
             sync_content(descriptor)
+            cache_in_small_pages(descriptor, size)
             return cls(descriptor, size, mark, number)
         except BaseException:
             os.close(descriptor)
             raise
-
-    @property
-    def size(self) -> int:
-        """Return the file's size in bytes."""
-        return self._size
 
     def has_room(self, payload_bytes: int) -> bool:
         """Return whether a payload of this size fits without overwriting a frame that is still needed."""
@@ -94,7 +90,7 @@ class Journal:
         size = _FRAME_BYTES + len(payload)
         place = self._place(size)
         if place is None:
-            raise InvariantViolation(f"no room for {size} bytes in a journal of {self._size}")
+            raise InvariantViolation(f"no room for {size} bytes in a journal of {self.size}")
         written = os.pwritev(self._descriptor, (header, checksum, payload), place)
         if written != size:
             raise OSError(f"{written} of {size} bytes written")
@@ -104,10 +100,10 @@ class Journal:
 
     def _place(self, size: int) -> int | None:
         """Return where a frame may begin: after the last one, or at the start of the file. Return None if it would overwrite a kept one."""
-        oldest = self._kept[0][1] if self._kept else self._size
+        oldest = self._kept[0][1] if self._kept else self.size
         if self._kept and self._offset <= oldest:
             return self._offset if self._offset + size <= oldest else None
-        if self._offset + size <= self._size:
+        if self._offset + size <= self.size:
             return self._offset
         return SECTOR_BYTES if SECTOR_BYTES + size <= oldest else None
 

@@ -34,6 +34,7 @@ _WAITING_COUNT = 1024
 _MOVES = 32
 _SYNCED_MOVES = 16
 _GROUP_COUNT = 8192
+_WRITTEN_ONCE = frozenset((Learned, PeerStore))
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -86,10 +87,10 @@ class JournalStorage(SqliteStorage):
         self._database.add_to_filters(fresh)
         try:
             self._journal.forget(self._write_behind.durable())
-            if not self._journal.has_room(len(payload)):
+            if not (has_room := self._journal.has_room(len(payload))):
                 self._move(sync=True)
                 self._journal.forget(self._write_behind.finish())
-            if self._journal.has_room(len(payload)):
+            if has_room or self._journal.has_room(len(payload)):
                 self._append(payload, sync=sync)
                 self._add_waiting(fresh, len(payload))
             else:
@@ -155,7 +156,7 @@ class JournalStorage(SqliteStorage):
 
     def _without_known(self, records: Sequence[Record]) -> Sequence[Record]:
         """Return the records without those that are known already. Raise InvariantViolation if one contradicts what is known."""
-        if not any(isinstance(record, Learned | PeerStore) for record in records):
+        if _WRITTEN_ONCE.isdisjoint(map(type, records)):
             return records
         fresh: list[Record] = []
         values: dict[tuple[str, int], bytes] = {}

@@ -23,36 +23,33 @@ R = TypeVar("R", Learned, Voted)
 class _Slots(Generic[R]):
     """The records of one group by slot, which are read in slot order."""
 
-    __slots__ = ("_by_slot", "_order")
+    __slots__ = ("_order", "by_slot")
 
     def __init__(self) -> None:
-        self._by_slot: dict[int, R] = {}
+        self.by_slot: dict[int, R] = {}
         # The slots in ascending order. Nearly every new slot is the highest, so an insertion is cheap.
         self._order: list[int] = []
 
     def put(self, record: R) -> None:
-        if record.slot not in self._by_slot:
+        if record.slot not in self.by_slot:
             insort(self._order, record.slot)
-        self._by_slot[record.slot] = record
-
-    def get(self, slot: int) -> R | None:
-        return self._by_slot.get(slot)
+        self.by_slot[record.slot] = record
 
     def last(self) -> R | None:
-        return self._by_slot[self._order[-1]] if self._order else None
+        return self.by_slot[self._order[-1]] if self._order else None
 
     def forget(self, first_slot: int, end_slot: int, is_kept: Callable[[R], bool]) -> None:
         """Remove the records from `first_slot` up to, not including, `end_slot`, except those that `is_kept`."""
         begin, end = bisect_left(self._order, first_slot), bisect_left(self._order, end_slot)
-        kept = [slot for slot in self._order[begin:end] if is_kept(self._by_slot[slot])]
+        kept = [slot for slot in self._order[begin:end] if is_kept(self.by_slot[slot])]
         for slot in set(self._order[begin:end]).difference(kept):
-            del self._by_slot[slot]
+            del self.by_slot[slot]
         self._order[begin:end] = kept
 
     def between(self, first_slot: int, last_slot: int) -> Iterator[R]:
         """Yield the records from `first_slot` to `last_slot`."""
         for index in range(bisect_left(self._order, first_slot), bisect_right(self._order, last_slot)):
-            yield self._by_slot[self._order[index]]
+            yield self.by_slot[self._order[index]]
 
 
 class MemoryStorage:
@@ -107,7 +104,7 @@ class MemoryStorage:
         peers: dict[str, str] = {}
         for record in records:
             if isinstance(record, Learned):
-                known = self._learned[record.group].get(record.slot)
+                known = self._learned[record.group].by_slot.get(record.slot)
                 value = values.setdefault((record.group, record.slot), record.value if known is None else known.value)
                 if value != record.value:
                     raise InvariantViolation(f"{record.group}: slot {record.slot} was learned with another value")
@@ -136,7 +133,7 @@ class MemoryStorage:
                 assert_never(record)
 
     def _learn(self, record: Learned) -> None:
-        if self._learned[record.group].get(record.slot) is not None:
+        if self._learned[record.group].by_slot.get(record.slot) is not None:
             return
         for command_id, revision in record.new_ids:
             self._executed.setdefault((record.group, command_id), revision)
@@ -188,14 +185,14 @@ class MemoryStorage:
         self._require_open()
         revisions = self._revisions.get(group, [])
         index = bisect_right(revisions, (revision, END_SLOT))
-        return self._learned[group].get(revisions[index - 1][1]) if index else None
+        return self._learned[group].by_slot.get(revisions[index - 1][1]) if index else None
 
     def learned_end(self, group: str) -> tuple[int, int]:
         """Return the slot and the revision after the last learned slot."""
         self._require_open()
         last = self._learned[group].last() if group in self._learned else None
         slot, revision = (0, 1) if last is None else (last.slot + 1, last.first_revision + last.command_count)
-        return max(slot, self.truncated(group)), revision
+        return max(slot, self._truncated.get(group, 0)), revision
 
     def truncated(self, group: str) -> int:
         """Return the end of the truncated slots."""

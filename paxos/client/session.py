@@ -267,7 +267,7 @@ class ClientSession:
                     self._end_operations(result)
         if expired:
             self._session_ended(expired)
-        return effects + self.flush()
+        return effects + self.flush() if self._waiting or self._unanswered else effects
 
     def _end_operations(self, result: Result) -> None:
         """End the operations of this result that are still open."""

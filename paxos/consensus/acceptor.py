@@ -56,10 +56,10 @@ class Acceptor:
     def handle(self, source: str, message: AcceptorMessage) -> Effects:
         """Answer a proposer, a leader or a learner, or truncate the votes."""
         match message:
-            case Prepare():
-                return self._prepare(source, message)
             case Accept():
                 return self._accept(source, message)
+            case Prepare():
+                return self._prepare(source, message)
             case AskVotes():
                 return self._send_votes(source, message)
             case ConfirmLeader():

@@ -109,10 +109,6 @@ class Proposer:
     def handle(self, source: str, message: ProposerMessage) -> Effects:
         """Handle work, promises, refusals and learned slots."""
         match message:
-            case Promise():
-                return self._promised(source, message)
-            case Nack():
-                return self._refused(source, message)
             case Chosen():
                 return self._chosen(message)
             case Propose():
@@ -124,6 +120,10 @@ class Proposer:
                 self._executed_clock = message.clock
                 self.clock = max(self.clock, message.clock)
                 return NOTHING
+            case Promise():
+                return self._promised(source, message)
+            case Nack():
+                return self._refused(source, message)
             case FindDecision():
                 return self._find_decision()
             case Withdraw():
@@ -169,7 +169,7 @@ class Proposer:
         if isinstance(self.phase, Idle) and not self._is_decree:
             return sending_local(Withdrawn(message.commands))
         self.queue.add(message.commands)
-        return self._campaign_if_needed()
+        return self._campaign_if_needed() if self._is_decree else NOTHING
 
     # ---- phase 1 -----------------------------------------------------------------------------------------------------------------
 
@@ -399,5 +399,5 @@ class Proposer:
 
 def _proposing(proposed: list[Proposed], chosen_through: int, timers: tuple[Timer, ...]) -> Effects:
     """Ask the acceptors to vote, and tell this node's learner the values. Other learners need them only once they are chosen."""
-    sends = tuple(Send(ACCEPTORS, Accept(one.ballot, one.slot, one.value, chosen_through)) for one in proposed)
+    sends = tuple([Send(ACCEPTORS, Accept(one.ballot, one.slot, one.value, chosen_through)) for one in proposed])
     return Effects(send=sends, timers=timers, send_local=tuple(proposed))

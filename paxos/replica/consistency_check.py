@@ -58,7 +58,7 @@ class ConsistencyCheck:
         """Report this replica's digest to the leader or, as the leader, collect and compare the digests."""
         match message:
             case Executed():
-                return self._executed(message)
+                return self._executed(message) if message.digest or message.ballot == self._ballot else NOTHING
             case StateDigest():
                 if self._is_checking and message.slot == self._slot:
                     self._record(source, message.digest, is_unconfirmed=message.is_unconfirmed)
@@ -79,7 +79,7 @@ class ConsistencyCheck:
     def _executed(self, message: Executed) -> Effects:
         if message.digest:
             return self._executed_request(message)
-        if message.ballot != self._ballot or message.clock < self._due_at or not (message.results or message.entries):
+        if message.clock < self._due_at or not (message.results or message.entries):
             return NOTHING
         is_first, self._due_at = self._due_at < 0, message.clock + round(self._settings.audit_seconds * 1000)
         return NOTHING if is_first else sending_local(Piggyback(DigestRequest()))

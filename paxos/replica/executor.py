@@ -218,7 +218,7 @@ class Executor:
                 continue
             known = session.result_of(operation)
             if known is not None:
-                if not self._has_room():
+                if self.sessions.remembered_bytes >= self._result_limit_bytes:
                     # The client asks again, and is answered without the log.
                     continue
                 self._result_limit_bytes -= len(known.bodies[0])
@@ -233,7 +233,7 @@ class Executor:
             machine.enter_session(run.session)
         results: list[Result] = []
         while run.bodies:
-            if not (session.has_room and self._has_room()):
+            if not session.has_room or self.sessions.remembered_bytes >= self._result_limit_bytes:
                 self.sessions.remember(run.session, run.number, (None,) * len(run.bodies))
                 return [*results, refused(run)]
             bodies = self._results(run, run.bodies[: KEPT_RESULT_COUNT - len(session.results)])
@@ -254,9 +254,6 @@ class Executor:
         except Exception as error:
             where = f"slot {self.end_slot}, session {run.session}, from operation {run.number} on"
             raise MachineError(f"state machine {run.machine!r} has no result for a command ({where}): {error!r}") from error
-
-    def _has_room(self) -> bool:
-        return self.sessions.remembered_bytes < self._result_limit_bytes
 
     def _session_ended(self, session: int) -> None:
         """Note that a session has ended, and tell the machines that keep something for it."""

@@ -57,7 +57,7 @@ class Replica:
         self.next_slot, self.next_revision = store_reader.learned_end(group)
         self.executor = Executor(machines or {})
         # Slots that are chosen and not executed yet, in order.
-        self._deferred: deque[Chosen] = deque()
+        self.backlog: deque[Chosen] = deque()
         # Ids executed since the last flush, which the store does not have yet.
         self._unwritten: dict[str, int] = {}
         # The last snapshot has everything below `saved_slot`, in `saved_bytes`. About `_unsaved_bytes` were executed since.
@@ -91,10 +91,10 @@ class Replica:
         """Execute the next slot, or defer it if it takes long; or save the next part of a snapshot."""
         match message:
             case Chosen():
-                if not self._deferred and (len(message.value) <= SLOW_VALUE_BYTES or not self.executor.machines):
+                if not self.backlog and (len(message.value) <= SLOW_VALUE_BYTES or not self.executor.machines):
                     # Without machines this is quick, and a client that asks for a decree in the same cycle needs the result.
                     return self._execute(message)
-                self._deferred.append(message)
+                self.backlog.append(message)
                 return NOTHING
             case SlotsSkipped():
                 return self._skip_truncated(message)
@@ -113,7 +113,7 @@ class Replica:
         if self.is_without_state:
             self.next_slot = message.end_slot
             return NOTHING
-        if self._deferred:
+        if self.backlog:
             # The learner will report the range again. If it were written now, a restart would take the deferred slots for learned.
             return NOTHING
         return Effects(persist=(Truncated(self.group, message.end_slot),), send_local=(NeedsSnapshot(message.end_slot),))
@@ -125,7 +125,7 @@ class Replica:
 
     def work(self) -> Effects:
         """Execute the next deferred slot, now that the acceptors have the next proposals and the other replicas this value."""
-        return self._execute(self._deferred.popleft()) if self._deferred else NOTHING
+        return self._execute(self.backlog.popleft()) if self.backlog else NOTHING
 
     def _execute(self, message: Chosen) -> Effects:
         if message.slot != self.next_slot:
@@ -245,7 +245,7 @@ class Replica:
         is_same_slot = store_reader.learned_end(self.group) == (self.next_slot, self.next_revision)
         is_restorable = store_reader.truncated(self.group) <= durable_slot
         # The learner will report again what was chosen and not executed.
-        self._deferred.clear()
+        self.backlog.clear()
         if self.is_without_state or not (is_same_store and is_same_slot and is_restorable):
             self.executor, self._snapshot_writer = Executor({}), None
             return False

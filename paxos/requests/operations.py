@@ -5,7 +5,7 @@ its session. The node that leads when an operation is executed sends the result.
 Keep-alives need not go through the log while the leader can remember them (paxos/replica/session_leases.py).
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 from typing import assert_never, get_args
 
@@ -62,7 +62,7 @@ class OperationHandler:
         self._last = None
         match message:
             case Call():
-                return self._call(source, message)
+                return self._take(source, message) if message.incarnation == self._context.incarnation else NOTHING
             case Executed():
                 if self._in_flight:
                     self._note_executed(message)
@@ -102,13 +102,6 @@ class OperationHandler:
         leader_info = LeaderInfo(self._context.node, self._context.incarnation)
         return Effects(send=tuple(Send(client, leader_info) for client in self._executor.sessions.clients(_CLIENT_COUNT)))
 
-    def _call(self, source: str, message: Call) -> Effects:
-        if message.incarnation != self._context.incarnation:
-            return NOTHING
-        if self._ballot == ZERO:
-            return sending(source, CallDeclined(message.attempt, "another node leads" if self.leader else "nobody leads", self.leader))
-        return self._take(source, message)
-
     def _extend_last(self, source: str, message: Call, client: str, last: Operations) -> bool:
         """Accept a single operation that directly follows the last one; the checks of that one hold for it as well."""
         if len(message.actions) != 1 or message.incarnation != self._context.incarnation:
@@ -136,6 +129,8 @@ class OperationHandler:
 
     def _take(self, source: str, message: Call) -> Effects:
         """Propose what is new, and answer the rest."""
+        if self._ballot == ZERO:
+            return sending(source, CallDeclined(message.attempt, "another node leads" if self.leader else "nobody leads", self.leader))
         sessions = self._executor.sessions
         new_actions: list[Action] = []
         keep_alives: list[KeepAlive] = []
@@ -153,7 +148,7 @@ class OperationHandler:
                     return sending(source, CallDeclined(message.attempt, "too many operations", self.leader))
                 case Operations():
                     unanswered = self._needing_log(source, session, action)
-                    if unanswered and self._renews_without_log(action):
+                    if unanswered and not action.machine and self._renews_without_log(action):
                         keep_alives += [KeepAlive(source, run) for run in unanswered]
                     else:
                         new_actions += unanswered
@@ -189,12 +184,12 @@ class OperationHandler:
         return NOTHING
 
     def _renews_without_log(self, run: Operations) -> bool:
-        """Whether these are keep-alives that the leader can remember instead of writing them to the log.
+        """Whether the leader can remember these keep-alives instead of writing them to the log.
 
         Not if the session has many settled results, which only the log can remove. Nor before a batch of this term was executed: a former
         leader may have proposed to end the session.
         """
-        if run.machine or self._executor.leader_ballot != self._ballot:
+        if self._executor.leader_ballot != self._ballot:
             return False
         session = self._executor.sessions.find(run.session)
         return session is not None and session.result_bytes <= _KEEP_ALIVE_RESULT_BYTES and self._leases.renew(run.session)
@@ -250,8 +245,9 @@ def _expired(run: Operations) -> Result:
     return Result(run.session, run.number, ResultKind.EXPIRED, (b"",) * len(run.bodies))
 
 
-def _pages(results: list[Result], page_bytes: int) -> Iterator[tuple[Result, ...]]:
-    """Yield the results in pages; a page ends with the result that fills it."""
+def _pages(results: list[Result], page_bytes: int) -> list[tuple[Result, ...]]:
+    """Return the results in pages; a page ends with the result that fills it."""
+    pages: list[tuple[Result, ...]] = []
     page: list[Result] = []
     size = 0
     for result in results:
@@ -260,16 +256,13 @@ def _pages(results: list[Result], page_bytes: int) -> Iterator[tuple[Result, ...
         for place, body in enumerate(result.bodies, 1):
             size += len(body) + 1
             if size >= page_bytes:
-                yield (*page, _part(result, begin, place))
+                pages.append((*page, _part(result, begin, place)))
                 page, size, begin = [], 0, place
         if begin < len(result.bodies):
-            page.append(_part(result, begin, len(result.bodies)))
-    if page:
-        yield tuple(page)
+            page.append(_part(result, begin, len(result.bodies)) if begin else result)
+    return [*pages, tuple(page)] if page else pages
 
 
 def _part(result: Result, begin: int, end: int) -> Result:
     """Return the result of some of the operations, by their positions."""
-    if end - begin == len(result.bodies):
-        return result
     return Result(result.session, result.number + begin, result.kind, result.bodies[begin:end])

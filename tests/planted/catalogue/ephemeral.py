@@ -85,8 +85,8 @@ MISTAKES = (
     Mistake(
         "a new leader calls sessions alive that another may have ended",
         "paxos/requests/operations.py",
-        "if run.machine or self._executor.leader_ballot != self._ballot:",
-        "if run.machine:",
+        "if self._executor.leader_ballot != self._ballot:",
+        "if False:",
         "who was called alive keeps what it holds, whoever leads",
         DESK + "test_keep_alives_go_through_the_log_until_a_batch_of_this_term_is_executed",
     ),

@@ -124,7 +124,7 @@ MISTAKES = (
     Mistake(
         "a small slot is executed before a long one that was put off",
         "paxos/replica/replica.py",
-        "if not self._deferred and (len(",
+        "if not self.backlog and (len(",
         "if (len(",
         "PMMC 2: slots are executed in order",
         REPLICA + "test_a_large_slot_is_deferred_and_so_are_the_slots_after_it",

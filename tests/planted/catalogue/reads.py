@@ -174,8 +174,8 @@ MISTAKES = (
     Mistake(
         "the desk takes what was meant for a former life",
         "paxos/requests/operations.py",
-        "if message.incarnation != self._context.incarnation:",
-        "if False:",
+        " if message.incarnation == self._context.incarnation else NOTHING",
+        "",
         "an answer names the attempt that it is for",
         DESK + "test_a_call_for_another_incarnation_of_the_node_is_ignored",
     ),

@@ -43,8 +43,8 @@ MISTAKES = (
     Mistake(
         "results that nobody settles are kept without bound",
         "paxos/replica/executor.py",
-        "if not (session.has_room and self._has_room()):",
-        "if not self._has_room():",
+        "if not session.has_room or ",
+        "if ",
         "no client makes a node grow",
         EXECUTOR + "test_an_operation_is_refused_for_good_if_too_many_bytes_are_unsettled",
     ),

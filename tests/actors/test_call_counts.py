@@ -1,0 +1,78 @@
+"""The way of a lone request stays short: how many of our functions three nodes and a client call for it, and in how many files."""
+
+import sys
+import threading
+from contextlib import ExitStack
+from itertools import pairwise
+from pathlib import Path
+from statistics import median
+
+import pytest
+
+import redpaxos
+from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.client import Client
+from redpaxos.node import Node, NodeConfig
+from redpaxos.paxos.settings import Settings
+from redpaxos.textbook import memory_network
+from tests.transport.inbox import wait_until
+
+NAMES = ("n3", "n2", "n1")
+OURS = str(Path(redpaxos.__file__).parent)
+ROOM = 1.1
+# Timers are rare, so that a busy machine counts no more than an idle one.
+SETTINGS = Settings(heartbeat_seconds=5.0, election_timeout_seconds=10.0, retry_seconds=2.0, tell_seconds=0.0001, audit_seconds=60.0)
+
+
+@pytest.fixture(scope="module")
+def count():
+    """Return a function that gives the median calls and files of a request. The network, in memory, is not counted."""
+    files = []
+
+    def note(frame, event, _):
+        if event == "call" and (name := frame.f_code.co_filename).startswith(OURS) and not name.startswith(f"{OURS}/transport"):
+            files.append(name)
+
+    def count_once(act, number):
+        files.clear()
+        sys.setprofile(note)
+        act(client, number)
+        sys.setprofile(None)
+        # The followers execute after the client has its answer.
+        looks = pairwise(iter(lambda: threading.Event().wait(0.003) or len(files), None))
+        return next(after for before, after in looks if before == after), len(set(files))
+
+    network = memory_network()
+    with ExitStack() as stack:
+        threading.setprofile(note)
+        stack.callback(threading.setprofile, None)
+        stack.callback(sys.setprofile, None)
+        for name in NAMES:
+            config = NodeConfig(name, "count", NAMES, settings=SETTINGS, priority=int(name == "n1"))
+            node = Node(config, network(), lambda _, name=name: MemoryStorage("count", name))
+            node.start()
+            stack.callback(node.stop)
+            wait_until(lambda node=node: node.is_ready, f"{name} is ready")
+        client = stack.enter_context(Client(network(), "count"))
+        client.kv.put("key", b"value", timeout=60)
+        yield lambda act: [median(column) for column in zip(*(count_once(act, number) for number in range(21)), strict=True)]
+
+
+def take_lock(client, _):
+    with client.lock("lock"):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("act", "call_count", "file_count"),
+    [
+        pytest.param(lambda client, _: client.kv.put("key", b"value"), 560, 52, id="put"),
+        pytest.param(take_lock, 1190, 55, id="lock"),
+        pytest.param(lambda client, _: client.kv.get("key"), 255, 33, id="fresh read"),
+        pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 415, 39, id="decree"),
+    ],
+)
+def test_a_lone_request_calls_few_functions(count, act, call_count, file_count):
+    calls, files = count(act)
+    assert call_count / 2 < calls <= call_count * ROOM
+    assert files <= file_count * ROOM
