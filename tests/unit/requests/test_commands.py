@@ -349,3 +349,10 @@ def test_commands_that_wait_for_their_outcome_are_counted():
     handler.handle("c1", submit(BLUE))
     handler.handle("c2", submit(RED))
     assert handler.waiting_count == 2
+
+
+def test_the_entry_of_another_command_answers_no_request() -> None:
+    handler = CommandHandler(LOG, context(), empty_store())
+    handler.handle("c1", Submit((BLUE,), 1, 1))
+    assert handler.handle("p1", Executed(0, FIRST, (Entry(1, 0, FIRST, RED.id, RED.value),))).send == ()
+    assert handler.waiting_count == 1
