@@ -29,6 +29,7 @@ _KEPT_SECONDS = 0.25
 _KEPT_COUNT = 64
 # Limits each table, since anyone may publish under any name. What is forgotten is in doubt, or is delivered twice.
 _TABLE_COUNT = 8192
+_ARRIVAL_COUNT = 2048
 
 # The names of actors/channels.py.
 _CHANNEL = re.compile(r"redpaxos:\{[^:]{1,80}\}:([^:/]{1,80})(?:/desk)?:from:([^:]{1,80})")
@@ -135,7 +136,7 @@ class Paths:
         key = hash((channel, payload))
         first = self._arrivals.get(key) or self._older_arrivals.get(key)
         if first is None or first[1] == server:
-            if len(self._arrivals) >= _TABLE_COUNT:
+            if len(self._arrivals) >= _ARRIVAL_COUNT:
                 self._older_arrivals, self._arrivals = self._arrivals, {}
             self._arrivals[key] = now, server
             return True

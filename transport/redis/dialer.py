@@ -82,9 +82,13 @@ class Dialer:
             self._changed.notify()
 
     def close(self) -> None:
-        """End the session and the thread. An attempt to connect that is under way ends by itself."""
-        self._is_closed = True
-        self.end_session("")
+        """End the thread, and make no more sessions. An attempt to connect that is under way ends by itself."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify()
+
+    def _is_session_over(self) -> bool:
+        return self.session is None or self._is_closed
 
     def _run(self) -> None:
         while not self._is_closed:
@@ -124,12 +128,12 @@ class Dialer:
     def _await_check(self) -> bool:
         """Wait for the next check, which comes at a random time because many transports connect at once. False if the session is over."""
         least = _SENTINEL_SECONDS if self._address.sentinels else min(_LEAST_PAUSE_SECONDS, self._check_seconds / 2)
-        self._wait(lambda: self.session is None, least)
+        self._wait(self._is_session_over, least)
         rest = 0.0 if self._address.sentinels else self._check_seconds * SYSTEM_RANDOM.uniform(0.5, 1.5) - least
-        if rest and self._wait(lambda: self.session is None or self._is_check_asked, rest):
-            self._wait(lambda: self.session is None, SYSTEM_RANDOM.random())
+        if rest and self._wait(lambda: self._is_session_over() or self._is_check_asked, rest):
+            self._wait(self._is_session_over, SYSTEM_RANDOM.random())
         self._is_check_asked = False
-        return self.session is not None
+        return not self._is_session_over()
 
     def _misses_heartbeats(self, session: Session) -> bool:
         """Return whether a new connection misses the heartbeats that still come back in the session."""
@@ -138,7 +142,9 @@ class Dialer:
             connection.send_command("SUBSCRIBE", self._heartbeat_channel.key)
             connection.read_response()
             end_count = session.echo_count + _ECHO_COUNT
-            while self.session is session and not (connection.can_read(_READ_SECONDS) and connection.read_response()[2] == session.beat):
+            while not self._is_session_over():
+                if connection.can_read(_READ_SECONDS) and connection.read_response()[2] == session.beat:
+                    break
                 if session.echo_count >= end_count:
                     return True
             return False

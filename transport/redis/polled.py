@@ -59,6 +59,7 @@ class PolledTransport:
         self._changed = threading.Condition(self._lock)  # Notified by _maintain().
         self._ready: dict[int, Session] = {}  # By server. Replaced, never changed.
         self._due_at = 0.0  # When to call _maintain().
+        self._review_at = math.inf  # When to call _review().
         self._woken, self._waker = _open_socket_pair()
         self._wakers: dict[int, Callable[[], None]] = {self._woken.fileno(): self._clear_wakeup}
         self._handlers = self._wakers  # What to do when a file is ready.
@@ -107,7 +108,8 @@ class PolledTransport:
                     commands.setdefault(server, []).append(command)
             for server, some in commands.items():
                 self._send(self._ready[server], some)
-            if paths and self._due_at > now + REVIEW_SECONDS and paths.needs_review:
+            if paths and self._review_at == math.inf and paths.needs_review:
+                self._review_at = now + REVIEW_SECONDS
                 self._wake()
         if oversize_bytes:
             raise PayloadTooLargeError(f"a payload of {oversize_bytes} bytes is over the limit of {MAX_PAYLOAD_BYTES}")
@@ -132,25 +134,31 @@ class PolledTransport:
     def poll(self, longest_seconds: float) -> None:
         """Wait until something arrives, the file of wake_on() is readable or the time is over, and deliver what arrived."""
         now = time.monotonic()
-        seconds = self._due_at - now
-        for descriptor, _ in self._poller.poll(1000 * (longest_seconds if longest_seconds < seconds else max(0.0, seconds))):
+        seconds = min(self._due_at - now, self._review_at - now, longest_seconds)
+        for descriptor, _ in self._poller.poll(1000 * seconds if seconds > 0 else 0):
             self._handlers[descriptor]()
         # By the time before the wait: a server is not silent because this thread was busy or stood still.
         if now >= self._due_at:
             with self._lock:
                 self._maintain(now)
+        if self._paths and now >= self._review_at:
+            with self._lock:
+                self._review(self._paths)
 
     def close(self) -> None:
-        """Stop delivering and publishing. release() frees the connections."""
+        """Stop delivering, publishing and connecting. release() frees the connections."""
         self._subscriptions.is_stopped = True
+        for dialer in self._dialers:
+            dialer.close()
         self._wake()
 
     def release(self) -> None:
         """Close the transport, its connections and its dialers. No thread may be polling."""
+        self.close()
         with self._lock:
-            self._subscriptions.is_stopped, self._ready = True, {}
+            self._ready = {}
             for dialer in self._dialers:
-                dialer.close()
+                dialer.end_session("")
             self._changed.notify_all()
         # Nothing interrupts an attempt to connect.
         until = time.monotonic() + _JOIN_SECONDS
@@ -248,7 +256,7 @@ class PolledTransport:
                     self._paths.note_relay(other.server, session.server)
 
     def _maintain(self, now: float) -> None:
-        """Do everything that is not needed for each payload: begin, keep and end sessions, and send again what is in doubt."""
+        """Begin, keep and end sessions."""
         sessions = []
         for dialer in self._dialers:
             if (session := dialer.session) is None:
@@ -258,16 +266,18 @@ class PolledTransport:
             else:
                 sessions.append(session)
         self._set_ready({session.server: session for session in sessions if session.is_ready})
-        now = time.monotonic()
-        seconds = min((session.seconds_to_next(now) for session in sessions), default=math.inf)
-        if self._paths and self._paths.needs_review:
-            for server, channel, payload in self._paths.review(now):
-                name = encode_name(channel)
-                self._send(self._ready[server], [PUBLISH % (len(name), name, len(payload), payload)])
-            seconds = min(seconds, REVIEW_SECONDS)
-        self._due_at = now + seconds
         self._watch(sessions)
         self._changed.notify_all()
+        now = time.monotonic()
+        self._due_at = now + min((session.seconds_to_next(now) for session in sessions), default=math.inf)
+
+    def _review(self, paths: Paths) -> None:
+        """Publish again what went over a server that is gone or in doubt."""
+        now = time.monotonic()
+        for server, channel, payload in paths.review(now):
+            name = encode_name(channel)
+            self._send(self._ready[server], [PUBLISH % (len(name), name, len(payload), payload)])
+        self._review_at = now + REVIEW_SECONDS if paths.needs_review else math.inf
 
     def _set_ready(self, ready: dict[int, Session]) -> None:
         if ready == self._ready:
@@ -277,6 +287,7 @@ class PolledTransport:
         self._ready = ready
         if self._paths:
             self._paths.set_up(ready)
+            self._review_at = 0.0
             for session in ready.values():
                 # Shows at once which servers pass on to each other.
                 session.signal(self._heartbeat_channel)

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from redpaxos.client import Client
 
 _CHECK_SECONDS = 3.0
-# A server with less than this share of what the busiest one gets has only heartbeats and probes.
-_CARRYING_SHARE = 0.25
+# A server with less than this share of what the busiest one gets is on standby: heartbeats and probes go everywhere.
+_CARRYING_SHARE = 0.5
 _NO_ANSWER = "no answer"
 # Keys of a report that are about the node, and not about one of its actors.
 _OF_NODE = ("node", "kind", "actors", "members")
