@@ -6,11 +6,13 @@ writes a key and others read it from each node. All answers are checked as after
 Carbone, "Omni-Paxos" (2023), section 2.
 """
 
+import math
 from collections.abc import Callable, Iterable, Iterator
 from itertools import permutations
 from random import Random
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
@@ -20,6 +22,7 @@ from redpaxos.simulation.clients.client import Client
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.plan import ClientPlan, LinkPlan, NodePlan, Plan, Request
 from redpaxos.simulation.world.node import admit
+from redpaxos.simulation.world.servers import Outage
 
 Pair = tuple[str, str]
 Graph = frozenset[Pair]
@@ -85,7 +88,7 @@ def has_core(graph: Graph, size: int) -> bool:
 class GraphRun:
     """Run one cluster under one graph."""
 
-    def __init__(self, size: int, seed: int, settings: Settings | None = None) -> None:
+    def __init__(self, size: int, seed: int, settings: Settings | None = None, server_count: int = 1) -> None:
         self.names = names_of(size)
         settings = settings or Settings()
         self.bound_seconds = TIMEOUTS * (settings.election_timeout_seconds + settings.election_jitter_seconds)
@@ -93,7 +96,7 @@ class GraphRun:
         clients = [self._client(name) for name in ("before", "meanwhile", "under", "after")]
         clients += [_storing("writer", "call", encode(Put(_KEY, b"1")))]
         clients += [_storing(f"reader-{name}", "ask", encode(Get(_KEY)), name) for name in self.names]
-        self._simulation = Simulation(Plan(seed, nodes, self.names, settings, _LINKS, tuple(clients)))
+        self._simulation = Simulation(Plan(seed, nodes, self.names, settings, replace(_LINKS, server_count=server_count), tuple(clients)))
         self._before, self._meanwhile, self._under, self._after, self._writer, *self._readers = self._simulation.clients
         admit(self._simulation.nodes.values(), self._simulation.cluster)
         for node in self._simulation.nodes.values():
@@ -127,6 +130,12 @@ class GraphRun:
         self._until(self._simulation.world.now + self.bound_seconds, lambda: _is_done(self._meanwhile))
         self._simulation.network.cuts.clear()
 
+    def judge_reach(self, unreached: dict[str, tuple[int, ...]]) -> Verdict:
+        """Cut each node off from some of two servers, and judge by the links that are left."""
+        network = self._simulation.network
+        network.outages += [Outage(server, (name,), network.world.now, math.inf) for name in self.names for server in unreached[name]]
+        return self.judge(frozenset((a, b) for a, b in permutations(self.names, 2) if {*unreached[a], *unreached[b]} == {0, 1}))
+
     def judge(self, graph: Graph) -> Verdict:
         """Cut the links and propose a value, then restore them and propose another one."""
         size = len(self.names)
@@ -142,6 +151,7 @@ class GraphRun:
         if seconds >= 0:
             self._write_and_read()
         cuts.clear()
+        self._simulation.network.outages.clear()
         self._after.start()
         self._until(world.now + self.bound_seconds, lambda: _is_done(self._after))
         if not _is_done(self._after):

@@ -13,12 +13,12 @@ from tests.simulation.seeds import try_seeds
 _SIZE = 5
 
 
-def faults_under(size: int, graphs: Iterable[Graph], first: int = 0) -> list[str]:
+def faults_under(size: int, graphs: Iterable[Graph], first: int = 0, server_count: int = 1) -> list[str]:
     """Return what went wrong under these graphs, without and with a leader before the cut. The seeds count from `first`."""
     found = []
     for seed, graph in enumerate(graphs, first):
         for settles in (False, True):
-            run = GraphRun(size, seed)
+            run = GraphRun(size, seed, server_count=server_count)
             if settles:
                 run.settle()
             if fault := run.judge(graph).fault:

@@ -11,12 +11,13 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
 from redpaxos.paxos.membership import Membership
-from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, BURSTS, ERROR, FLIPPED, FULL, JOINED, REPLACED, SNAPSHOT_LOST
+from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, BURSTS, ERROR, FLIPPED, FULL, JOINED, OUTAGES, REPLACED, SNAPSHOT_LOST
 from redpaxos.simulation.scenarios.partitions import LINKS, Pair, cut_links
 from redpaxos.simulation.scenarios.plan import CHANNELS, LEADER, Fault, Plan
 from redpaxos.simulation.world.disks import Disk
 from redpaxos.simulation.world.network import Network
 from redpaxos.simulation.world.node import SimulatedNode
+from redpaxos.simulation.world.servers import Outage
 from redpaxos.simulation.world.world import World
 from redpaxos.transport.base import TransportError
 
@@ -70,9 +71,7 @@ class Nemesis:
             "subscriptions lost": self._lose_subscriptions,
             "subscriber cut off": self._lose_subscriptions,
             **dict.fromkeys(BURSTS, self._burst),
-            "server down": self._server_down,
-            "server killed": self._server_killed,
-            "server frozen": self._server_frozen,
+            **dict.fromkeys(("server down", "server killed", "server frozen", *OUTAGES), self._server_fault),
             **dict.fromkeys((BEFORE, AFTER, ERROR, FULL), self._disk_fault),
             **dict.fromkeys(LINKS, self._cut),
         }
@@ -332,19 +331,19 @@ class Nemesis:
         self._record_fault(fault)
         self._network.drop_subscriptions(fault.targets or self._network.names, lambda: self._chance.random() * fault.seconds)
 
-    def _server_down(self, fault: Fault) -> None:
+    def _server_fault(self, fault: Fault) -> None:
         self._record_fault(fault)
-        self._network.is_down = True
-        self._later(fault.seconds, partial(setattr, self._network, "is_down", False))
-
-    def _server_killed(self, fault: Fault) -> None:
-        self._network.killed_at = self._world.now
-        self._server_down(fault)
-        self._network.drop_subscriptions(self._network.names, lambda: fault.seconds + self._chance.random() * _RESUBSCRIBE_SECONDS)
-
-    def _server_frozen(self, fault: Fault) -> None:
-        self._record_fault(fault)
-        self._network.frozen_until = self._world.now + fault.seconds
+        network, now = self._network, self._world.now
+        if fault.kind in OUTAGES:
+            network.outages.append(Outage(int(fault.amount), fault.targets, now, now + fault.seconds, **OUTAGES[fault.kind]))
+        elif fault.kind == "server frozen":
+            network.frozen_until = now + fault.seconds
+        else:
+            network.is_down = True
+            self._later(fault.seconds, partial(setattr, network, "is_down", False))
+        if fault.kind == "server killed":
+            network.killed_at = now
+            network.drop_subscriptions(network.names, lambda: fault.seconds + self._chance.random() * _RESUBSCRIBE_SECONDS)
 
     # ---- calm --------------------------------------------------------------------------------------------------------------------
 

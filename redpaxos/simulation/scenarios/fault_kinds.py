@@ -24,6 +24,15 @@ BURSTS = {
 }
 """Each kind of burst with the fields of `LinkPlan` that it changes, and the factor for the fault's amount."""
 
+ONE_CUT_OFF = "one server cut off"
+OUTAGES: dict[str, dict[str, float]] = {
+    "one server killed": {"noticed_seconds": 0.0},
+    "one server frozen": {"delay_seconds": 3600.0},
+    "one server slow": {"delay_seconds": 0.15, "noticed_seconds": 3600.0},
+    ONE_CUT_OFF: {},
+}
+"""Each fault of one among several servers, with the fields of its `Outage`."""
+
 FAULTS = {
     # ---- nodes
     "crash": "a node loses its power",
@@ -81,6 +90,10 @@ FAULTS = {
     "server down": "the server is down, and nothing can be published",
     "server killed": "the server is killed with the messages that it has, and restarts empty",
     "server frozen": "the server stands still, and continues later with all its messages",
+    "one server killed": "one of several servers is killed, and restarts empty",
+    "one server frozen": "one of several servers stands still, and continues later with all its messages",
+    "one server slow": "one of several servers delays all its messages",
+    ONE_CUT_OFF: "some nodes do not reach one of several servers, and notice it only after a second",
     "subscriptions lost": "the server loses all subscriptions, until each participant notices and subscribes again",
     "subscriber cut off": "the server drops one participant, until it notices and subscribes again",
     "publish while the server is down": "publishing fails because the server is down, and the message is not delivered",
@@ -93,6 +106,8 @@ CONSEQUENCES = {
     "aimed at the leader": "a fault struck the node that led",
     "message to a lost subscription": "a message was lost because its receiver had no subscription",
     "loss in a killed server": "a message was in the server when it was killed",
+    "loss in one server": "a message went over a server that its sender or receiver did not reach",
+    "sent over another server": "a message was sent again, because its server was gone or in doubt",
     "message of the dead": "a node crashed while its disk was busy, so that waiting messages were not sent",
     "stranger refused": "the peers refused a node because they know another store under its name",
     "calm before the first start was over": "the core was not admitted when the calm began, so all nodes had to start again",

@@ -52,6 +52,8 @@ class LinkPlan(Struct, frozen=True):
     error_delivered: float = 0.0
     error_lost: float = 0.0
     corruption: float = 0.0
+    # How many Redis servers carry the messages.
+    server_count: int = 1
 
 
 class RoundPlan(Struct, frozen=True):

@@ -5,6 +5,7 @@ node             a node of production actors, wired as in redpaxos/node.py
 simulated_actor  one production actor with its mailbox
 cluster          the objects that all nodes share
 network          links that lose, repeat, delay and reorder messages
+servers          several Redis servers, and their outages
 disks            disks that lose unsynced writes
 real_stores      disks with production stores on real files
 file_system      which sectors of a file survive a power failure

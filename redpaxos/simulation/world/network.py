@@ -8,11 +8,14 @@ cut; payloads already on their way arrive. If the receiver has restarted meanwhi
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.simulation.scenarios.plan import Delivery, LinkPlan
+from redpaxos.paxos.json_channels import PROPOSE
+from redpaxos.simulation.scenarios.plan import CHANNELS, Delivery, LinkPlan
+from redpaxos.simulation.world.servers import Connections, Outage
 from redpaxos.simulation.world.trace import kind_of
 from redpaxos.simulation.world.world import World
 from redpaxos.transport.base import Deliver, TransportClosedError, TransportDownError, TransportError
@@ -50,6 +53,9 @@ class Packet(Struct):
     kind: str
     # When it leaves the sender.
     sent: float
+    # Which of several servers carries it, and how much later it arrives for that.
+    server: int = 0
+    delay_seconds: float = 0.0
 
 
 class Network:
@@ -64,6 +70,9 @@ class Network:
         self._bursts: dict[int, dict[str, float]] = {}
         self._burst_count = 0
         self.inspect: Inspect = lambda endpoint, channel, payload: payload
+        self._server_count = links.server_count
+        # The faults of single servers, if there are several. All other faults strike all servers alike.
+        self.outages: list[Outage] = []
         # Whether the Redis server is down. Then publishing fails at once, and the payload is not delivered.
         self.is_down = False
         # When a frozen Redis server continues. Payloads that are published during the freeze leave the server then.
@@ -88,6 +97,8 @@ class Network:
     def endpoint(self, name: str) -> "Endpoint":
         """Return a new endpoint. Close an earlier endpoint of the same name first."""
         endpoint = Endpoint(self, name)
+        if self._server_count > 1:
+            endpoint.connections = Connections(self.world, name, self._server_count, self.outages)
         self._endpoints.append(endpoint)
         return endpoint
 
@@ -95,6 +106,7 @@ class Network:
         """Make all links reliable from now on, with about this delay. Payloads already on their way are not changed."""
         self._is_calm, self._heard = True, None
         self._bursts.clear()
+        self.outages.clear()
         self._unsubscribed_until = 0.0
         self.plan = self._base_plan = LinkPlan(delay_seconds=delay_seconds, spread_seconds=0.004)
 
@@ -137,16 +149,41 @@ class Network:
     def publish(self, source: "Endpoint", channel: str, payload: bytes) -> None:
         """Send a payload to each subscriber over its link."""
         fate = self._fate()
-        if fate == "down":
+        if fate == "down" or (source.connections and not source.connections.is_connected()):
             raise TransportDownError("the simulated server is down")
         sent = max(self.world.now, source.busy_until)
         traced = self.inspect(source, channel, payload)
         packet = Packet(source, channel, payload, traced, kind_of(traced), sent)
-        if fate != "lost":
+        if fate != "lost" and source.connections:
+            self._publish_on_servers(source.connections, packet)
+        elif fate != "lost":
             for endpoint, deliver in self._route(channel):
                 self._carry(packet, endpoint, deliver)
         if fate:
             raise TransportError(f"a simulated error; the payload was {fate}")
+
+    def _publish_on_servers(self, connections: Connections, packet: Packet) -> None:
+        servers = connections.paths.servers_for(packet.channel, packet.payload, self.world.now)
+        # People publish a proposal on one server, with a plain client.
+        for server in servers[-1:] if packet.channel == CHANNELS.json_channel(PROPOSE) else servers:
+            self._carry_over(server, packet)
+        packet.source.published[packet.channel, packet.payload] = packet
+        connections.review_later(partial(self._publish_again, packet.source))
+
+    def _publish_again(self, source: "Endpoint", server: int, channel: str, payload: bytes) -> None:
+        if not (source.is_closed or self.is_down):
+            self.world.fired["sent over another server"] += 1
+            packet = source.published[channel, payload]
+            self._carry_over(server, replace(packet, sent=max(packet.sent, self.world.now)))
+
+    def _carry_over(self, server: int, packet: Packet) -> None:
+        for target, deliver in self._route(packet.channel):
+            delay_seconds = max(end.connections.delay_seconds(server) for end in (packet.source, target) if end.connections)
+            if math.isinf(delay_seconds):
+                self.world.fired["loss in one server"] += 1
+                self.world.note(f"{packet.source.name} -x {target.name}", packet.traced)
+            else:
+                self._carry(replace(packet, server=server, delay_seconds=delay_seconds), target, deliver)
 
     def _fate(self) -> str:
         """Return "down", "delivered" or "lost" if publishing raises an error, else an empty string."""
@@ -188,7 +225,7 @@ class Network:
         if plan.corruption and fate * 10_009 % 1 < plan.corruption:
             self.world.fired["frame corrupted"] += 1
             bad = self.corrupt(packet.channel, packet.payload, pace * 1009 % 1)
-            packet = Packet(packet.source, packet.channel, bad, f"{len(bad)} corrupted bytes", packet.kind, packet.sent)
+            packet = replace(packet, payload=bad, traced=f"{len(bad)} corrupted bytes")
         self._send(link, pace, packet, target, deliver)
         if fate * 997 % 1 < plan.duplication:
             self.world.fired["duplication"] += 1
@@ -236,7 +273,7 @@ class Network:
             world.fired["reordering"] += 1
         else:
             due = link.last_due
-        self._arrive_at(due, packet, target, deliver)
+        self._arrive_at(due + packet.delay_seconds, packet, target, deliver)
 
     def _arrive_at(self, due: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
         world = self.world
@@ -246,11 +283,11 @@ class Network:
                 world.fired["loss in a killed server"] += 1
             elif packet.source.died_at < packet.sent:
                 world.fired["message of the dead"] += 1
-            elif not target.is_closed:
+            elif target.is_closed:
+                self._deliver_to_next_incarnation(packet, target.name)
+            elif not target.connections or target.connections.paths.is_new(packet.server, packet.channel, packet.payload, world.now):
                 world.note(f"{packet.source.name} -> {target.name}", packet.traced)
                 deliver(packet.channel, packet.payload)
-            else:
-                self._deliver_to_next_incarnation(packet, target.name)
 
         world.at(due, arrive)
 
@@ -277,6 +314,9 @@ class Endpoint:
         # Payloads leave only at this time, because a disk is busy. They are lost if the endpoint is closed before.
         self.busy_until = 0.0
         self.died_at = math.inf
+        # Only with several servers: the connections, and the packets that may be sent again, by channel and payload.
+        self.connections: Connections | None = None
+        self.published: dict[tuple[str, bytes], Packet] = {}
         self._network = network
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:

@@ -7,5 +7,6 @@ member_replacement  nodes replace members, or join them
 log_truncation      nodes miss slots that the others have truncated
 ephemeral_keys      keys that are deleted when their session ends
 slow_links          links that stay slow
+several_servers     several Redis servers, which fail one by one
 real_stores         production stores on real files
 """

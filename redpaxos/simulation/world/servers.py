@@ -1,0 +1,66 @@
+"""Simulate several Redis servers, among which each endpoint chooses with the production code of transport/paths.py."""
+
+import math
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from redpaxos.simulation.world.world import World
+from redpaxos.transport.paths import REVIEW_SECONDS, Paths
+from redpaxos.transport.redis.heartbeat import SILENCE_SECONDS
+
+
+class Outage(Struct, frozen=True):
+    """One server is slow or away for some time, for these endpoints or, if there are none, for all."""
+
+    server: int
+    names: tuple[str, ...]
+    start: float
+    end: float
+    # How late payloads are, but no later than the end. They are lost if this is infinite.
+    delay_seconds: float = math.inf
+    # After this time the endpoints know that they have no connection.
+    noticed_seconds: float = SILENCE_SECONDS
+
+
+class Connections:
+    """The connections of one endpoint to all servers."""
+
+    def __init__(self, world: World, name: str, server_count: int, outages: list[Outage]) -> None:
+        self._world = world
+        self._name = name
+        self._servers = range(server_count)
+        self._outages = outages
+        self._up: list[int] = []
+        self._is_review_due = False
+        self.paths = Paths(server_count)
+
+    def is_connected(self) -> bool:
+        """Return whether the endpoint believes that it reaches any server, and tell its paths of a change."""
+        gone = {outage.server for outage in self._present_outages() if self._world.now >= outage.start + outage.noticed_seconds}
+        if (up := [server for server in self._servers if server not in gone]) != self._up:
+            self._up = up
+            self.paths.set_up(up)
+        return bool(up)
+
+    def delay_seconds(self, server: int) -> float:
+        """Return how much longer a payload takes between the endpoint and a server; infinite if it is lost."""
+        delays = [(outage.delay_seconds, outage.end - self._world.now) for outage in self._present_outages() if outage.server == server]
+        return max((delay if math.isinf(delay) else min(delay, left) for delay, left in delays), default=0.0)
+
+    def review_later(self, publish: Callable[[int, str, bytes], None]) -> None:
+        """Publish again what comes into doubt, as the thread of a transport does."""
+
+        def review() -> None:
+            self._is_review_due = False
+            self.is_connected()
+            for again in self.paths.review(self._world.now):
+                publish(*again)
+            self.review_later(publish)
+
+        if self.paths.needs_review and not self._is_review_due:
+            self._is_review_due = True
+            self._world.after(REVIEW_SECONDS, review)
+
+    def _present_outages(self) -> list[Outage]:
+        return [outage for outage in self._outages if self._world.now < outage.end and (not outage.names or self._name in outage.names)]
