@@ -2,7 +2,7 @@
 
 story       the steps of the demo, and the checks after each
 stage       the interface of the cluster that the story runs on
-processes   a cluster of three processes and a real server
+processes   a cluster of three processes and two real servers
 in_process  a cluster in this process, over fakeredis
 people      clients that publish proposals, and one that listens
 narrator    prints the story
@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.cli.options import quieten_transport
 from redpaxos.demo.narrator import Narrator
 from redpaxos.demo.stage import DemoError, Stage
 from redpaxos.demo.story import Story
@@ -26,6 +27,7 @@ def run(*, in_process: bool, keep: bool) -> int:
     """Run the demo. Return 0 if every check passed, and 1 if one failed."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, _leave)
+    quieten_transport()
     narrator = Narrator()
     try:
         with _make_stage(in_process=in_process) as stage:

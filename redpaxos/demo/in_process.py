@@ -26,9 +26,9 @@ class InProcessStage(Stage):
         self._server = fakeredis.FakeServer()
         self._nodes: dict[str, Node] = {}
 
-    def open(self) -> str:
+    def open(self) -> list[str]:
         """Return the version of fakeredis, which needs no start."""
-        return f"fakeredis {version('fakeredis')}, in this process"
+        return [f"fakeredis {version('fakeredis')}, in this process"]
 
     def start(self, node: str) -> str:
         """Start a node object, whose actors run on their own threads."""

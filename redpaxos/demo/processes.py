@@ -1,5 +1,6 @@
-"""A cluster of real processes: a server and one process for each node, as in production."""
+"""A cluster of real processes: two servers and one process for each node, as in production."""
 
+import json
 import os
 import shutil
 import signal
@@ -22,26 +23,32 @@ _STOP_SECONDS = 2.0
 
 
 class ProcessStage(Stage):
-    """A server and three nodes that are children of this process, and die with it."""
+    """Two servers and three nodes that are children of this process, and die with it."""
 
     def __init__(self) -> None:
         self._directory = tempfile.TemporaryDirectory(prefix="redpaxos-demo-")
-        self._server = EmbeddedServer()
+        self._servers = (EmbeddedServer(), EmbeddedServer())
         self._nodes: dict[str, subprocess.Popen[bytes]] = {}
 
     @property
     def _config(self) -> Path:
         return Path(self._directory.name) / "demo.toml"
 
-    def open(self) -> str:
-        """Start the server, and write its address to the configuration file for nodes and users."""
-        self._server.start()
-        members = ", ".join(f'"{node}"' for node in NODES)
-        self._config.write_text(f'cluster = "{CLUSTER}"\nmembers = [{members}]\nredis = "{self._server.url}"\n')
-        with self._server.client() as client:
+    def open(self) -> list[str]:
+        """Start the servers, and write their addresses to the configuration file for nodes and users."""
+        for server in self._servers:
+            server.start()
+        urls = json.dumps([server.url for server in self._servers], ensure_ascii=False)
+        self._config.write_text(f'cluster = "{CLUSTER}"\nmembers = {json.dumps(NODES)}\nredis = {urls}\n')
+        with self.redis() as client:
             about = client.info("server")
         version = f"Valkey {about['valkey_version']}" if "valkey_version" in about else f"Redis {about['redis_version']}"
-        return f"{version}, process {self._server.pid}"
+        return [f"{version}, process {server.pid}" for server in self._servers]
+
+    def kill_server(self) -> str:
+        """Kill the first server, which the nodes prefer."""
+        os.kill(self._servers[0].pid, signal.SIGKILL)
+        return f"kill -9 {self._servers[0].pid}"
 
     def start(self, node: str) -> str:
         """Start `redpaxos node run` as a process."""
@@ -70,21 +77,22 @@ class ProcessStage(Stage):
         return lines[-1] if lines else "it wrote nothing"
 
     def redis(self) -> "Redis":
-        """Return a redis-py client on the server's socket."""
-        return self._server.client()
+        """Return a redis-py client of the server that survives."""
+        return self._servers[-1].client()
 
     def transport(self) -> "Transport":
         """Return the same kind of transport that the nodes use."""
-        return open_transport(self._server.url)
+        return open_transport([server.url for server in self._servers])
 
     def close(self) -> None:
-        """Stop the nodes, and then the server, which they need for an orderly stop."""
+        """Stop the nodes, and then the servers, which they need for an orderly stop."""
         for process in self._nodes.values():
             process.terminate()
         for process in self._nodes.values():
             end_child(process, _STOP_SECONDS)
         self._nodes.clear()
-        self._server.close()
+        for server in self._servers:
+            server.close()
         self._directory.cleanup()
 
     def invitation(self, program: str) -> list[tuple[str, str]]:
@@ -92,7 +100,7 @@ class ProcessStage(Stage):
         proposal = '\'{"value": "Hello, Paxos!"}\''
         propose = f"{program} propose 'Hello, Paxos!' --config {self._config}"
         if shutil.which("redis-cli"):
-            propose = f"redis-cli -s {self._server.socket} PUBLISH redpaxos:{CLUSTER}:propose {proposal}"
+            propose = f"redis-cli -s {self._servers[-1].socket} PUBLISH redpaxos:{CLUSTER}:propose {proposal}"
         nodes = ", ".join(f"{process.pid} ({node})" for node, process in sorted(self._nodes.items()))
         return [
             (f"{program} log tail --config {self._config}", "print every value that is chosen"),

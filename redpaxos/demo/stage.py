@@ -19,7 +19,7 @@ class DemoError(RedpaxosError):
 
 
 class Stage(ABC):
-    """A server and three nodes, for use in a `with` statement."""
+    """Servers and three nodes, for use in a `with` statement."""
 
     def __enter__(self) -> "Stage":
         return self
@@ -28,8 +28,8 @@ class Stage(ABC):
         self.close()
 
     @abstractmethod
-    def open(self) -> str:
-        """Start the server, and describe it."""
+    def open(self) -> list[str]:
+        """Start the servers, and describe each."""
 
     @abstractmethod
     def start(self, node: str) -> str:
@@ -54,6 +54,10 @@ class Stage(ABC):
     @abstractmethod
     def close(self) -> None:
         """Stop everything, and remove all files."""
+
+    def kill_server(self) -> str:
+        """Kill one of several servers without notice, and describe how. Return an empty string if there is only one."""
+        return ""
 
     def invitation(self, program: str) -> list[tuple[str, str]]:
         """Return commands for the user to try on the cluster, each with its purpose."""

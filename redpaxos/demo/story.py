@@ -41,8 +41,9 @@ class Story:
         """Run all chapters. Raises DemoError if a check fails."""
         began = time.monotonic()
         self._narrator.title("redpaxos demo", "Three nodes agree, lose their leader and continue. Everything here really happens.")
-        self._narrator.chapter("A Redis and three nodes")
-        self._narrator.about("redis", f"{self._stage.open()}: carries the messages, stores no data")
+        self._narrator.chapter("Redis and three nodes")
+        for server in self._stage.open():
+            self._narrator.about("redis", f"{server}: carries the messages, stores no data")
         self._client = Client(self._stage.transport(), CLUSTER)
         listening = self._stage.transport()
         self._listener = Listener(listening)
@@ -51,6 +52,7 @@ class Story:
             self._start_nodes()
             winner = self._decide_colour()
             self._fill_log()
+            self._lose_server()
             leader = self._lose_leader()
             self._bring_back(leader)
             self._compare(winner)
@@ -91,6 +93,20 @@ class Story:
         self._narrator.chapter("They append to the log, both at once")
         self._narrator.say("Each value gets a revision, which is its place in the log:")
         self._append(["alice 1", "alice 2"], ["bob 1", "bob 2"])
+
+    def _lose_server(self) -> None:
+        """Kill one of two servers, and check that more values are chosen."""
+        before = self._await_leader(among=NODES)
+        if not (how := self._stage.kill_server()):
+            return
+        began = time.monotonic()
+        self._narrator.chapter("A Redis dies, and nobody notices")
+        self._narrator.event("redis", f"{how}; the other one is enough")
+        self._append(["alice again"], ["bob again"])
+        took = time.monotonic() - began
+        after = self._await_leader(among=NODES)
+        leads = "still leads" if after.ballot == before.ballot else "leads"
+        self._narrator.event(after.leader, f"{leads}; both values were chosen {took:.2f} s after the kill")
 
     def _lose_leader(self) -> str:
         """Kill the leader, and check that the other two nodes choose more values."""

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 @pytest.mark.parametrize("options", [(), ("--in-process",)], ids=["processes", "in one process"])
 def test_the_demo_runs_to_its_end_and_leaves_no_files(options: Sequence[str], tmp_path: Path) -> None:
-    """It also ignores modules in the current directory. It starts five processes, and one of them twice."""
+    """It also ignores modules in the current directory. It starts six processes, and one of them twice."""
     project, temporary = tmp_path / "p", tmp_path / "t"
     for directory in (project, temporary):
         directory.mkdir()
@@ -30,8 +30,10 @@ def test_the_demo_runs_to_its_end_and_leaves_no_files(options: Sequence[str], tm
     environment = os.environ | {"TMPDIR": str(temporary)}
     finished = subprocess.run(command, capture_output=True, text=True, cwd=project, env=environment, timeout=50, check=False)
     assert finished.returncode == 0, finished.stdout + finished.stderr
-    assert finished.stdout.count("8 entries") == 3
-    assert "✓ The same 8 values in the same order on every node" in finished.stdout
+    count = 8 if options else 10
+    assert ("A Redis dies, and nobody notices" in finished.stdout) == (not options)
+    assert finished.stdout.count(f"{count} entries") == 3
+    assert f"✓ The same {count} values in the same order on every node" in finished.stdout
     assert "redpaxos demo --keep" in finished.stdout
     assert "\x1b" not in finished.stdout
     assert finished.stderr == ""
@@ -49,7 +51,7 @@ def test_a_demo_whose_pipe_is_closed_ends(tmp_path: Path) -> None:
 
 
 def test_a_demo_whose_terminal_is_closed_leaves_no_files(tmp_path: Path) -> None:
-    """Five processes start."""
+    """Six processes start."""
     command = [sys.executable, "-m", "redpaxos", "demo", "--keep"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | {"TMPDIR": str(tmp_path)}) as process:
         assert process.stdout is not None
