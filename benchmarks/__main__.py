@@ -13,6 +13,7 @@ from benchmarks.bench import DEFAULT, QUICK, run_bench
 from benchmarks.failover import HOW, print_outcome, run_failover
 from benchmarks.failover import Plan as Failover
 from benchmarks.report import print_run, write_json
+from benchmarks.server_faults import FAULTS, run_server_faults
 
 _RESULTS = Path(__file__).parent / "results"
 
@@ -180,6 +181,28 @@ def soak(*, minutes: float, outstanding: int, json_path: Path | None, data_dir: 
         found = run_soak(Plan(seconds=60 * minutes, outstanding=outstanding), status.update, data_dir)
     print_soak(found, console)
     write_json(found, json_path or _RESULTS / "soak.json")
+
+
+@main.command()
+@click.option("--fault", "faults", type=click.Choice(FAULTS), multiple=True, default=FAULTS, help="Only this fault; may be repeated.")
+@click.option("--rounds", default=50, show_default=True, type=click.IntRange(1), help="How often each fault happens.")
+@click.option("--outstanding", default=16, show_default=True, type=click.IntRange(1), help="Writes that wait at any time.")
+def servers(*, faults: tuple[str, ...], rounds: int, outstanding: int) -> None:
+    """Break one of two Redis servers under load: for how long is no write answered?"""
+    outcome = run_server_faults(faults, rounds, outstanding, click.echo)
+    write_json(outcome, _RESULTS / "servers.json")
+    click.echo(f"{outcome.lost_count} keys lack an acknowledged write; round by round in {_RESULTS / 'servers.json'}")
+    sys.exit(outcome.lost_count > 0 or not all(fault.has_beat_lasted for fault in outcome.faults))
+
+
+@main.command()
+@click.option("--rounds", default=15, show_default=True, type=click.IntRange(1), help="How many pairs.")
+def second_server(*, rounds: int) -> None:
+    """What a second Redis server costs the nodes: that part of `make bench` alone, with more rounds."""
+    console = make_console()
+    with console.status("starting") as status:
+        run = run_bench(structs.replace(DEFAULT, round_count=rounds, systems=()), status.update)
+    print_run(run, console)
 
 
 def make_console() -> Console:

@@ -10,7 +10,7 @@ from msgspec import Struct
 from benchmarks.conditions import gather, is_memory, load_average
 from benchmarks.floor import Floor, measure_floor
 from benchmarks.measuring import Job
-from benchmarks.report import Run
+from benchmarks.report import PAIR, Run
 from benchmarks.rounds import Case, opened, run_rounds
 from benchmarks.systems.base import System
 from benchmarks.systems.redpaxos_cluster import InProcessCluster, RedpaxosCluster
@@ -25,10 +25,12 @@ class Plan(Struct, frozen=True):
     # Outstanding commands a client, for the log with one client.
     outstanding: tuple[int, ...]
     systems: tuple[str, ...] = ("memory", "fakeredis", "tcp", "unix")
+    # Outstanding puts, each measured over one server and then over two.
+    paired: tuple[int, ...] = (1, 1000)
 
 
 DEFAULT = Plan(round_count=3, seconds=0.7, floor_seconds=3.0, outstanding=(1, 10, 100))
-QUICK = Plan(round_count=1, seconds=0.3, floor_seconds=0.6, outstanding=(1, 100), systems=("memory", "fakeredis", "unix"))
+QUICK = Plan(round_count=1, seconds=0.3, floor_seconds=0.6, outstanding=(1, 100), systems=("memory", "fakeredis", "unix"), paired=())
 
 
 def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Run:
@@ -38,9 +40,12 @@ def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | No
     try:
         systems = [_make(kind, directory) for kind in plan.systems]
         cases = [case for system in systems for case in cases_of(system.name, plan)]
-        with opened(systems):
+        pair = _make_pair(directory) if plan.paired else []
+        cases += [Case(system.name, Job("put", count, plan.seconds, style="client")) for count in plan.paired for system in pair]
+        with opened([*systems, *pair]):
             note("the floor: a hop and a sync")
             floors = _floors(systems, directory, plan)
+            systems += pair
             results = run_rounds(systems, cases, plan.round_count, note)
             about = {system.name: dict(system.about()) for system in systems}
         conditions["load average after"] = load_average()
@@ -66,6 +71,13 @@ def _make(kind: str, directory: Path) -> System:
     if kind in ("unix", "tcp"):
         return RedpaxosCluster(directory / kind, socket=kind)
     return InProcessCluster(directory, kind)
+
+
+def _make_pair(directory: Path) -> list[System]:
+    return [
+        RedpaxosCluster(directory / f"pair-{count}", socket="tcp", client_count=1, server_count=count, name=name)
+        for count, name in enumerate(PAIR, 1)
+    ]
 
 
 def _floors(systems: Sequence[System], directory: Path, plan: Plan) -> dict[str, Floor]:

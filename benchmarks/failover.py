@@ -106,10 +106,10 @@ class Nodes:
         for child in self._children.values():
             child.close()
 
-    def start(self, name: str) -> None:
+    def start(self, name: str, url: str = "") -> None:
         """One node, as a process."""
         command = [sys.executable, "-m", "redpaxos", "node", "run", name, "--members", ",".join(NAMES), "--cluster", CLUSTER]
-        command += ["--redis", self.url, "--data-dir", str(self._directory / name)]
+        command += ["--redis", url or self.url, "--data-dir", str(self._directory / name)]
         environment = {key: value for key, value in os.environ.items() if not key.startswith("REDPAXOS_")}
         self._children[name] = Child(command, self._directory / f"{name}.log", environment=environment)
 

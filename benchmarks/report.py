@@ -3,6 +3,7 @@
 import math
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from statistics import median
 
 import msgspec
 from msgspec import Struct
@@ -13,6 +14,7 @@ from benchmarks.floor import HOP_COUNT, Floor
 from benchmarks.peers.ratios import Ratio
 from benchmarks.rounds import Result
 
+PAIR = ("redpaxos, TCP, one server", "redpaxos, TCP, two servers")
 _LOADS = {"log": "log", "put": "puts", "read": "fresh reads", "decree": "decrees", "lock": "locks", "role": "decrees"}
 _STYLES = {"each": "messages", "together": "together", "client": "client", "roles": "roles", "casts": "casts"}
 _LEGEND = """
@@ -56,7 +58,17 @@ def print_run(run: Run, console: Console) -> None:
         console.print(_table(f"{system}  ({about})", [each for each in run.results if each.case.system == system], run.floors.get(system)))
         if (floor := run.floors.get(system)) is not None:
             console.print(describe_floor(floor), highlight=False)
+    for one, two in zip(*([each for each in run.results if each.case.system == system] for system in PAIR), strict=True):
+        console.print(describe_pair(one, two), highlight=False)
     console.print(_LEGEND, highlight=False)
+
+
+def describe_pair(one: Result, two: Result) -> str:
+    """What the second server costs, from the ratio within each round."""
+    costs = [[each.cpu_seconds["nodes"] / max(each.total, 1) for each in result.rounds] for result in (one, two)]
+    ratios = [second / first for first, second in zip(*costs, strict=True) if first] or [math.nan]
+    found = f"{median(ratios):.2f} times the nodes' CPU for a put (rounds from {min(ratios):.2f} to {max(ratios):.2f})"
+    return f"two servers against one, {one.case.job.outstanding:,} outstanding: {found}"
 
 
 def describe_floor(floor: Floor) -> str:

@@ -61,7 +61,7 @@ class RedisServer:
 
     def start(self) -> None:
         """Start it, and return when it answers a PING."""
-        command = [*self._inside, find_server(), "--port", str(self.port), "--bind", self.address, "--unixsocket", self.path]
+        command = [*self._inside, *self._program(), "--port", str(self.port), "--bind", self.address, "--unixsocket", self.path]
         command += ["--dir", self._directory.name, "--save", "", "--appendonly", "no", "--logfile", "log", *self._options]
         self._process = subprocess.Popen(
             command,
@@ -110,6 +110,9 @@ class RedisServer:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
         self.close()
 
+    def _program(self) -> list[str]:
+        return [find_server()]
+
     def _running(self) -> subprocess.Popen[bytes]:
         if self._process is None:
             raise ServerError("the server is not running")
@@ -143,6 +146,24 @@ class RedisServer:
     def _log(self) -> str:
         log = Path(self._directory.name) / "log"
         return log.read_text(errors="replace")[-2000:] if log.exists() else "no log"
+
+
+class Sentinel(RedisServer):
+    """A Sentinel that alone decides on the fail-over of the service `main`."""
+
+    def __init__(self, primary_port: int, *options: str, down_milliseconds: int = 30_000) -> None:
+        super().__init__(*options)
+        self._file = Path(self._directory.name) / "sentinel.conf"
+        self._file.write_text(
+            f"sentinel monitor main 127.0.0.1 {primary_port} 1\nsentinel down-after-milliseconds main {down_milliseconds}\n"
+        )
+
+    def knows_replica(self) -> bool:
+        """Return whether it has heard from a replica that it could promote."""
+        return "b'ok'" in repr(self.cli("SENTINEL", "REPLICAS", "main"))
+
+    def _program(self) -> list[str]:
+        return [shutil.which("redis-sentinel") or find_server(), str(self._file), "--sentinel"]
 
 
 def find_server() -> str:

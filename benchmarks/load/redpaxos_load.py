@@ -32,7 +32,7 @@ class SocketLoad:
         self._cluster = cluster
         self._secret = bytes.fromhex(secret)
         self._participant = Participant(cluster, self._secret)
-        self._wire = Wire(url, self._participant.incoming)
+        self._wire = Wire(url.split(maxsplit=1)[0], self._participant.incoming)
         self._client: Client | None = None
 
     def run(self, job: Job) -> Sample:

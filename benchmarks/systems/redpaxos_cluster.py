@@ -1,4 +1,4 @@
-"""redpaxos as its users run it: one server, three nodes as processes, durable acceptors on a real disk."""
+"""redpaxos as its users run it: Redis, three nodes as processes, durable acceptors on a real disk."""
 
 import os
 import sys
@@ -18,21 +18,31 @@ _READY_SECONDS = 20.0
 class RedpaxosCluster:
     """`redpaxos node run`, as often as there are nodes, over a Unix socket or TCP."""
 
-    def __init__(self, directory: Path, *, socket: str = "unix", node_count: int = 3, client_count: int = 3, secret: bytes = b"") -> None:
-        self.name = f"redpaxos, {'Unix socket' if socket == 'unix' else 'TCP'}{', signed' if secret else ''}"
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        socket: str = "unix",
+        node_count: int = 3,
+        client_count: int = 3,
+        secret: bytes = b"",
+        server_count: int = 1,
+        name: str = "",
+    ) -> None:
+        self.name = name or f"redpaxos, {'Unix socket' if socket == 'unix' else 'TCP'}{', signed' if secret else ''}"
         self._secret = secret
         self._directory = directory
         self._socket = socket
         self._names = [f"n{number + 1}" for number in range(node_count)]
         self._client_count = client_count
-        self._server = RedisServer()
+        self._servers = [RedisServer() for _ in range(server_count)]
         self._nodes: list[Child] = []
         self._loads: list[LoadProcess] = []
 
     @property
     def url(self) -> str:
-        """Where its server is."""
-        return self._server.unix_url if self._socket == "unix" else self._server.url
+        """Where its servers are."""
+        return " ".join(server.unix_url if self._socket == "unix" else server.url for server in self._servers)
 
     @property
     def _secret_file(self) -> Path:
@@ -42,7 +52,8 @@ class RedpaxosCluster:
         """Server, nodes, a first command, loads."""
         self._directory.mkdir(parents=True)
         self._secret_file.write_bytes(self._secret)
-        self._server.start()
+        for server in self._servers:
+            server.start()
         self._nodes = [self._start(name) for name in self._names]
         with Client(open_transport(self.url), CLUSTER, secret=self._secret) as client:
             client.propose("first", timeout=_READY_SECONDS)
@@ -56,11 +67,12 @@ class RedpaxosCluster:
             load.close()
         for node in self._nodes:
             node.close()
-        self._server.close()
+        for server in self._servers:
+            server.close()
 
     def processes(self) -> Mapping[str, Sequence[int]]:
         """The nodes and the server."""
-        return {"nodes": [node.pid for node in self._nodes], "redis": [self._server.pid]}
+        return {"nodes": [node.pid for node in self._nodes], "redis": [server.pid for server in self._servers]}
 
     def loads(self) -> Sequence[LoadProcess]:
         """One process a client."""
@@ -68,7 +80,7 @@ class RedpaxosCluster:
 
     def about(self) -> Mapping[str, str]:
         """Which server, and what is durable."""
-        info = self._server.cli("INFO", "server")
+        info = self._servers[0].cli("INFO", "server")
         version = info.get("valkey_version") or info.get("redis_version")
         return {"server": f"{info.get('server_name', 'redis')} {version}", "storage": "journal, fdatasync"}
 

@@ -19,7 +19,7 @@ from benchmarks.failover import print_outcome, run_failover
 from benchmarks.measuring import Job, Measured, Sample, histogram, merge, percentile, summarise
 from benchmarks.peers.ratios import ratios
 from benchmarks.plots import bars
-from benchmarks.report import print_run, write_json
+from benchmarks.report import describe_pair, print_run, write_json
 from benchmarks.rounds import Case, Result
 from benchmarks.soak import Plan as SoakPlan
 from benchmarks.soak import Reading, Soak, print_soak, run_soak
@@ -160,3 +160,11 @@ def test_a_node_that_was_away_comes_back_and_follows(tmp_path: Path) -> None:
     console = Console(record=True, width=140, file=StringIO())
     print_catch_up(outcome, console)
     assert "commands a second" in console.export_text()
+
+
+def test_a_second_server_is_judged_by_the_ratio_within_each_round() -> None:
+    def result(*seconds: float) -> Result:
+        rounds = [Measured(1.0, {}, 0.0, {"nodes": each}, 1.0, 100, 0) for each in seconds]
+        return Result(Case("", Job("put", 1, 1.0)), summarise(rounds), rounds)
+
+    assert describe_pair(result(1, 2, 4), result(3, 2.2, 4)).endswith("1.10 times the nodes' CPU for a put (rounds from 1.00 to 3.00)")

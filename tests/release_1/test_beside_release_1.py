@@ -27,13 +27,18 @@ print(json.dumps([written, token, decided, proposed, found]))
 
 
 def test_nodes_and_clients_of_both_releases_are_one_cluster(redis_server: RedisServer, tmp_path: Path, release_1: Release1) -> None:
-    """Two nodes are of release 1, then one. Six programs of release 1 start."""
+    """Two nodes are of release 1, then one. Six programs of release 1 start. n3 prefers a server that they do not know."""
     old = {"n1", "n2"}
     with (
+        RedisServer() as preferred,
         Cluster(redis_server, tmp_path, name="mixed", inside=lambda node: release_1.prefix if node in old else []) as cluster,
         cluster.client() as client,
     ):
-        cluster.start_and_settle(client)
+        cluster.start(*old)
+        cluster.url = f"{preferred.unix_url} {cluster.url}"
+        cluster.start("n3")
+        cluster.settle(client)
+        cluster.leader(client)
         for turn, leader in enumerate(("n1", "n3", "n1", "n3")):
             if turn == 2:
                 old.remove("n2")

@@ -7,7 +7,7 @@ import pytest
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.redis.login import connect_to_publish
 from redpaxos.transport.redis.urls import parse_url
-from tests.servers import RedisServer, free_port
+from tests.servers import RedisServer, Sentinel, free_port
 from tests.transport.inbox import Inbox, wait_until
 
 pytestmark = pytest.mark.server
@@ -28,12 +28,12 @@ def files(tmp_path_factory):
     return directory
 
 
-def start(files, name, clients="no"):
+def start(files, name, clients="no", kind=RedisServer):
     """Return a server with this certificate, and its port for TLS."""
     port = free_port()
     words = ["--tls-port", port, "--tls-cert-file", f"{files}/{name}.pem", "--tls-key-file", f"{files}/{name}.key"]
     words += ["--tls-ca-cert-file", f"{files}/here.pem", "--tls-auth-clients", clients]
-    return RedisServer(*map(str, words)), port
+    return kind(*map(str, words)), port
 
 
 @pytest.fixture(scope="module")
@@ -52,6 +52,13 @@ def test_small_and_large_payloads_arrive(files, tls_port, connect):
         transport.publish("x", payload)
     inbox.wait_for(3)
     assert inbox.payloads == payloads
+
+
+def test_a_sentinel_and_its_primary_are_both_reached_over_tls(files, tls_port, connect):
+    sentinel, port = start(files, "here", kind=lambda *words: Sentinel(tls_port, "--tls-replication", "yes", *words))
+    with sentinel:
+        transport = connect(f"sentinels://127.0.0.1:{port}/main?ssl_ca_certs={files}/here.pem")
+        wait_until(lambda: transport.stats().connected, "it is connected", 20.0)
 
 
 def why_not(url):

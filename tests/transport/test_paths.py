@@ -1,0 +1,100 @@
+"""Test the choice of paths with given times."""
+
+from itertools import count
+
+import pytest
+
+from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
+from redpaxos.transport.paths import AVOID_SECONDS, DOUBT_SECONDS, FORGET_SECONDS, PROBE_SECONDS, Paths
+
+CHANNELS = Channels("demo")
+A, B = BOTH = (0, 1)
+TO_N2, FROM_N2, PROPOSE = CHANNELS.outgoing("n2", "n1"), CHANNELS.outgoing("n1", "n2"), CHANNELS.json_channel("propose")
+NUMBERS = count()
+
+
+@pytest.fixture
+def paths():
+    made = Paths(2)
+    made.set_up(BOTH)
+    return made
+
+
+def hear(paths, sender, servers, now=0.0):
+    """Let one payload arrive over these servers."""
+    payload = b"%d" % next(NUMBERS)
+    return [paths.is_new(server, CHANNELS.outgoing("n1", sender), payload, now) for server in servers]
+
+
+def route(paths, target, now=0.0):
+    """Return the servers of a payload that follows a probe."""
+    return [paths.servers_for(CHANNELS.outgoing(target, "n1"), payload, now) for payload in (b"probe", b"next")][-1]
+
+
+@pytest.mark.parametrize("target", ["n2", "n2" + LEARNER_SUFFIX, ACCEPTORS, LEARNERS])
+@pytest.mark.parametrize(("heard", "used"), [((), BOTH), ((B,), (B,)), ((B, A), (A,))])
+def test_a_payload_goes_over_the_first_server_on_which_its_target_is_heard(paths, target, heard, used):
+    hear(paths, "n2", heard)
+    assert route(paths, target) == used
+
+
+@pytest.mark.parametrize("target", [EVERYONE, PROPOSERS])
+def test_heartbeats_and_searches_go_over_all_servers(paths, target):
+    hear(paths, "n2", BOTH)
+    assert route(paths, target) == BOTH
+
+
+def test_now_and_then_a_payload_probes_the_other_servers(paths):
+    hear(paths, "n2", (A,))
+    assert [paths.servers_for(TO_N2, b"", share * PROBE_SECONDS) for share in (0, 0.9, 1, 1.1)] == [BOTH, (A,), BOTH, (A,)]
+
+
+def test_an_audience_gets_a_server_that_all_its_nodes_share_or_else_all(paths):
+    hear(paths, "n2", BOTH)
+    hear(paths, "n3", (B,))
+    hear(paths, f"{CLIENT_PREFIX}1", (A,))
+    assert route(paths, ACCEPTORS) == (B,)
+    hear(paths, "n2", (A,), 1.0)
+    assert route(paths, ACCEPTORS, 1.0) == BOTH
+    hear(paths, "n2", (A,), FORGET_SECONDS)
+    assert route(paths, ACCEPTORS, FORGET_SECONDS) == (A,)
+
+
+def test_the_last_payloads_are_sent_again_once_when_their_server_falls_silent(paths):
+    hear(paths, "n2", BOTH)
+    route(paths, "n2")
+    assert paths.review(DOUBT_SECONDS / 2) == []
+    assert paths.review(DOUBT_SECONDS) == [(B, TO_N2, b"next")]
+    assert not paths.needs_review
+
+
+def test_a_lost_connection_is_left_at_once(paths):
+    hear(paths, "n2", BOTH)
+    route(paths, "n2")
+    paths.set_up((B,))
+    assert route(paths, "n2") == (B,)
+    assert paths.review(0.0) == [(B, TO_N2, b"next")]
+
+
+def test_a_slow_server_gets_not_even_probes_and_is_used_again_later(paths):
+    paths.is_new(B, FROM_N2, b"x", 0.0)
+    paths.is_new(A, FROM_N2, b"x", 0.1)
+    assert paths.servers_for(TO_N2, b"", 0.1) == (B,)
+    hear(paths, "n2", (A,), 2 * AVOID_SECONDS)
+    assert route(paths, "n2", 2 * AVOID_SECONDS) == (A,)
+
+
+def test_copies_are_dropped_but_equal_proposals_are_not(paths):
+    assert hear(paths, "n2", (B, A)) == [True, False]
+    assert [paths.is_new(server, PROPOSE, b"1", 0.0) for server in BOTH] == [True, True]
+
+
+@pytest.mark.parametrize(("relays", "publishing", "listening"), [([(A, B), (B, A)], A, A), ([(A, B)], A, B), ([(B, A)], B, A)])
+def test_servers_that_pass_on_to_each_other_count_once_for_the_json_channels(paths, relays, publishing, listening):
+    for relay in relays:
+        paths.note_relay(*relay)
+    assert paths.servers_for(PROPOSE, b"1", 0.0) == (publishing,)
+    assert [server for server in BOTH if paths.is_new(server, PROPOSE, b"1", 0.0)] == [listening]
+    paths.set_up((1 - listening,))
+    assert paths.is_new(1 - listening, PROPOSE, b"1", 0.0)
