@@ -36,6 +36,7 @@ from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import AskReport, Report
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import COPIED, PeerStore, Record
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 from redpaxos.transport.base import Deliver, TransportClosedError
 
@@ -70,7 +71,7 @@ class RoleActor(pykka.ThreadingActor):
         actor_name = f"{self._node} {self.kind}"
         self._rejections = Rejections(actor_name, wiring.warn)
         self._node_events = NodeEvents(actor_name, wiring, self._rejections)
-        self._outbox = Outbox(wiring, self.store, sequence_counter, self._peers.known, self._rejections)
+        self._outbox = Outbox(wiring, self.store, sequence_counter, self._peers, self._rejections)
         self._snapshot_parts: list[SnapshotPart] = []
         # The role groups that have handled a message in this cycle.
         self._touched: dict[str, RoleGroup] = {}
@@ -207,8 +208,7 @@ class RoleActor(pykka.ThreadingActor):
         try:
             envelope = self._wiring.codec.decode(payload, channel)
             # The store is checked first. A new store numbers its frames from 1, and these must not count as duplicates.
-            if (new_store := self._peers.check_envelope(channel, envelope)) is not None:
-                self._outbox.records.append(new_store)
+            self._outbox.records += self._peers.check_envelope(channel, envelope)
             sender_key = f"{channel}/{envelope.store_id}" if envelope.store_id else channel
             if not self._duplicate_filter.is_fresh(sender_key, envelope.incarnation, envelope.sequence):
                 return
@@ -220,10 +220,13 @@ class RoleActor(pykka.ThreadingActor):
             self._rejections.refuse(error.kind, channel, f"{error}, on {channel}")
             if error.kind == "wire version":
                 self._peers.note_version(channel, payload[2])
+                self._peers.note_refused(channel, str(error))
         except MembershipChangedError as error:
             self._wiring.restart_with(error.membership)
         except EnvelopeRejectedError as error:
             self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)
+            if not error.is_transient:
+                self._peers.note_refused(channel, str(error))
             if error.answer is not None:
                 self._post(LOG, error.answer)
 
@@ -326,6 +329,10 @@ class RoleActor(pykka.ThreadingActor):
             "servers": msgspec.to_builtins(self._wiring.servers()),
             "refused": dict(self._rejections.refused),
             "other_versions": self._peers.other_versions,
+            "refused_members": self._peers.refused_members,
+            "release": RELEASE,
+            "highest_release": self._wiring.context.settings.highest_release,
+            "cluster_release": self._wiring.context.releases.cluster,
             "duplicates": self._duplicate_filter.duplicate_count,
             "gaps": self._duplicate_filter.gap_count,
             "dropped": self._wiring.mailbox.dropped_count,

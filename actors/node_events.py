@@ -21,11 +21,24 @@ from redpaxos.paxos.messages.local import (
     ResumeProposing,
     StateTransferred,
     TakeLeadership,
+    Upgraded,
 )
 
 _RESTART_CAUSES = (StateTransferred, NeedsSnapshot, Restored)
 _TRANSITIONS = frozenset(
-    (Elected, Deposed, Following, Admitted, TakeLeadership, PauseProposing, ResumeProposing, ReplicaStarted, MissingState, *_RESTART_CAUSES)
+    (
+        Elected,
+        Deposed,
+        Following,
+        Admitted,
+        TakeLeadership,
+        PauseProposing,
+        ResumeProposing,
+        ReplicaStarted,
+        MissingState,
+        Upgraded,
+        *_RESTART_CAUSES,
+    )
 )
 NODE_EVENTS = _TRANSITIONS | {ReadyToStop, ConflictingVotes}
 """The types of the local messages that concern the node."""

@@ -114,8 +114,7 @@ class ProposerActor(LearnerActor):
         """Raise PeerStoreMismatchError if a copy of this store sent the message. Its content is ignored."""
         with contextlib.suppress(MalformedError, EnvelopeRejectedError):
             envelope = self._wiring.codec.decode(payload, self._own_learner_channel)
-            if (new_store := self._peers.check_envelope(self._own_learner_channel, envelope)) is not None:
-                self._outbox.records.append(new_store)
+            self._outbox.records += self._peers.check_envelope(self._own_learner_channel, envelope)
 
     def _handle_json_proposals(self) -> None:
         """Handle what has come on the JSON channel, and refuse what the queue had no room for."""

@@ -23,6 +23,7 @@ from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource, SnapshotTransfer
 from redpaxos.paxos.replica.truncation import Truncation
+from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decree_fast_path import DecreeFastPath
 from redpaxos.paxos.requests.decrees import DecreeBudget, DecreeHandler
@@ -123,7 +124,12 @@ def _state_roles(context: NodeContext, store_reader: StoreReader, replica: Repli
     if replica.is_without_state:
         return [SnapshotTransfer(context, store_reader, replica)]
     query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer)
-    return [query_handler, SnapshotSource(store_reader, replica, context.time), Truncation(context, store_reader, replica)]
+    return [
+        query_handler,
+        SnapshotSource(store_reader, replica, context.time),
+        Truncation(context, store_reader, replica),
+        ClusterUpgrade(context),
+    ]
 
 
 def _learner_roles(

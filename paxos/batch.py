@@ -20,6 +20,7 @@ from redpaxos.paxos.values import (
     MajorityDigest,
     OpenSession,
     Operations,
+    Upgrade,
     operations_size,
 )
 
@@ -41,7 +42,7 @@ def action_size(action: Action) -> int:
             return len(action.value) + len(action.id) + 8
         case OpenSession():
             return 64
-        case CloseSession() | DigestRequest() | MajorityDigest() | ExpireSession():
+        case CloseSession() | DigestRequest() | MajorityDigest() | ExpireSession() | Upgrade():
             return 16
         case _:
             assert_never(action)
@@ -63,8 +64,10 @@ def entries_of(learned: Learned, store_reader: StoreReader) -> tuple[Entry, ...]
 
 
 def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
-    """Return the ballot and value of a learned slot, with the revisions of its commands."""
-    return ChosenSlot(learned.ballot, learned.value, tuple(_revisions(learned, decode_batch(learned.value), store_reader)))
+    """Return a learned slot for clients, with the revisions of its commands. It has only actions that clients of every release know."""
+    batch = decode_batch(learned.value)
+    actions = tuple(action for action in batch.actions if not isinstance(action, Upgrade))
+    return ChosenSlot(learned.ballot, encode_batch(batch.ballot, actions, batch.timestamp), tuple(_revisions(learned, batch, store_reader)))
 
 
 def _commands(batch: Batch) -> list[Command]:

@@ -10,6 +10,7 @@ from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.membership import Membership
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.releases import Releases
 
 Machines = tuple[tuple[str, Callable[[], Machine]], ...]
 """The name of each state machine of the log, and the function that makes it. Every node has the same ones."""
@@ -47,6 +48,7 @@ class NodeContext(Struct, frozen=True):
     membership: Membership = Membership()
     # Each actor has its own.
     time: CycleTime = field(default_factory=CycleTime)
+    releases: Releases = field(default_factory=Releases)
 
     @property
     def first_number(self) -> int:

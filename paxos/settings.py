@@ -4,6 +4,7 @@ from msgspec import Struct
 
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
+from redpaxos.paxos.storage.releases import RELEASE
 
 # A longer wait is a mistake, and some timers cannot take one that is much longer.
 _LONGEST_SECONDS = 24 * 60 * 60
@@ -46,6 +47,8 @@ class Settings(Struct, frozen=True):
     kept_log_bytes: int = 64 * 1024 * 1024
     # Replicas compare digests of their state about this often, as long as slots are executed.
     audit_seconds: float = 1.0
+    # This node keeps the cluster from turning to a later release. Until it turns, nodes can be set back.
+    highest_release: int = RELEASE
 
     def checked(self) -> "Settings":
         """Return these settings. Raise ConfigurationError if one is out of bounds or they cannot work together."""
@@ -55,6 +58,8 @@ class Settings(Struct, frozen=True):
                 raise ConfigurationError(f"{name} must be above 0, found {value}")
             if name.endswith("_seconds") and value > _LONGEST_SECONDS:
                 raise ConfigurationError(f"{name} must be at most {_LONGEST_SECONDS}, found {value}")
+        if self.highest_release > RELEASE:
+            raise ConfigurationError(f"highest_release must be at most {RELEASE}, the release of this node, found {self.highest_release}")
         together = self.value_bytes + self.batch_bytes + self.page_bytes
         if together > _TOGETHER_BYTES:
             reason = f"value_bytes, batch_bytes and page_bytes must be at most {_TOGETHER_BYTES} together, found {together}"

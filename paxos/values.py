@@ -86,7 +86,13 @@ class ExpireSession(Struct, frozen=True, array_like=True, tag=7, gc=False):
     ends_at: Slot
 
 
-Action = Command | OpenSession | Operations | CloseSession | DigestRequest | MajorityDigest | ExpireSession
+class Upgrade(Struct, frozen=True, array_like=True, tag=8, gc=False):
+    """Turns the cluster to this release, unless it is there already. All later actions do what they do in that release."""
+
+    release: Slot
+
+
+Action = Command | OpenSession | Operations | CloseSession | DigestRequest | MajorityDigest | ExpireSession | Upgrade
 """One item of a batch."""
 
 
@@ -117,7 +123,7 @@ def value_digest(value: bytes) -> int:
     return int.from_bytes(blake2b(value, digest_size=8).digest(), "big") >> 2 | 1
 
 
-Other = TypeVar("Other", bound=Command | OpenSession | CloseSession | DigestRequest | MajorityDigest | ExpireSession)
+Other = TypeVar("Other", bound=Action)
 
 _HEADER_BYTES = 24
 _BODY_BYTES = 4

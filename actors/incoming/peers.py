@@ -21,6 +21,7 @@ from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import Members, StoreMismatch
 from redpaxos.paxos.messages.wire import CLIENT_MESSAGES, AskReport
 from redpaxos.paxos.storage.records import ADMITTED, PeerStore
+from redpaxos.paxos.storage.releases import recorded_release
 
 LOST_STORE_ADVICE = (
     "check its --data-dir, and that no other cluster has this name. "
@@ -30,6 +31,7 @@ LOST_STORE_ADVICE = (
 _KNOWN_COUNT = 1000
 """After this many envelopes from a node's known store, that store is in use, whatever another store says under the node's name."""
 
+_CLIENT_COUNT = 20_000
 _ASK_EVERY = 10
 """If a node has other members, one in this many of its envelopes is answered, even if this node knows of no change."""
 
@@ -87,6 +89,12 @@ class Peers:
         self._sequence_counter = sequence_counter
         # The id of each remembered store, by node and store name, such as n1/log. An id never changes.
         self.known = storage.peer_stores()
+        self._releases = context.releases
+        self._releases.cluster = recorded_release(self.known)
+        # The release as which each recent client spoke last.
+        self.client_releases: dict[str, int] = {}
+        # Why the last message of each member was refused, if it was.
+        self.refused_members: dict[str, str] = {}
         # Members that remember another store for this actor, and so reject its messages.
         self._rejected_by: set[str] = set()
         # How many envelopes came from each node's remembered store.
@@ -96,8 +104,8 @@ class Peers:
         # How many envelopes came from each node that has other members.
         self._other_members_count: Counter[str] = Counter()
 
-    def check_envelope(self, channel: str, envelope: Envelope) -> PeerStore | None:
-        """Check the sender's name, store and members. Return the record to write before the messages are handled, if any.
+    def check_envelope(self, channel: str, envelope: Envelope) -> tuple[PeerStore, ...]:
+        """Check the sender's name, store and members. Return the records to write before anything is sent.
 
         Raise MembershipChangedError if the sender knows newer members, and EnvelopeRejectedError or MalformedError if it must be ignored.
         """
@@ -113,21 +121,32 @@ class Peers:
             for letter in envelope.letters:
                 if type(letter.message) not in CLIENT_MESSAGES:
                     raise MalformedError("forged", f"client {envelope.source} sends {type(letter.message).__name__}, which only nodes may")
-            return None
+            if len(self.client_releases) >= _CLIENT_COUNT:
+                self.client_releases.clear()
+            self.client_releases[envelope.source] = envelope.release
+            return ()
         if envelope.quorum != self._fingerprint:
             raise self._membership_mismatch(envelope)
         if envelope.source == self._node and envelope.store == self._store:
             self._check_own_store(channel, envelope)
         store = f"{envelope.source}/{envelope.store}"
         known = self.known.get(store)
-        if known is None:
-            return self._register_store(store, envelope)
-        if known != envelope.store_id:
+        if known is not None and known != envelope.store_id:
             reason = f"{store} has store {envelope.store_id}, expected {known}"
             answer = Send(envelope.source, StoreMismatch(envelope.store, known, envelope.store_id))
             raise EnvelopeRejectedError("stranger", store, reason, None if self._is_mutual_mismatch(envelope) else answer)
+        self.refused_members.pop(envelope.source, None)
+        self._releases.offered[envelope.source] = envelope.offer
+        if known is None:
+            return self._register_store(store, envelope)
         self._accepted[envelope.source] += 1
-        return None
+        # A node speaks as a later release only when the log has turned the cluster to it.
+        return self._releases.turn_to(envelope.release) if envelope.release > self._releases.cluster else ()
+
+    def note_refused(self, channel: str, reason: str) -> None:
+        """Note why a frame on this channel was refused, so that `status --check` can tell its sender."""
+        if (source := channel.rpartition(":from:")[2]) in self._quorum.members:
+            self.refused_members[source] = reason
 
     def note_version(self, channel: str, version: int) -> None:
         """Note that a frame on this channel has another wire version, so that nobody takes a node for healthy that hears no other."""
@@ -179,13 +198,13 @@ class Peers:
                 raise PeerStoreMismatchError(f"node {self._node} and {others} do not know each other's stores: {LOST_STORE_ADVICE}")
         return bool(theirs)
 
-    def _register_store(self, store: str, envelope: Envelope) -> PeerStore | None:
+    def _register_store(self, store: str, envelope: Envelope) -> tuple[PeerStore, ...]:
         """Remember a store if its messages prove that it takes part. The other store of this node is always remembered."""
         messages = (letter.message for letter in envelope.letters)
         if envelope.source != self._node and not should_remember_store(envelope.store, messages, self._store):
-            return None
+            return ()
         self.known[store] = envelope.store_id
-        return PeerStore(store, envelope.store_id)
+        return (PeerStore(store, envelope.store_id),)
 
     def _check_own_store(self, channel: str, envelope: Envelope) -> None:
         """Raise StoreCopiedError if another process uses a copy of this actor's store."""

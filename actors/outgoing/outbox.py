@@ -4,10 +4,11 @@ The messages for one target share frames of moderate size. Each frame has a numb
 (actors/incoming/sequence_numbers.py).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import lru_cache, partial
 
-from redpaxos.actors.channels import LEARNER_SUFFIX
+from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX
+from redpaxos.actors.incoming.peers import Peers
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.incoming.sequence_numbers import SequenceCounter
 from redpaxos.actors.outgoing.framing import in_frames
@@ -32,9 +33,7 @@ _ANSWERS = frozenset((Promise, Accepted, Nack, Echo, ProbeReply, VotesPage, Lead
 class Outbox:
     """The records and messages of one actor's cycle, in order. The actor has no other way to send."""
 
-    def __init__(
-        self, wiring: Wiring, store: str, sequence_counter: SequenceCounter, known_stores: Mapping[str, str], rejections: Rejections
-    ) -> None:
+    def __init__(self, wiring: Wiring, store: str, sequence_counter: SequenceCounter, peers: Peers, rejections: Rejections) -> None:
         self.records: list[Record] = []
         self.sends: list[tuple[str, Send]] = []  # Each with its group.
         self.announcements: list[Announcement] = []
@@ -44,7 +43,7 @@ class Outbox:
         self._channel_of = lru_cache(_CHANNEL_COUNT)(partial(wiring.channels.outgoing, source=wiring.context.node))
         self._fingerprint = wiring.context.quorum.fingerprint
         self._sequence_counter = sequence_counter
-        self._known_stores = known_stores
+        self._peers = peers
         self._rejections = rejections
 
     def write_then_send(self) -> None:
@@ -76,12 +75,16 @@ class Outbox:
         for (target, is_answer), letters in by_target.items():
             channel = self._channel_of(target + LEARNER_SUFFIX if is_answer else target)
             # If a node has lost its store, the new one must not lead with promises that the lost one received.
-            addressee = self._known_stores.get(f"{target}/log", "") if is_answer else ""
+            addressee = self._peers.known.get(f"{target}/log", "") if is_answer else ""
+            release, offer = wiring.context.releases.cluster, wiring.context.settings.highest_release
+            if target in self._peers.client_releases or target.startswith(CLIENT_PREFIX):
+                release, offer = self._peers.client_releases.get(target, 1), release
+            about = self._fingerprint, addressee, release, offer
             for part in in_frames(merge_accepted(letters) if is_answer else letters) if len(letters) > 1 else (letters,):
                 if size >= _PORTION_BYTES:
                     self._publish(frames)
                     frames, size = [], 0
-                envelope = Envelope(*self._sender, self._sequence_counter.next(channel), tuple(part), self._fingerprint, addressee)
+                envelope = Envelope(*self._sender, self._sequence_counter.next(channel), tuple(part), *about)
                 payload = wiring.codec.encode(envelope, channel)
                 frames.append((channel, payload))
                 size += len(payload)

@@ -15,6 +15,7 @@ from redpaxos.actors.storage.error_messages import damaged
 from redpaxos.actors.storage.schema import Row, with_checksum
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.releases import release_of_store, store_format
 
 
 class Owner(NamedTuple):
@@ -51,6 +52,7 @@ class Database:
         self._connection = connection
         # Whether SQLite now syncs at each commit.
         self._syncing = True
+        self.release = release_of_store(self.format)
 
     def commit(self, records: Sequence[Record], owner: Owner, *, sync: bool) -> None:
         """Write all records in one transaction, or none if one is refused. With `sync`, they and all earlier ones are on disk then."""
@@ -103,7 +105,7 @@ class Database:
         problems = [str(row[0]) for row in self._connection.execute("PRAGMA quick_check(1)")]
         if problems != ["ok"]:
             raise damaged(self.path, problems[0].splitlines()[-1], "a sound SQLite database")
-        for table in schema.TABLES:
+        for table in schema.tables_of(self.release):
             group = ""
             for row in self.read(table, f"SELECT * FROM {table}"):
                 if row[0] != group and table not in schema.WITHOUT_GROUP:
@@ -124,10 +126,18 @@ class Database:
         """Return the number of the store's format."""
         return int(self._connection.execute("PRAGMA user_version").fetchone()[0])
 
-    def set_format(self, number: int) -> None:
-        """Change the number of the store's format, in a transaction of its own."""
+    @property
+    def has_journal(self) -> bool:
+        """Return whether the format says that the last writes are in a journal."""
+        return self.format == store_format(self.release, has_journal=True)
+
+    def set_format(self, release: int, *, has_journal: bool) -> None:
+        """Change the store's format and add its tables, in one transaction of their own. Other releases see it after a checkpoint."""
+        new_tables = [table for name, table in schema.tables_of(release).items() if name not in schema.tables_of(self.release)]
+        number = f"PRAGMA user_version = {store_format(release, has_journal=has_journal)}"
         self._set_syncing(True)
-        self._connection.execute(f"PRAGMA user_version = {number}")
+        self._connection.executescript("; ".join(("BEGIN IMMEDIATE", *new_tables, number, "COMMIT")))
+        self.release = release
 
     def checkpoint(self) -> None:
         """Move everything from the write-ahead log into the database, and sync it."""

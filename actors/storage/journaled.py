@@ -28,6 +28,7 @@ from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.actors.storage.write_behind import WriteBehind
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.storage.records import Learned, PeerStore, Record, Truncated, in_order
+from redpaxos.paxos.storage.releases import RELEASE
 
 _WAITING_COUNT = 1024
 # A move begins when 1/_MOVES of the journal was written, and is synced when 1/_SYNCED_MOVES was written since the last synced one.
@@ -86,6 +87,8 @@ class JournalStorage(SqliteStorage):
         payload = _encode(fresh)
         self._database.add_to_filters(fresh)
         try:
+            if self._database.release < RELEASE:
+                self._upgrade_for(fresh)
             self._journal.forget(self._write_behind.durable())
             if not (has_room := self._journal.has_room(len(payload))):
                 self._move(sync=True)

@@ -24,15 +24,15 @@ from redpaxos.actors.storage.journal import create_journal, read_journal
 from redpaxos.actors.storage.schema import (
     APPLICATION_ID,
     INSERT_STORE,
-    JOURNALED,
     JOURNALED_PAGE_BYTES,
     PAGE_BYTES,
-    PLAIN,
     TABLES,
     is_intact,
+    tables_of,
     with_checksum,
 )
 from redpaxos.paxos.storage.records import Record
+from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, release_of_store, store_format
 
 # The write-ahead log is moved into the database at the first size. After that, its file is cut to the second size.
 CHECKPOINT_BYTES = 512 * 1024
@@ -75,7 +75,7 @@ def open_database(path: Path, cluster: str, node: str, *, journal_bytes: int, be
             owner = _read_owner(connection, path)
             _check_owner(path, owner, cluster, node)
             database = Database(path, connection, owner)
-            has_journal = database.format == JOURNALED or journal_of(path).exists()
+            has_journal = database.has_journal or journal_of(path).exists()
             frames, last = read_journal(journal_of(path), owner.store_id, owner.write_count) if has_journal else ([], 0)
             _check_mark(path, owner._replace(write_count=owner.write_count + len(frames)), guard)
             # Until the journal has a new mark, a frame with the next number would be believed. So this number is above all frames.
@@ -101,11 +101,11 @@ def journal_of(path: Path) -> Path:
 def _convert(database: Database, journal_bytes: int) -> None:
     """Move everything into the database, and create or remove the journal."""
     journal = journal_of(database.path)
-    is_journaled = database.format == JOURNALED
+    is_journaled = database.has_journal
     if journal_bytes and not is_journaled:
         create_journal(journal, database.owner.store_id, journal_bytes)
     if bool(journal_bytes) != is_journaled:
-        database.set_format(JOURNALED if journal_bytes else PLAIN)
+        database.set_format(database.release, has_journal=bool(journal_bytes))
     database.checkpoint()
     if not journal_bytes:
         journal.unlink(missing_ok=True)
@@ -158,8 +158,10 @@ def _connect_to_existing(path: Path) -> sqlite3.Connection:
 def _read_owner(connection: sqlite3.Connection, path: Path) -> Owner:
     """Return the row that names the store's owner."""
     schema = dict(connection.execute("SELECT name, sql FROM sqlite_master"))
-    if schema != TABLES:
-        raise damaged(path, f"tables {','.join(map(str, schema)) or '(none)'}", ",".join(TABLES))
+    # The write-ahead log may have a later format than the header of the file.
+    tables = tables_of(_known_release(path, connection.execute("PRAGMA user_version").fetchone()[0]))
+    if schema != tables:
+        raise damaged(path, f"tables {','.join(map(str, schema)) or '(none)'}", ",".join(tables))
     rows = connection.execute("SELECT * FROM store").fetchall()
     if len(rows) != 1 or not is_intact("store", rows[0]):
         raise damaged(path, f"{len(rows)} rows that name its owner, or one with a wrong checksum", "one row")
@@ -200,7 +202,7 @@ def _build(path: Path, owner: Owner, page_bytes: int) -> None:
         (
             # No sync is needed here, because the whole file is synced before it gets its name.
             f"PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = OFF; PRAGMA page_size = {page_bytes}; PRAGMA journal_mode = WAL",
-            f"BEGIN; PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {PLAIN}",
+            f"BEGIN; PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {store_format(1, has_journal=False)}",
             *TABLES.values(),
             "COMMIT",
         )
@@ -222,5 +224,13 @@ def _check_header(path: Path) -> None:
     application, version = int.from_bytes(header[68:72], "big"), int.from_bytes(header[60:64], "big")
     if not header.startswith(b"SQLite format 3\0") or application != APPLICATION_ID or header[18:20] != b"\2\2":
         raise damaged(path, f"a file that begins with {header[:16]!r}", "a redpaxos store")
-    if version not in (PLAIN, JOURNALED):
-        raise StoreMismatchError(f"{path} has format {version}, expected {PLAIN} or {JOURNALED}: run the version of redpaxos that wrote it")
+    _known_release(path, version)
+
+
+def _known_release(path: Path, format_number: int) -> int:
+    """Return the release of a store's format. Raise StoreMismatchError if this node cannot read it."""
+    release = release_of_store(format_number)
+    if release not in KNOWN_RELEASES:
+        writer = f"release {release} of redpaxos" if release > RELEASE else "a version before release 1"
+        raise StoreMismatchError(f"{path} has format {format_number}: {writer} wrote it, and this is release {RELEASE}; run that one")
+    return release

@@ -9,12 +9,6 @@ from typing import Any
 
 import msgspec
 
-PLAIN, JOURNALED = 11, 12
-"""The formats of a store: all records in the database, or the last ones in a journal in front of it.
-
-The numbers change whenever the previous version of redpaxos cannot read what this one writes.
-"""
-
 APPLICATION_ID = 0x72_70_61_78
 """Marks an SQLite file as a redpaxos store: "rpax"."""
 
@@ -50,6 +44,15 @@ TABLES = {
     "peer": """CREATE TABLE peer (
         store TEXT, store_id TEXT, checksum INTEGER, PRIMARY KEY (store)) WITHOUT ROWID""",
 }
+
+LATER_TABLES = {
+    2: {
+        "horizon": """CREATE TABLE horizon (
+        group_name TEXT, end_slot INTEGER, first_revision INTEGER, first_id_revision INTEGER, purged_slot INTEGER, removed_slot INTEGER,
+        checksum INTEGER, PRIMARY KEY (group_name)) WITHOUT ROWID""",
+    },
+}
+"""The tables that a store gets when its cluster turns to each release. A store begins with those of release 1."""
 
 INSERT_STORE = "INSERT INTO store VALUES (?, ?, ?, ?, ?, ?, ?)"
 UPDATE_STORE = "UPDATE store SET name = ?, cluster = ?, node = ?, store_id = ?, boot_count = ?, write_count = ?, checksum = ?"
@@ -99,6 +102,11 @@ Row = tuple[Any, ...]
 
 
 _encode = msgspec.msgpack.Encoder().encode
+
+
+def tables_of(release: int) -> dict[str, str]:
+    """Return the tables of a store of this release."""
+    return TABLES | {name: table for since, tables in LATER_TABLES.items() if since <= release for name, table in tables.items()}
 
 
 def checksum(table: str, columns: Row) -> int:

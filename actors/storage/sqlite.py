@@ -26,7 +26,8 @@ from redpaxos.actors.storage.schema import Row
 from redpaxos.actors.storage.snapshot_file import DiskSnapshotFile
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.storage.reader import AcceptorState
-from redpaxos.paxos.storage.records import Learned, Record, Voted, in_order
+from redpaxos.paxos.storage.records import Learned, PeerStore, Record, Voted, in_order
+from redpaxos.paxos.storage.releases import RELEASE, recorded_release
 
 _NOTHING = AcceptorState(ZERO, 0, ())
 
@@ -65,6 +66,8 @@ class SqliteStorage:
         self._require_open()
         self._database.add_to_filters(records)
         try:
+            if self._database.release < RELEASE:
+                self._upgrade_for(records)
             self._commit(in_order(records), self._database.owner.write_count + 1, sync=sync)
         except (sqlite3.Error, OSError, StoreDamagedError) as error:
             self._fail(error)
@@ -84,6 +87,17 @@ class SqliteStorage:
             self._first_error = self._first_error or StorageError(f"{self._path} is closed")
             self._database.close()
             self._guard.close()
+
+    def _upgrade_for(self, records: Sequence[Record]) -> None:
+        """Change the format if these records turn the cluster to a later release, so that no older node opens what follows."""
+        release = recorded_release(record.store for record in records if isinstance(record, PeerStore))
+        if release > self._database.release:
+            self._catch_up(is_needed=False)
+            self._database.set_format(release, has_journal=self._database.has_journal)
+            self._database.checkpoint()
+
+    def _catch_up(self, *, is_needed: bool) -> None:
+        """Wait until no other thread uses the database. Without a journal none does."""
 
     def _commit(self, records: Sequence[Record], write_count: int, *, sync: bool) -> None:
         """Write records in one transaction, which raises the database's count of writes to `write_count`."""

@@ -77,6 +77,15 @@ class SessionMachine(Machine, Protocol):
         ...
 
 
+@runtime_checkable
+class UpgradableMachine(Machine, Protocol):
+    """A machine that does more in a later release of redpaxos. It begins as in release 1."""
+
+    def turn_to(self, release: int) -> None:
+        """Behave as in this release from now on. Called where the log says so, and before a snapshot of that release is restored."""
+        ...
+
+
 Waiter = Callable[[], bytes]
 """Answers a question that waits, or returns b"" while there is no answer."""
 

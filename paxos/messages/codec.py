@@ -18,8 +18,11 @@ from redpaxos.paxos.ballot import NodeName, Slot, StoreId
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import GroupName
 from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, wire_version
 
-WIRE_VERSION = 10
+WIRE_VERSION = wire_version(1)
+"""The version that every node accepts, and with which every client begins."""
+LATEST_WIRE_VERSION = wire_version(RELEASE)
 FRAME_BYTES = 16 * 1024 * 1024
 
 _MAGIC = b"rp"
@@ -49,6 +52,10 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
     quorum: Annotated[str, Meta(max_length=16)] = ""
     # The store that an acceptor answers. Any other store of that node ignores the envelope.
     addressee: StoreId = ""
+    # The release as which the sender speaks. The header repeats it as the wire version, but is not signed.
+    release: Slot = 1
+    # To a node: the highest release to which the sender would turn. To a client: the cluster's release, as which the client may speak.
+    offer: Slot = 1
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -62,16 +69,18 @@ class Codec:
         self._cluster = cluster
         # The line end that editors add to a file is no part of its secret, whoever reads the file.
         self._secret = secret.rstrip(b"\r\n") or secret
-        self._header = _MAGIC + bytes((WIRE_VERSION, 1 if secret else 0))
+        self._headers = {release: _MAGIC + bytes((wire_version(release), 1 if secret else 0)) for release in KNOWN_RELEASES}
+        self._releases = {header: release for release, header in self._headers.items()}
 
     def encode(self, envelope: Envelope, channel: str = "") -> bytes:
         """Return the frame of this envelope. A signed frame is valid on this channel only."""
-        body = _encoder.encode(envelope)
-        return self._header + self._tag(channel, body) + body if self._secret else self._header + body
+        header, body = self._headers[envelope.release], _encoder.encode(envelope)
+        return header + self._tag(channel, body) + body if self._secret else header + body
 
     def decode(self, frame: bytes, channel: str = "") -> Envelope:
         """Return the envelope in a frame that came on this channel. Raises MalformedError if the cluster, version or signature is wrong."""
-        if not frame.startswith(self._header) or len(frame) > FRAME_BYTES:
+        release = self._releases.get(frame[:_HEADER_BYTES])
+        if release is None or len(frame) > FRAME_BYTES:
             raise self._rejection(frame)
         body = self._verified(frame, channel) if self._secret else frame[_HEADER_BYTES:]
         try:
@@ -80,6 +89,8 @@ class Codec:
             raise MalformedError("undecodable", str(error)) from error
         if envelope.cluster != self._cluster:
             raise MalformedError("other cluster", f"{envelope.cluster!r}, expected {self._cluster!r}")
+        if envelope.release != release:
+            raise MalformedError("undecodable", f"an envelope of release {envelope.release} in a frame of wire version {frame[2]}")
         return envelope
 
     def _rejection(self, frame: bytes) -> MalformedError:
@@ -88,8 +99,8 @@ class Codec:
             return MalformedError("too large", f"{len(frame)} bytes, at most {FRAME_BYTES} are allowed")
         if frame[:2] != _MAGIC or len(frame) < _HEADER_BYTES:
             return MalformedError("not a frame", f"{len(frame)} bytes without a frame's header")
-        if frame[2] != WIRE_VERSION:
-            return MalformedError("wire version", f"{frame[2]}, expected {WIRE_VERSION}: run the same release everywhere")
+        if not WIRE_VERSION <= frame[2] <= LATEST_WIRE_VERSION:
+            return MalformedError("wire version", f"{frame[2]}, expected {WIRE_VERSION} to {LATEST_WIRE_VERSION}: upgrade the older side")
         return MalformedError("signature", f"expected {'a signed' if self._secret else 'an unsigned'} frame; check the secret")
 
     def _verified(self, frame: bytes, channel: str) -> bytes:

@@ -106,6 +106,16 @@ class Executed(Struct, frozen=True, gc=False):
     clock: int = 0
 
 
+class Upgraded(Struct, frozen=True, gc=False):
+    """The replica reports that the log has turned the cluster to this release."""
+
+    release: int
+    slot: Slot
+
+    def __str__(self) -> str:
+        return f"the cluster runs as release {self.release} from slot {self.slot} on"
+
+
 class ReplicaStarted(Struct, frozen=True, gc=False):
     """The replica reports at its start from which slot on it executes the log. Its snapshot has the state before that slot.
 
@@ -281,6 +291,7 @@ LocalMessage = (
     | Executed
     | SlotsAwaited
     | KeepAlive
+    | Upgraded
     | ReplicaStarted
     | Stopping
     | Propose

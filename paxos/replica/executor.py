@@ -15,12 +15,13 @@ import msgspec
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.errors import MachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
-from redpaxos.paxos.machines.port import Machine, SessionMachine, batch_executor
+from redpaxos.paxos.errors import ConfigurationError, MachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
+from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine, batch_executor
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_COUNT, SESSION_COUNT, Session, Sessions, refused
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.storage.snapshot import split_into_parts
-from redpaxos.paxos.values import Batch, CloseSession, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations
+from redpaxos.paxos.values import Batch, CloseSession, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations, Upgrade
 
 # The majority's digest is in one of the next batches, or never comes.
 _DIGEST_COUNT = 100
@@ -55,6 +56,7 @@ class _Head(Struct, frozen=True, array_like=True):
     leader_ballot: Ballot = ZERO
     # Machines that the log had operations for, and this replica did not have.
     missing_machines: tuple[str, ...] = ()
+    release: int = 1
 
 
 class _Piece(Struct, frozen=True, array_like=True):
@@ -84,6 +86,16 @@ def _restore(name: str, machine: Machine, pieces: Iterable[_Piece]) -> None:
         raise RestoreFailedError(f"state machine {name!r} cannot be restored from its snapshot: {error!r}") from error
 
 
+def _turn(machines: Mapping[str, Machine], release: int) -> int:
+    """Tell the machines the cluster's release, and return it. ConfigurationError if this node is older."""
+    if release > RELEASE:
+        raise ConfigurationError(f"the cluster runs as release {release}, and this node is of release {RELEASE}: upgrade it")
+    for machine in machines.values():
+        if isinstance(machine, UpgradableMachine):
+            machine.turn_to(release)
+    return release
+
+
 def _check_digests(digests: Mapping[str, int], machines: Mapping[str, Machine]) -> None:
     """RestoreFailedError if a machine's digest is not the one in the snapshot."""
     for name, machine in machines.items():
@@ -95,6 +107,7 @@ def verify_snapshot(contents: Iterable[bytes], machines: Mapping[str, Machine]) 
     """Restore new machines from an executor's snapshot, as a test; RestoreFailedError if their state is not the saved one."""
     rest = iter(contents)
     head = _head_decoder.decode(next(rest))
+    _turn(machines, head.release)
     for name, pieces in groupby(map(_piece_decoder.decode, rest), key=lambda piece: piece.machine):
         if name in machines:
             _restore(name, machines[name], pieces)
@@ -115,6 +128,8 @@ class Executor:
         # The highest ballot that proposed any batch so far. A batch of a lower ballot is from a deposed leader that did not know it: its
         # clock went on, but clients renewed their sessions at the new leader.
         self.leader_ballot: Ballot = ZERO
+        # Commands do what they do in this release.
+        self.release = 1
         # Grows whenever the state of a machine may have changed.
         self.change_count = 0
         # Every slot below is executed.
@@ -157,6 +172,8 @@ class Executor:
                     wants_digest = True
                 case MajorityDigest():
                     self._check_majority_digest(slot, action, is_replay=is_replay)
+                case Upgrade(release) if release > self.release:
+                    self.release = _turn(self.machines, release)
                 case _:
                     continue
         for client, result in replies:
@@ -175,7 +192,14 @@ class Executor:
         """Return the state after `slot`, as it is at the call, in parts that are encoded one by one."""
         digests = {name: machine.digest() for name, machine in self.machines.items()}
         head = _Head(
-            slot, self.digest, self.sessions.clock, self.sessions.opened_count, digests, self.leader_ballot, tuple(self._missing_machines)
+            slot,
+            self.digest,
+            self.sessions.clock,
+            self.sessions.opened_count,
+            digests,
+            self.leader_ballot,
+            tuple(self._missing_machines),
+            self.release,
         )
         sessions = self.sessions.snapshot()
         machines = [(name, _take_snapshot(machine)) for name, machine in self.machines.items()]
@@ -197,6 +221,7 @@ class Executor:
         """
         rest = iter(contents)
         head = _head_decoder.decode(next(rest))
+        self.release = _turn(self.machines, head.release)
         self.digest, self.end_slot, self.leader_ballot = head.digest, head.slot + 1, head.leader_ballot
         self.sessions.clock, self.sessions.opened_count = head.clock, head.opened_count
         self._missing_machines = dict.fromkeys(head.missing_machines)

@@ -19,7 +19,7 @@ from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.errors import InvariantViolation, RestoreFailedError
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.machines.port import Machine
-from redpaxos.paxos.messages.local import Begin, Chosen, Executed, Expired, NeedsSnapshot, ReplicaStarted, SlotsSkipped, Stopping
+from redpaxos.paxos.messages.local import Begin, Chosen, Executed, Expired, NeedsSnapshot, ReplicaStarted, SlotsSkipped, Stopping, Upgraded
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
@@ -131,7 +131,7 @@ class Replica:
         if message.slot != self.next_slot:
             raise InvariantViolation(f"{self.group}: slot {message.slot} was reported out of order, expected {self.next_slot}")
         batch = decode_batch(message.value)
-        first_revision = self.next_revision
+        first_revision, release = self.next_revision, self.executor.release
         entries = self._new_entries(message.slot, batch)
         replies = () if self.is_without_state else self.executor.execute(message.slot, batch)
         self.next_slot += 1
@@ -142,6 +142,8 @@ class Replica:
         digest, clock = self.executor.digest_after(message.slot), self.executor.sessions.clock
         executed = Executed(message.slot, message.ballot, entries, replies, digest, clock)
         effects = Effects(persist=(learned,), send_local=(executed,))
+        if self.executor.release > release:
+            effects += sending_local(Upgraded(self.executor.release, message.slot))
         if not self.executor.machines:
             return effects
         self._count_executed(self.next_slot, message.value)
@@ -191,7 +193,7 @@ class Replica:
         origin = replace(
             self._origin(), log_positions=tuple(self.log_positions), executed_bytes=self.executed_bytes, is_unconfirmed=self.is_unconfirmed
         )
-        self._snapshot_writer = SnapshotWriter(self.next_slot, self.executor.snapshot(self.next_slot - 1), origin)
+        self._snapshot_writer = SnapshotWriter(self.next_slot, self.executor.snapshot(self.next_slot - 1), origin, self.executor.release)
         self._unsaved_bytes = 0
         return self._save_more()
 

@@ -13,8 +13,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-# Change it whenever the encoding of the state changes: snapshots with another key have other digests.
-_FORMAT = b"5"
+from redpaxos.paxos.storage.releases import KNOWN_RELEASES, snapshot_format
+
 PART_BYTES = 128 * 1024
 """A part ends with the value that reaches this size."""
 
@@ -73,10 +73,28 @@ class SnapshotFile(Protocol):
         ...
 
 
+class _Digests:
+    """The digest of a snapshot's contents in the format of each of these releases. A snapshot shows its release by which of them it has."""
+
+    def __init__(self, releases: Iterable[int] = KNOWN_RELEASES) -> None:
+        self._digests = {release: blake2b(digest_size=16, key=snapshot_format(release)) for release in releases}
+
+    def update(self, content: bytes) -> None:
+        for digest in self._digests.values():
+            digest.update(content)
+
+    def of(self, release: int) -> bytes:
+        return self._digests[release].digest()
+
+    def release_of(self, digest: bytes) -> int:
+        """Return the release that has this digest, or 0 if none has."""
+        return next((release for release in self._digests if self.of(release) == digest), 0)
+
+
 class SnapshotWriter:
     """Splits one snapshot into parts."""
 
-    def __init__(self, slot: int, contents: Iterator[bytes], origin: Origin) -> None:
+    def __init__(self, slot: int, contents: Iterator[bytes], origin: Origin, release: int = 1) -> None:
         self.slot = slot
         # The size of all parts so far.
         self.saved_bytes = 0
@@ -84,7 +102,7 @@ class SnapshotWriter:
         self._contents = contents
         self._origin = origin
         self._count = 0
-        self._digest = blake2b(digest_size=16, key=_FORMAT)
+        self._release, self._digest = release, _Digests((release,))
 
     def next_part(self) -> SnapshotPart:
         """Return the next part; do not call it after the last one."""
@@ -92,7 +110,7 @@ class SnapshotWriter:
         self.is_done = content is None
         content = msgspec.msgpack.encode(self._origin) if content is None else content
         self._digest.update(content)
-        part = SnapshotPart(self.slot, self._count, content, self._digest.digest() if self.is_done else b"")
+        part = SnapshotPart(self.slot, self._count, content, self._digest.of(self._release) if self.is_done else b"")
         self._count += 1
         self.saved_bytes += len(content)
         return part
@@ -114,7 +132,7 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
 
     Without any parts there is no snapshot, which is not a problem.
     """
-    digest = blake2b(digest_size=16, key=_FORMAT)
+    digest = _Digests()
     last: SnapshotPart | None = None
     saved_bytes = 0
     for number, part in enumerate(parts):
@@ -127,7 +145,7 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
         return Verdict()
     if not last.digest:
         return Verdict(problem=f"the snapshot is incomplete: it ends after part {last.number}")
-    if last.digest != digest.digest():
+    if not digest.release_of(last.digest):
         return Verdict(problem="the digest of the snapshot is wrong: the file is damaged, or another version of redpaxos wrote it")
     saved = msgspec.msgpack.decode(last.content, type=Origin)
     if saved.store_id != origin.store_id:
@@ -148,20 +166,20 @@ class SnapshotCopier:
         self.next_number = 0
         self._store_id = store_id
         # The digests of all parts so far: as they were received, and as this store keeps them.
-        self._theirs, self._mine = (blake2b(digest_size=16, key=_FORMAT) for _ in range(2))
+        self._theirs, self._mine = _Digests(), _Digests()
 
     def take(self, part: SnapshotPart) -> SnapshotPart | None:
         """Return the next part as this store keeps it, or None if the digest in the last part is wrong."""
         self._theirs.update(part.content)
-        content = part.content
+        content, release = part.content, 0
         if part.digest:
-            if part.digest != self._theirs.digest():
+            if not (release := self._theirs.release_of(part.digest)):
                 return None
             origin = msgspec.msgpack.decode(content, type=Origin)
             content = msgspec.msgpack.encode(replace(origin, store_id=self._store_id, is_unconfirmed=True))
         self._mine.update(content)
         self.next_number += 1
-        return SnapshotPart(self.slot, part.number, content, self._mine.digest() if part.digest else b"")
+        return SnapshotPart(self.slot, part.number, content, self._mine.of(release) if part.digest else b"")
 
 
 def split_into_parts(values: Iterable[object], sizes: Iterable[int]) -> Iterator[bytes]:

@@ -14,7 +14,7 @@ from typing import NoReturn, Protocol
 from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
 from redpaxos.errors import CHECK_NAME_AND_SECRET, CLOSED, FORKED, NotDoneError, RejectedError
-from redpaxos.paxos.effects import BROADCAST_TARGETS
+from redpaxos.paxos.effects import BROADCAST_TARGETS, PROPOSERS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
@@ -23,6 +23,7 @@ from redpaxos.paxos.messages.reads import Answer
 from redpaxos.paxos.messages.wire import (
     AskReport,
     CallDeclined,
+    FindLeader,
     LeaderInfo,
     LeadershipTransferred,
     LogPage,
@@ -31,11 +32,15 @@ from redpaxos.paxos.messages.wire import (
     Results,
     WireMessage,
 )
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.rpc.futures import YIELD_TO_LOOP, result_of
-from redpaxos.transport.base import Transport, TransportClosedError, TransportDownError
+from redpaxos.transport.base import Transport, TransportClosedError, TransportDownError, TransportError
 
 Key = tuple[str, str]
 """The group, and what identifies an answer in it."""
+
+_UPGRADE_SECONDS = 5.0
+"""A cluster whose nodes are all up and new has turned to their release this long after it has a leader."""
 
 PAUSE_SECONDS = 0.05
 """The pause after a message could not be sent."""
@@ -119,6 +124,8 @@ class Connection:
         self._codec = Codec(cluster, secret)
         self._cluster = cluster
         self._incarnation = secrets.randbits(60)
+        # The cluster's release by the last answer, if this client has that release.
+        self.release = 1
         self._sent_count: Counter[str] = Counter()
         # Drops frames that the network repeats, so that no answer counts twice.
         self._duplicate_filter = DuplicateFilter()
@@ -164,7 +171,9 @@ class Connection:
         with self._lock:
             self._sent_count[channel] += 1
             sequence = self._sent_count[channel]
-        envelope = Envelope(self._cluster, self.name, "", "", self._incarnation, sequence, (Letter(group, message),))
+        # Every node understands how a client looks for it.
+        release = 1 if isinstance(message, (FindLeader, AskReport)) else self.release
+        envelope = Envelope(self._cluster, self.name, "", "", self._incarnation, sequence, (Letter(group, message),), release=release)
         try:
             # Some transports do not check the name.
             channel.encode()
@@ -182,6 +191,24 @@ class Connection:
             raise NotDoneError(CLOSED) from error
         except UnicodeEncodeError as error:
             raise RejectedError(f"{error.object!a} is not valid text: it cannot be encoded as UTF-8") from error
+
+    def require_release(self, release: int, what: str, timeout: float) -> None:
+        """Return once the cluster runs as this release, for `what`. RejectedError if it stays older, NotDoneError if it is silent."""
+        deadline, has_leader = time.monotonic() + timeout, False
+        while self.release < release:
+            if time.monotonic() >= deadline:
+                if has_leader:
+                    advice = "it turns when all its nodes are upgraded and up; see redpaxos status"
+                    raise RejectedError(f"{what} needs release {release}, and the cluster runs as release {self.release}: {advice}")
+                raise NotDoneError(f"no leader answered within {timeout} s: {self.why_silent('is a quorum running')}")
+            with self.listening(LOCATED) as answers:
+                with suppress(TransportError):
+                    self.send(PROPOSERS, LOG, FindLeader(release))
+                for source, answer in answers.until(time.monotonic() + 2 * PAUSE_SECONDS):
+                    if self.release >= release:
+                        return
+                    if isinstance(answer, LeaderInfo) and answer.leader == source:
+                        deadline, has_leader = min(deadline, time.monotonic() + _UPGRADE_SECONDS), True
 
     def why_silent(self, advice: str) -> str:
         """Return why there is no answer: the last transport error, or else `advice` on what to check."""
@@ -237,6 +264,7 @@ class Connection:
             return
         if not self._duplicate_filter.is_fresh(f"{channel}/{envelope.store_id}", envelope.incarnation, envelope.sequence):
             return
+        self.release = max(1, min(envelope.offer, RELEASE))
         for letter in envelope.letters:
             with self._lock:
                 listeners = list(self._listeners.get(_key_of(letter), ()))

@@ -33,5 +33,6 @@ def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
     actions = tuple(
         LoggedCommand(next(revisions), action.id, action.value) if isinstance(action, Command) else action
         for action in decode_batch(chosen.value).actions
+        if isinstance(action, Command | LoggedAction)
     )
     return LoggedSlot(slot, (chosen.ballot.round, chosen.ballot.node), actions)

@@ -68,6 +68,7 @@ class Session:
         self._client_session = ClientSession(connection.name, numbers, settings)
         # What the cluster keeps as long as this session lasts, with its revision. While there is any, the session is kept alive.
         self.ephemerals = self._client_session.ephemerals
+        self.require_release = connection.require_release
         # New operations for the session's thread. They are added without the lock, so that callers do not delay answers.
         self._inbox: deque[Request] = deque()
         # About the size of the inbox, since threads may change it at the same time. It has no meaning while the inbox is empty.

@@ -32,7 +32,17 @@ from redpaxos.paxos.messages.wire import (
     Vote,
     VotesPage,
 )
-from redpaxos.paxos.values import Action, CloseSession, Command, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations
+from redpaxos.paxos.values import (
+    Action,
+    CloseSession,
+    Command,
+    DigestRequest,
+    ExpireSession,
+    MajorityDigest,
+    OpenSession,
+    Operations,
+    Upgrade,
+)
 
 _LEAST_WIDTH = 10
 _MARGIN = 2
@@ -218,6 +228,8 @@ def _action(action: Action) -> str:
             return "digest request"
         case MajorityDigest():
             return f"majority digest of slot {action.slot}"
+        case Upgrade(release):
+            return f"release {release}"
         case _:
             assert_never(action)
 

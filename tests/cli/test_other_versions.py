@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.cli.cluster_health import assess, unheard_leader
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.codec import WIRE_VERSION
+from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
 from redpaxos.paxos.messages.wire import Heartbeat
 from tests.actors.stage import CHANNELS, Stage
 
@@ -17,9 +17,9 @@ def test_an_actor_reports_members_of_another_wire_version_until_it_can_read_them
     stage = Stage()
     frame = stage.frame("n2", Heartbeat(Ballot(1, "n2"), 1))
     for source in ("n2", "client-1"):
-        stage.put_frame(CHANNELS.outgoing("everyone", source), frame[:2] + bytes((WIRE_VERSION + 1,)) + frame[3:])
+        stage.put_frame(CHANNELS.outgoing("everyone", source), frame[:2] + bytes((LATEST_WIRE_VERSION + 1,)) + frame[3:])
     stage.drain()
-    assert stage.actor.report()["other_versions"] == {"n2": WIRE_VERSION + 1}
+    assert stage.actor.report()["other_versions"] == {"n2": LATEST_WIRE_VERSION + 1}
     stage.play("n2", Heartbeat(Ballot(1, "n2"), 1))
     assert stage.actor.report()["other_versions"] == {}
 

@@ -15,7 +15,7 @@ from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.json_channels import PROPOSE
-from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION, Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, Letter
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
 from tests.fuzz.values import message
 
@@ -141,7 +141,7 @@ class Gunner:
 
     def _other_version(self) -> Shot:
         channel, envelope = self._envelope()
-        version = self._chance.choice((0, WIRE_VERSION - 1, WIRE_VERSION + 1, 255))
+        version = self._chance.choice((0, WIRE_VERSION - 1, LATEST_WIRE_VERSION + 1, 255))
         return Shot("another wire version", channel, b"rp" + bytes((version,)) + CODEC.encode(envelope)[3:], "wire version")
 
     def _signed(self) -> Shot:

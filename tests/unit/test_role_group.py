@@ -19,6 +19,7 @@ from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource
 from redpaxos.paxos.replica.truncation import Truncation
+from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decrees import DecreeHandler
 from redpaxos.paxos.requests.log_pages import LogPageHandler
@@ -127,6 +128,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         QueryHandler,
         SnapshotSource,
         Truncation,
+        ClusterUpgrade,
         ConsistencyCheck,
     ]
     assert kinds(assemble_learner(context(), DECREE, empty_store())) == learning
@@ -140,6 +142,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         QueryHandler,
         SnapshotSource,
         Truncation,
+        ClusterUpgrade,
         Transferee,
         LeadershipTransfer,
         ConsistencyCheck,

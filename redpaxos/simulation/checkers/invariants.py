@@ -13,6 +13,7 @@
 - ballots: A proposer uses only its own ballots, and none again after a restart. A node on an old log may repeat ballots of decrees.
 - one log: Revisions have no gaps, an id is executed once, and all replicas execute the same.
 - one state: After the same slot all replicas have the same digest, and the sessions that follow from the log.
+- releases: The log names a release only when every member has it, and no node speaks or executes as that release before.
 - ephemeral: An ephemeral key exists exactly as long as its session.
 - leases: A session that was reported alive lasts its whole time from when the client asked.
 - fencing: Each write to the key-value store has a higher revision than all before.
@@ -313,6 +314,10 @@ class Invariants:
         first_incarnation = self._incarnations.setdefault((group, ballot, store_id, proposes), incarnation)
         if first_incarnation != incarnation:
             self.fail("ballots", f"{source} uses {render(ballot)} in {group} in incarnations {first_incarnation} and {incarnation}")
+
+    def is_member(self, node: str) -> bool:
+        """Return whether the node is among the latest members."""
+        return node in self._quorums[max(self._quorums)].members
 
     def remembers(self, store_id: str, other: str) -> bool:
         """Return whether this store has, or had, the id of another store on disk."""

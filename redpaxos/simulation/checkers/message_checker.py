@@ -4,10 +4,11 @@ from typing import assert_never
 
 import msgspec
 
-from redpaxos.actors.channels import Channels
+from redpaxos.actors.channels import LEARNER_SUFFIX, Channels
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.json_channels import CHOSEN
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import StoreRegistered
@@ -72,6 +73,7 @@ class MessageChecker:
         except MalformedError as error:
             return f"{error.kind}: {render(payload)}"
         if envelope.store_id and envelope.source == endpoint.name:
+            self._check_release(envelope, channel)
             for letter in envelope.letters:
                 self._check_message(envelope, letter.group, letter.message)
                 if isinstance(letter.message, Results):
@@ -93,6 +95,14 @@ class MessageChecker:
             return bad
         self._invariants.fail("wire", f"a corrupted frame was accepted: {bad!r}")
         return bad
+
+    def _check_release(self, envelope: Envelope, channel: str) -> None:
+        """Check that no node speaks as a release before the log names it, and that the log names none that a voter lacks."""
+        release = self._invariants.group(LOG).reference.release
+        if envelope.release > release:
+            self._invariants.fail("releases", f"{envelope.source} speaks as release {envelope.release}, the log names {release}")
+        if envelope.offer < release and LEARNER_SUFFIX in channel and self._invariants.is_member(envelope.source):
+            self._invariants.fail("releases", f"the log names release {release}, member {envelope.source} has {envelope.offer}")
 
     def _check_chosen_text(self, who: str, payload: bytes) -> None:
         text = _chosen_decoder.decode(payload)

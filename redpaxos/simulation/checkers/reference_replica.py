@@ -11,9 +11,9 @@ from operator import itemgetter
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.machines.port import Machine, SessionMachine
+from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
 from redpaxos.paxos.replica.sessions import Session, Sessions
-from redpaxos.paxos.values import Batch, CloseSession, ExpireSession, OpenSession, Operations
+from redpaxos.paxos.values import Batch, CloseSession, ExpireSession, OpenSession, Operations, Upgrade
 from redpaxos.simulation.checkers.ephemeral_keys import EphemeralKeys
 
 Machines = Mapping[str, Callable[[], Machine]]
@@ -49,6 +49,7 @@ class ReferenceReplica:
         # The sessions that each client and nonce have opened. A repeated request opens another one.
         self.opened: dict[tuple[str, int], list[int]] = {}
         self.opened_count = 0
+        self.release = 1
         # How long each session lasts without an operation, including ended sessions.
         self.expiry_seconds: dict[int, float] = {}
         # The state machines after the last slot, and whether that slot may have changed them.
@@ -90,6 +91,11 @@ class ReferenceReplica:
                     self._extend(action.session, is_late=is_late)
                     for number, command in enumerate(action.bodies, action.number):
                         executed += self._execute_operation(slot, action, number, command)
+                case Upgrade(release) if release > self.release:
+                    self.release = release
+                    for machine in self.machines.values():
+                        if isinstance(machine, UpgradableMachine):
+                            machine.turn_to(release)
                 case _:
                     pass
         self._checksums.append(self._checksum())

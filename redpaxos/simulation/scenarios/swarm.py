@@ -25,6 +25,7 @@ from redpaxos.simulation.scenarios.targeted.old_backup import roll_back_proposer
 from redpaxos.simulation.scenarios.targeted.real_stores import with_real_stores
 from redpaxos.simulation.scenarios.targeted.several_servers import with_several_servers
 from redpaxos.simulation.scenarios.targeted.slow_links import with_slow_links
+from redpaxos.simulation.scenarios.targeted.upgrades import with_releases
 from redpaxos.simulation.scenarios.workloads import draw_clients
 
 _CLOCK_FAULTS = ("fast clock", "slow clock", "clock jump")
@@ -37,7 +38,7 @@ _PARTICIPANT_FAULTS = ("garbage frame", "subscriber cut off")
 def draw(seed: int) -> Plan:
     """Return the plan of this seed."""
     plan = with_slow_links(with_real_stores(with_truncation(with_replacements(with_ephemeral_keys(with_fresh_values(_draw_kind(seed)))))))
-    return with_several_servers(plan)
+    return with_releases(with_several_servers(plan))
 
 
 def _draw_kind(seed: int) -> Plan:

@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.incoming.peers import PeerStoreMismatchError
@@ -211,9 +213,11 @@ class SimulatedNode:
     def _start_actor(self, kind: type[RoleActor], endpoint: Endpoint, former: Replica | None) -> None:
         cluster, storage, members = self._cluster, self.stores[kind.store], self.membership
         mailbox = Mailbox()
+        is_upgraded = self.plan.upgraded_at is not None and self._world.now >= self.plan.upgraded_at
+        settings = replace(cluster.settings, highest_release=self.plan.release + is_upgraded)
         wiring = Wiring(
             context=NodeContext(
-                self.name, members.quorum, cluster.settings, storage.identity.incarnation, cluster.machines, self.plan.priority, members
+                self.name, members.quorum, settings, storage.identity.incarnation, cluster.machines, self.plan.priority, members
             ),
             channels=CHANNELS,
             codec=cluster.codec,

@@ -76,7 +76,7 @@ MISTAKES = (
     Mistake(
         "a damaged snapshot is believed",
         "paxos/storage/snapshot.py",
-        "if last.digest != digest.digest():",
+        "if not digest.release_of(last.digest):",
         "if False:",
         "a snapshot is believed only if its digest holds",
         "tests/unit/storage/test_snapshot.py::test_a_snapshot_with_a_changed_byte_is_not_used",

@@ -46,7 +46,7 @@ MISTAKES = (
     Mistake(
         "the shell trusts a store that it has never seen under that name",
         "actors/incoming/peers.py",
-        "if known != envelope.store_id:",
+        "if known is not None and known != envelope.store_id:",
         "if False:",
         "PMS 2.5: a forgotten promise breaks Paxos",
         PEERS + "test_a_node_that_lost_its_disk_is_rejected_and_told",
@@ -70,8 +70,8 @@ MISTAKES = (
     Mistake(
         "the shell forgets which stores it knew",
         "actors/incoming/peers.py",
-        "return PeerStore(store, envelope.store_id)",
-        "return None",
+        "return (PeerStore(store, envelope.store_id),)",
+        "return ()",
         "PMS 2.5: a forgotten promise breaks Paxos",
         PEERS + "test_a_store_is_remembered_over_restarts",
     ),
@@ -167,8 +167,8 @@ MISTAKES = (
     Mistake(
         "an unsigned frame is taken where frames are signed",
         "paxos/messages/codec.py",
-        "if not frame.startswith(self._header) or",
-        "if not frame.startswith(self._header[:3]) or",
+        "self._releases.get(frame[:_HEADER_BYTES])",
+        "self._releases.get(frame[:3] + bytes([bool(self._secret)]))",
         "a signed cluster hears its own only",
         CODEC + "test_signed_nodes_refuse_unsigned_frames_and_unsigned_nodes_signed_ones",
     ),
@@ -191,7 +191,7 @@ MISTAKES = (
     Mistake(
         "another wire version is guessed at",
         "paxos/messages/codec.py",
-        "if frame[2] != WIRE_VERSION:",
+        "if not WIRE_VERSION <= frame[2] <= LATEST_WIRE_VERSION:",
         "if False:",
         "what does not decode is never half-believed",
         CODEC + "test_another_wire_version_is_refused",

@@ -99,8 +99,8 @@ MISTAKES = (
     Mistake(
         "a copy of a damaged snapshot is believed",
         "paxos/storage/snapshot.py",
-        "if part.digest != self._theirs.digest():",
-        "if False:",
+        "self._theirs.release_of(part.digest)",
+        "1",
         "every replica has the same state at the same slot",
         "tests/unit/storage/test_snapshot.py::test_a_damaged_snapshot_is_not_copied",
     ),

@@ -6,7 +6,7 @@ import pytest
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION, Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, Letter
 from redpaxos.paxos.messages.wire import Accept, AskChosen, AskReport, Prepare
 from tests.unit.node_context import FIRST
 
@@ -59,7 +59,7 @@ def test_a_frame_begins_with_its_version_and_whether_it_is_signed(secret: bytes,
 
 def test_another_wire_version_is_refused() -> None:
     frame = bytearray(Codec("demo").encode(ENVELOPE))
-    frame[2] = WIRE_VERSION + 1
+    frame[2] = LATEST_WIRE_VERSION + 1
     assert kind_of(Codec("demo"), bytes(frame)) == "wire version"
 
 
@@ -134,3 +134,10 @@ def test_a_signed_frame_that_ends_in_its_tag_is_refused() -> None:
     codec = Codec("demo", SECRET)
     assert kind_of(codec, codec.encode(ENVELOPE)[:10]) == "signature"
     assert kind_of(codec, codec.encode(ENVELOPE)[:20]) == "signature"
+
+
+def test_the_wire_version_follows_from_the_release_and_cannot_be_changed_on_the_way() -> None:
+    codec, envelope = Codec("demo", SECRET), msgspec.structs.replace(ENVELOPE, release=2)
+    frame = codec.encode(envelope)
+    assert (frame[2], codec.decode(frame)) == (11, envelope)
+    assert kind_of(codec, frame[:2] + bytes((10,)) + frame[3:]) == "undecodable"

@@ -8,5 +8,6 @@ log_truncation      nodes miss slots that the others have truncated
 ephemeral_keys      keys that are deleted when their session ends
 slow_links          links that stay slow
 several_servers     several Redis servers, which fail one by one
+upgrades            nodes of two releases, and upgrades
 real_stores         production stores on real files
 """

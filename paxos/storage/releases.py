@@ -1,0 +1,63 @@
+"""Releases: one number names the formats on the wire and on disk, and what commands do.
+
+A cluster runs as the release that its log names, at first 1, whatever its nodes could do (paxos/replica/upgrade.py). The numbers of all
+formats follow from the release, so a node can name the release that wrote what it cannot read:
+
+    release   wire version   store format (SQLite, journal)   snapshot format
+    1         10             11, 12                           5
+    2         11             13, 14                           6
+"""
+
+from collections.abc import Iterable
+
+from redpaxos.paxos.storage.records import PeerStore
+
+RELEASE = 2
+"""The release of this code."""
+
+KNOWN_RELEASES = range(1, RELEASE + 1)
+_NAME = "/release/"
+
+
+def wire_version(release: int) -> int:
+    """Return the number in the header of a frame."""
+    return 9 + release
+
+
+def store_format(release: int, *, has_journal: bool) -> int:
+    """Return the number in the header of a store."""
+    return 9 + 2 * release + has_journal
+
+
+def release_of_store(format_number: int) -> int:
+    """Return the release that has this store format."""
+    return (format_number - 9) // 2
+
+
+def snapshot_format(release: int) -> bytes:
+    """Return the key of a snapshot's digest."""
+    return b"%d" % (4 + release)
+
+
+def recorded_release(names: Iterable[str]) -> int:
+    """Return the cluster's release, as the names of PeerStore records show it."""
+    return max((int(name.removeprefix(_NAME)) for name in names if name.startswith(_NAME)), default=1)
+
+
+class Releases:
+    """What one actor knows of releases. The actor notes what it hears, and the roles read that."""
+
+    __slots__ = ("cluster", "offered")
+
+    def __init__(self) -> None:
+        # The log has turned the cluster to this release, though this node may not have executed that slot yet. It never decreases.
+        self.cluster = 1
+        # The highest release to which each node would turn, by its last message.
+        self.offered: dict[str, int] = {}
+
+    def turn_to(self, release: int) -> tuple[PeerStore, ...]:
+        """Note that the cluster has turned. Return what has to be on disk before the actor sends anything more."""
+        if release <= self.cluster:
+            return ()
+        self.cluster = release
+        return (PeerStore(f"{_NAME}{release}", ""),)

@@ -1,0 +1,40 @@
+"""Plans with releases: clusters that are new, mixed, upgraded during the run, or left half upgraded."""
+
+from random import Random
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.simulation.scenarios.plan import Fault, Plan
+
+_NEW_SHARE = 0.5
+_MIXED_SHARE = 0.3
+
+
+def with_releases(plan: Plan) -> Plan:
+    """Return the plan with a release for each node. Its own random stream keeps the rest of the plan."""
+    chance = Random(f"releases {plan.seed}")
+    drawn = chance.random()
+    if drawn < _NEW_SHARE:
+        return upgraded(plan)
+    return upgrading(plan, chance) if drawn < _NEW_SHARE + _MIXED_SHARE else plan
+
+
+def upgraded(plan: Plan) -> Plan:
+    """Return the plan with nodes that all have this release from the start."""
+    return replace(plan, nodes=tuple(replace(node, release=RELEASE) for node in plan.nodes))
+
+
+def upgrading(plan: Plan, chance: Random) -> Plan:
+    """Return the plan with some nodes of the former release, most of which are stopped and come back with this one."""
+    nodes, faults = [], list(plan.faults)
+    for node in plan.nodes:
+        if node.comes_later or chance.random() < 0.3:
+            nodes.append(replace(node, release=RELEASE))
+        elif chance.random() < 0.15:
+            nodes.append(replace(node, release=RELEASE - 1))
+        else:
+            at = chance.uniform(0.0, plan.chaos_seconds / 2)
+            nodes.append(replace(node, release=RELEASE - 1, upgraded_at=at))
+            faults.append(Fault(at, chance.choice(("stop", "crash")), (node.name,), chance.choice((0.0, 0.1))))
+    return replace(plan, nodes=tuple(nodes), faults=tuple(sorted(faults, key=lambda fault: fault.at)))

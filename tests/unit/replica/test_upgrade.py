@@ -1,0 +1,122 @@
+"""The cluster turns to a release when every node has it, at a slot that the log names."""
+
+import pytest
+
+from redpaxos.paxos.assembly import assemble_learner
+from redpaxos.paxos.batch import chosen_slot, decode_batch
+from redpaxos.paxos.effects import EVERYONE, NOTHING, merge_effects, sending, sending_local
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Expired, Piggyback, Propose, Upgraded
+from redpaxos.paxos.messages.wire import AskReport, Decided, FindLeader
+from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.replica.upgrade import ClusterUpgrade
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.releases import recorded_release, release_of_store, store_format
+from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotWriter, check_snapshot, origin_of
+from redpaxos.paxos.values import Batch, Upgrade
+from tests.unit.node_context import BLUE, FIRST, batch, context, empty_store, keep
+
+ALL_NEW = {"a1": 2, "a2": 2, "a3": 2}
+ASKS = sending(EVERYONE, AskReport())
+PROPOSES = sending_local(Propose((Upgrade(2),)))
+
+
+class Leader:
+    def __init__(self, free_slot=5, **settings):
+        self.context = context(settings=Settings(**settings))
+        self.role = ClusterUpgrade(self.context)
+        self.role.handle("p1", Elected(FIRST, free_slot))
+
+    def beats(self, count, offers):
+        """Return the effects of so many heartbeats, before each of which nodes make these offers."""
+        effects = []
+        for _ in range(count):
+            self.context.releases.offered |= offers
+            effects.append(self.role.handle("p1", Expired(HEARTBEAT)))
+        return merge_effects(effects)
+
+
+def test_the_leader_asks_every_node_and_then_proposes_the_upgrade():
+    leader = Leader()
+    assert leader.beats(3, ALL_NEW) == ASKS
+    assert leader.beats(1, ALL_NEW) == PROPOSES
+    assert leader.role.handle("p1", Upgraded(2, 5)).persist
+    assert leader.role.handle("p1", Upgraded(2, 6)) == leader.beats(50, ALL_NEW) == NOTHING
+
+
+@pytest.mark.parametrize("offers", [{"a1": 2, "a2": 2}, ALL_NEW | {"a3": 1}], ids=["silent", "old"])
+def test_one_member_keeps_the_cluster_back(offers):
+    assert Leader().beats(50, offers) == NOTHING
+
+
+def test_an_offer_from_before_the_question_does_not_count():
+    leader = Leader()
+    assert leader.beats(1, ALL_NEW) == ASKS
+    assert leader.beats(50, {"a1": 2, "a2": 2}) == NOTHING
+
+
+def test_an_old_node_that_is_no_member_keeps_the_cluster_back_until_it_is_gone():
+    leader = Leader()
+    assert leader.beats(20, ALL_NEW | {"learner": 1}) == ASKS
+    assert leader.beats(4, ALL_NEW) == ASKS + PROPOSES
+
+
+def test_a_setting_keeps_the_cluster_back():
+    assert Leader(highest_release=1).beats(50, ALL_NEW) == NOTHING
+    with pytest.raises(ConfigurationError, match="at most 2"):
+        Settings(highest_release=3).checked()
+
+
+def test_a_new_cluster_turns_with_its_next_batch_or_when_a_client_waits():
+    leader = Leader(free_slot=0)
+    assert leader.beats(50, ALL_NEW) == ASKS + sending_local(Piggyback(Upgrade(2)))
+    assert leader.role.handle("c", FindLeader()) == NOTHING
+    assert leader.role.handle("c", FindLeader(2)) == PROPOSES
+    leader.role.handle("p1", Deposed(FIRST))
+    assert leader.role.handle("c", FindLeader(2)) == NOTHING
+
+
+def test_the_release_is_written_with_its_slot_and_hidden_from_readers_of_slots():
+    store = empty_store()
+    effects = keep(store, assemble_learner(context("a1"), LOG, store).handle("p1", Decided(FIRST, 0, batch(BLUE, Upgrade(2)))))
+    assert "the cluster runs as release 2 from slot 0 on" in map(str, effects.send_local)
+    assert recorded_release(store.peer_stores()) == 2
+    assert decode_batch(chosen_slot(effects.persist[0], store).value).actions == (BLUE,)
+
+
+class Upgradable(KeyValue):
+    told = ()
+
+    def turn_to(self, release):
+        self.told += (release,)
+
+
+class Plain(KeyValue):
+    turn_to = None
+
+
+def test_machines_are_told_once_and_again_when_they_are_restored():
+    executor, restored = (Executor({"new": Upgradable(), "plain": Plain()}) for _ in range(2))
+    executor.execute(0, Batch(FIRST, (Upgrade(2), Upgrade(2), Upgrade(1))))
+    restored.restore(executor.snapshot(0))
+    assert executor.machines["new"].told == restored.machines["new"].told == (2,)
+    assert restored.release == 2
+    with pytest.raises(ConfigurationError, match="runs as release 3, and this node is of release 2"):
+        executor.execute(1, Batch(FIRST, (Upgrade(3),)))
+
+
+def test_a_copy_of_a_snapshot_keeps_its_format():
+    digests = set()
+    for release in (1, 2):
+        copy = SnapshotCopier(4, "other").take(SnapshotWriter(4, iter(()), origin_of("store", ()), release).next_part())
+        assert check_snapshot([copy], 4, origin_of("other", ())).slot == 4
+        digests.add(copy.digest)
+    assert len(digests) == 2
+
+
+def test_a_stores_format_names_its_release():
+    formats = [store_format(release, has_journal=has_journal) for release in (1, 2) for has_journal in (False, True)]
+    assert formats == [11, 12, 13, 14]
+    assert [*map(release_of_store, formats)] == [1, 1, 2, 2]
