@@ -30,14 +30,16 @@ from redpaxos.actors.running_timers import RunningTimers
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.effects import NOTHING, Effects, Send
 from redpaxos.paxos.errors import MalformedError, NoMajorityDigestError, StateDiffersError
-from redpaxos.paxos.groups import LOG, is_decree
-from redpaxos.paxos.messages.local import Begin, Expired, Message
+from redpaxos.paxos.groups import LOG, decree_group, is_decree
+from redpaxos.paxos.messages.decrees import DecreesForgotten, ForgetDecrees
+from redpaxos.paxos.messages.local import Begin, Expired, Forget, Message
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import AskReport, Report
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import COPIED, PeerStore, Record
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.storage.snapshot import SnapshotPart
+from redpaxos.paxos.values import TRIM_RELEASE
 from redpaxos.transport.base import Deliver, TransportClosedError
 
 # Limits a cycle, so that the first of many messages is answered soon and heartbeats are not late.
@@ -244,12 +246,21 @@ class RoleActor(pykka.ThreadingActor):
         elif type(message) is StoreMismatch:
             if warning := self._peers.handle_mismatch(source, message):
                 self._rejections.warn_once("refused", source, warning)
+        elif type(message) is ForgetDecrees:
+            self._forget(source, message)
         elif role_group := self._log if group == LOG else self._decrees.find(group):
             self._touched[group] = role_group
             if (effects := role_group.handle(source, message)) is not NOTHING:
                 self._collect(group, effects)
         else:
             self._open_decree(group, source, message)
+
+    def _forget(self, client: str, message: ForgetDecrees) -> None:
+        """Let the roles of each decree forget it. A node of an older release could not tell what their records and answers mean."""
+        if self._wiring.context.releases.cluster >= TRIM_RELEASE:
+            for name in message.names:
+                self._dispatch(decree_group(name), self._node, Forget())
+            self._post(LOG, Send(client, DecreesForgotten(message.number, self.kind)))
 
     def _open_decree(self, group: str, source: str, message: Message) -> None:
         """Handle a message for a decree whose roles are not in memory: without them if possible, or else by new ones."""

@@ -72,6 +72,7 @@ class LearnerActor(RoleActor):
             "slots": learner.next_slot,
             "known_end": learner.known_end,
             "revision": replica.next_revision - 1,
+            "first_revision": replica.horizon.first_revision,
             "sessions": len(replica.executor.sessions),
             "snapshot": replica.saved_slot,
             "has_state": not replica.is_without_state,

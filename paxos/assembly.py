@@ -20,16 +20,19 @@ from redpaxos.paxos.joining.state_transfer import StateSource, StateTransfer
 from redpaxos.paxos.json_channels import JsonAnnouncer
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
+from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource, SnapshotTransfer
 from redpaxos.paxos.replica.truncation import Truncation
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decree_fast_path import DecreeFastPath
+from redpaxos.paxos.requests.decree_lists import DecreeLister
 from redpaxos.paxos.requests.decrees import DecreeBudget, DecreeHandler
 from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import QueryHandler
+from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.role_group import Role, RoleGroup
 from redpaxos.paxos.storage.reader import StoreReader
 
@@ -41,7 +44,7 @@ def assemble_acceptor(
     acceptor = Acceptor(group, store_reader, context.node)
     roles: list[Role] = [acceptor]
     if not is_decree(group):
-        roles += [ElectionResponder(context, acceptor), StateSource(context, store_reader)]
+        roles += [ElectionResponder(context, acceptor), StateSource(context, store_reader), DecreeLister(context, store_reader)]
         # All groups share the store, so only the log's role group handles the messages of its admission.
         roles += [] if admission is None else [admission]
     return RoleGroup(context.node, roles) if admission is None else GuardedRoleGroup(context.node, group, tuple(roles), admission)
@@ -124,11 +127,14 @@ def _state_roles(context: NodeContext, store_reader: StoreReader, replica: Repli
     if replica.is_without_state:
         return [SnapshotTransfer(context, store_reader, replica)]
     query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer)
+    retention = [] if proposer is None else [Retention(context, store_reader, replica, proposer)]
     return [
         query_handler,
         SnapshotSource(store_reader, replica, context.time),
         Truncation(context, store_reader, replica),
         ClusterUpgrade(context),
+        Purge(context, store_reader, replica),
+        *retention,
     ]
 
 

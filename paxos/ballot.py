@@ -38,5 +38,8 @@ class Ballot(NamedTuple):
 ZERO = Ballot(0, "")
 """Less than every ballot that is used. It is the promise of an acceptor that has promised nothing."""
 
+FORGOTTEN = Ballot(_LIMIT - 1, "")
+"""Greater than every ballot that is used. An acceptor that forgets a decree promises this one, and so never votes in it again."""
+
 END_SLOT = _LIMIT - 1
 """Greater than every slot that is used."""

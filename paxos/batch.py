@@ -1,12 +1,14 @@
 """Encode commands as the value of a slot, and decode them."""
 
+import re
+from collections.abc import Iterable
 from typing import assert_never
 
 import msgspec
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.messages.log import ChosenSlot
+from redpaxos.paxos.messages.log import ChosenSlot, Numbering
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import (
@@ -20,10 +22,13 @@ from redpaxos.paxos.values import (
     MajorityDigest,
     OpenSession,
     Operations,
+    Trim,
     Upgrade,
     operations_size,
+    value_digest,
 )
 
+_TRIMMED = re.compile(rb'\{"trimmed":"[0-9a-f]{16}"\}')
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Batch)
 
@@ -42,7 +47,7 @@ def action_size(action: Action) -> int:
             return len(action.value) + len(action.id) + 8
         case OpenSession():
             return 64
-        case CloseSession() | DigestRequest() | MajorityDigest() | ExpireSession() | Upgrade():
+        case CloseSession() | DigestRequest() | MajorityDigest() | ExpireSession() | Upgrade() | Trim():
             return 16
         case _:
             assert_never(action)
@@ -59,14 +64,19 @@ def decode_batch(value: bytes) -> Batch:
 def entries_of(learned: Learned, store_reader: StoreReader) -> tuple[Entry, ...]:
     """Return the entries that executing the slot produced. A command that repeated an earlier id produced none."""
     batch = decode_batch(learned.value)
-    numbered = zip(_commands(batch), _revisions(learned, batch, store_reader), strict=True)
-    return tuple(Entry(revision, learned.slot, batch.ballot, command.id, command.value) for command, revision in numbered if revision)
+    return numbered_entries(learned.slot, batch, _revisions(learned, batch, store_reader))
+
+
+def numbered_entries(slot: int, batch: Batch, revisions: Iterable[int]) -> tuple[Entry, ...]:
+    """Return the entries of the batch's commands that have a revision."""
+    numbered = zip(_commands(batch), revisions, strict=False)
+    return tuple(Entry(revision, slot, batch.ballot, command.id, command.value) for command, revision in numbered if revision)
 
 
 def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
     """Return a learned slot for clients, with the revisions of its commands. It has only actions that clients of every release know."""
     batch = decode_batch(learned.value)
-    actions = tuple(action for action in batch.actions if not isinstance(action, Upgrade))
+    actions = tuple(action for action in batch.actions if not isinstance(action, Upgrade | Trim))
     return ChosenSlot(learned.ballot, encode_batch(batch.ballot, actions, batch.timestamp), tuple(_revisions(learned, batch, store_reader)))
 
 
@@ -75,15 +85,47 @@ def _commands(batch: Batch) -> list[Command]:
 
 
 def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> list[int]:
-    """Return the revision of each command in the slot, or 0 where the command produced no entry."""
+    """Return the revision of each command in the slot, or 0 where the command produced no entry.
+
+    This counts from the end. So ids that have expired, which the store may have lost, confuse only the revisions of other such entries.
+    """
     commands = _commands(batch)
-    revisions: list[int] = []
-    revision = learned.first_revision
-    for command in commands:
-        is_new = len(commands) == learned.command_count or not command.id or store_reader.revision_of(learned.group, command.id) == revision
-        revisions.append(revision if is_new else 0)
-        revision += is_new
+    revision = learned.first_revision + learned.command_count - 1
+    if len(commands) == learned.command_count:
+        return list(range(learned.first_revision, revision + 1))
+    backwards = list(enumerate(commands))[::-1]
+    first_places = {command.id: place for place, command in backwards}
+    revisions = [0] * len(commands)
+    for place, command in backwards:
+        is_new = not command.id or (place == first_places[command.id] and store_reader.revision_of(learned.group, command.id) == revision)
+        if is_new and revision >= learned.first_revision:
+            revisions[place], revision = revision, revision - 1
     return revisions
+
+
+def numbering_of(learned: Learned, first_revision: int, store_reader: StoreReader) -> Numbering:
+    """Return the revisions of a slot in a log that is trimmed below `first_revision`."""
+    revisions = tuple(_revisions(learned, decode_batch(learned.value), store_reader)) if learned.command_count else ()
+    return Numbering(learned.first_revision, learned.command_count, revisions, bool(revisions) and learned.first_revision < first_revision)
+
+
+def trimmed_value(value: bytes) -> bytes:
+    """Return the JSON that stands for a trimmed value: its digest, by which a repeated proposal is told from another one."""
+    return value if _TRIMMED.fullmatch(value) else b'{"trimmed":"%016x"}' % value_digest(value)
+
+
+def without_values(learned: Learned, first_revision: int, store_reader: StoreReader) -> bytes:
+    """Return a slot's value with digests in place of the entries below `first_revision`, and a Trim that hides them from readers."""
+    batch = decode_batch(learned.value)
+    revisions = iter(_revisions(learned, batch, store_reader))
+    actions = [
+        Command(action.id, trimmed_value(action.value)) if isinstance(action, Command) and next(revisions) < first_revision else action
+        for action in batch.actions
+        if not isinstance(action, Trim)
+    ]
+    return encode_batch(
+        batch.ballot, (*actions, Trim(min(first_revision, learned.first_revision + learned.command_count), 1)), batch.timestamp
+    )
 
 
 def entry_at(group: str, revision: int, store_reader: StoreReader) -> Entry | None:

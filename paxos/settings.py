@@ -43,18 +43,24 @@ class Settings(Struct, frozen=True):
     # A replica saves its state after executing this much, and at least as much as its last snapshot takes. It pauses between two parts.
     snapshot_bytes: int = 16 * 1024 * 1024
     snapshot_pause_seconds: float = 0.01
-    # At least this much of the log below the snapshot is kept, for nodes that were away briefly. Slots with commands are always kept.
+    # This much of the log below the snapshot is kept, for nodes that were away briefly. Slots with commands stay until trimmed.
     kept_log_bytes: int = 64 * 1024 * 1024
     # Replicas compare digests of their state about this often, as long as slots are executed.
     audit_seconds: float = 1.0
     # This node keeps the cluster from turning to a later release. Until it turns, nodes can be set back.
     highest_release: int = RELEASE
+    # The leader trims proposed values beyond the latest so many, or so many bytes, or older than so many days. With 0 there is no limit.
+    kept_entry_count: int = 0
+    kept_entry_bytes: int = 0
+    kept_entry_days: float = 0.0
+    # The id of a trimmed entry counts as used until so many days after it was proposed; with 0 for ever.
+    kept_id_days: float = 30.0
 
     def checked(self) -> "Settings":
         """Return these settings. Raise ConfigurationError if one is out of bounds or they cannot work together."""
         for name in self.__struct_fields__:
             value = getattr(self, name)
-            if not value > 0:
+            if not (value > 0 or (value == 0 and name.startswith(("kept_entry_", "kept_id_")))):
                 raise ConfigurationError(f"{name} must be above 0, found {value}")
             if name.endswith("_seconds") and value > _LONGEST_SECONDS:
                 raise ConfigurationError(f"{name} must be at most {_LONGEST_SECONDS}, found {value}")

@@ -92,7 +92,21 @@ class Upgrade(Struct, frozen=True, array_like=True, tag=8, gc=False):
     release: Slot
 
 
-Action = Command | OpenSession | Operations | CloseSession | DigestRequest | MajorityDigest | ExpireSession | Upgrade
+TRIM_RELEASE = 2
+"""From this release on, entries can be trimmed and decrees forgotten."""
+
+
+class Trim(Struct, frozen=True, array_like=True, tag=9, gc=False):
+    """After this slot, entries below `first_revision` have no values, and the ids of those below `first_id_revision` may be used again.
+
+    It does nothing if the log has not reached `first_revision`, except that a log without any entry begins at `first_id_revision`.
+    """
+
+    first_revision: Revision
+    first_id_revision: Revision
+
+
+Action = Command | OpenSession | Operations | CloseSession | DigestRequest | MajorityDigest | ExpireSession | Upgrade | Trim
 """One item of a batch."""
 
 

@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING
 
 from redpaxos.errors import (
     AddressError,
+    ForgottenError,
     HistoryLostError,
     IdUsedError,
     LockLostError,
@@ -40,6 +41,7 @@ from redpaxos.errors import (
     OutcomeUnknownError,
     RedpaxosError,
     RejectedError,
+    TrimmedError,
     UndecidedError,
 )
 
@@ -49,6 +51,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AddressError",
+    "ForgottenError",
     "HistoryLostError",
     "IdUsedError",
     "LockLostError",
@@ -57,6 +60,7 @@ __all__ = [
     "OutcomeUnknownError",
     "RedpaxosError",
     "RejectedError",
+    "TrimmedError",
     "UndecidedError",
     "connect",
 ]

@@ -6,31 +6,31 @@ once. It repeats the command until an answer comes or the time is over. It raise
 
 import itertools
 import json
-import reprlib
 import secrets
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
 from typing import Any
 from weakref import finalize
 
-from msgspec import Raw
-
 from redpaxos.decisions import Decision
-from redpaxos.errors import CLOSED, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.errors import CLOSED, ForgottenError, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks import Lock, guard_of
 from redpaxos.machine import MachineClient
 from redpaxos.paxos.client.request import ClientRequest
 from redpaxos.paxos.effects import EVERYONE
-from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import check_decree, check_id, check_json, check_machine
-from redpaxos.paxos.messages.codec import FRAME_BYTES
+from redpaxos.paxos.json_channels import check_decree, check_machine
 from redpaxos.paxos.messages.wire import AskReport, Report
 from redpaxos.paxos.settings import CALL_SETTINGS, CallSettings
 from redpaxos.paxos.values import Command, Entry
+from redpaxos.rpc.arguments import checked, checked_id
+from redpaxos.rpc.arguments import to_json as to_json  # noqa: PLC0414 - programs import it from here.
 from redpaxos.rpc.connection import LOCATED, REPORTS, Connection
+from redpaxos.rpc.forgetting import forget_decrees, list_decrees, trim_log
 from redpaxos.rpc.futures import checked_seconds
 from redpaxos.rpc.leader_cache import LeaderCache
 from redpaxos.rpc.leadership import Leadership
@@ -43,9 +43,9 @@ from redpaxos.rpc.session import Session
 from redpaxos.rpc.shutdown import close_all, close_unreferenced, interrupts_a_call
 from redpaxos.transport.base import Transport, TransportError
 
-_VALUE_BYTES = FRAME_BYTES // 2
 _LONGEST_TTL_SECONDS = 24 * 60 * 60
 _UNKNOWN_COUNT = 10_000
+_STATUS_SECONDS = 3.0
 
 
 class Client:
@@ -135,7 +135,7 @@ class Client:
 
         Raises RejectedError if the name is invalid.
         """
-        return MachineClient(_checked(check_machine, name), *self._machines())
+        return MachineClient(checked(check_machine, name), *self._machines())
 
     def _machines(self) -> tuple[Session, QueryClient]:
         """Return the session and the query client through which this client uses the state machines."""
@@ -165,7 +165,7 @@ class Client:
         - RejectedError if the value or the id is invalid,
         - NotDoneError if the value was not appended, and OutcomeUnknownError if it may have been, both within `timeout` seconds.
         """
-        request_id = _request_id(id)
+        request_id = checked_id(id)
         decision = self.carry_out(LOG, request_id, Command(request_id, to_json(value)), timeout)
         if not decision.mine:
             raise IdUsedError(f"id {request_id!r} was used before, for another value: the log has that, and nothing was appended", decision)
@@ -177,9 +177,9 @@ class Client:
         A decree is a name that gets one value, once and for all. So every caller gets the same value, and `mine` says whether it is this
         one's. Raises RejectedError, NotDoneError or OutcomeUnknownError, as propose() does.
         """
-        request_id = _request_id(id)
+        request_id = checked_id(id)
         command = Command(request_id, to_json(value))
-        return self.carry_out(_checked(check_decree, name), request_id, command, timeout)
+        return self.carry_out(checked(check_decree, name), request_id, command, timeout)
 
     def decision(self, name: str, *, timeout: float = 10.0) -> Decision:
         """Ask a quorum for the value of a decree, and return it.
@@ -189,7 +189,7 @@ class Client:
         """
         request_id = secrets.token_hex(16)
         try:
-            return self.carry_out(_checked(check_decree, name), request_id, None, timeout)
+            return self.carry_out(checked(check_decree, name), request_id, None, timeout)
         except OutcomeUnknownError as error:
             if self._ended.is_set():
                 raise NotDoneError(CLOSED) from error
@@ -204,8 +204,8 @@ class Client:
         - With `node`, it reads from this node, which may lag behind. Otherwise it reads from any node that has every revision which this
           client knows of.
 
-        Raises RejectedError if the revision is below 1, and NotDoneError if for `timeout` seconds no node answers, or the one that answers
-        lags behind.
+        Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for `timeout` seconds no
+        node answers, or the one that answers lags behind.
         """
         for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout):
             yield to_decision(entry, mine=False)
@@ -232,7 +232,7 @@ class Client:
 
         This asks no quorum, so a decree with a value may give None. Raises NotDoneError if no node answers.
         """
-        entry = self._log_reader.learned(_checked(check_decree, name), timeout)
+        entry = self._log_reader.learned(checked(check_decree, name), timeout)
         return to_decision(entry, mine=False) if entry is not None else None
 
     def end_revision(self, *, node: str = "", timeout: float = 10.0) -> int:
@@ -273,6 +273,48 @@ class Client:
             for _, message in answers.until(deadline):
                 if isinstance(message, Report):
                     yield json.loads(message.json)
+
+    # ---- letting go --------------------------------------------------------------------------------------------------------------
+
+    def first_revision(self, *, node: str = "", timeout: float = 10.0) -> int:
+        """Return the revision at which the log begins: 1 unless it is trimmed. Raises NotDoneError as log() does."""
+        return self._log_reader.first_revision(node=node, timeout=timeout)
+
+    def trim(self, before: int, *, timeout: float = 10.0) -> int:
+        """Forget the values of the entries below a revision, on every node and for good. Return where the log begins.
+
+        Their ids stay used for as long as the setting `kept_id_days` says. Raises RejectedError if the log has not come so far.
+        """
+        first = self._log_reader.trimmed_end = trim_log(self._connection, before, timeout)
+        return first
+
+    def begin_log_at(self, revision: int, *, timeout: float = 10.0) -> None:
+        """Let a log that has no entry yet begin at this revision, as a restore does. Raises RejectedError if it has one."""
+        self._log_reader.trimmed_end = trim_log(self._connection, revision, timeout, is_beginning=True)
+
+    def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float = 10.0) -> Iterator[str]:
+        """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order. A quorum answers for each page."""
+        if prefix != "":
+            checked(check_decree, prefix)
+        listed = list_decrees(self._connection, prefix, partial(self.decision, timeout=timeout), timeout)
+        yield from (name for name, is_forgotten in listed if is_forgotten == forgotten)
+
+    def forget(self, name: str, *, prefix: bool = False, timeout: float = 10.0) -> int:
+        """Forget the value of a decree for good or, with `prefix`, of all whose names begin so. Return how many still had their value.
+
+        Their names are never decided again, and raise ForgottenError. This raises UndecidedError if the decree has no value, NotDoneError
+        unless every member is up, and OutcomeUnknownError if some nodes may still have a value: then call it again.
+        """
+        found = {name: True}
+        checked(check_decree, name)
+        if prefix:
+            found = dict(list_decrees(self._connection, name, partial(self.decision, timeout=timeout), timeout))
+        else:
+            with suppress(ForgottenError):
+                self.decision(name, timeout=timeout)
+                found[name] = False
+        forget_decrees(self._connection, list(found), self.status(timeout=min(timeout, _STATUS_SECONDS)), timeout)
+        return len(found) - sum(found.values())
 
     # ---- requests ----------------------------------------------------------------------------------------------------------------
 
@@ -319,40 +361,6 @@ class Client:
         with self._lock:
             self._unknown_outcomes.pop(key, None)
         return decision
-
-
-def to_json(value: Any) -> bytes:
-    """Return a value as JSON text; a msgspec.Raw is such a text already. Raises RejectedError if that is impossible."""
-    try:
-        if isinstance(value, Raw):
-            text = bytes(value)
-        else:
-            text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
-        check_json(text)
-    except MalformedError as error:
-        raise RejectedError(str(error)) from error
-    except (TypeError, ValueError, RecursionError, UnicodeEncodeError) as error:
-        raise RejectedError(f"the value is not JSON: {error}") from error
-    if len(text) > _VALUE_BYTES:
-        raise RejectedError(f"the value has {len(text)} bytes, at most {_VALUE_BYTES} can be sent")
-    return text
-
-
-def _request_id(chosen: str | None) -> str:
-    """Return the caller's id, or a random one. An empty id is refused, because it would not make a repeated request execute once."""
-    if chosen is not None and not isinstance(chosen, str):
-        raise RejectedError(f"an id is text, found {reprlib.repr(chosen)}")
-    if chosen == "":
-        raise RejectedError("the id is empty: leave it out, or choose one")
-    return secrets.token_hex(16) if chosen is None else _checked(check_id, chosen)
-
-
-def _checked(check: Callable[[str], str], text: str) -> str:
-    """Return what the check makes of the text. Raises RejectedError if the check refuses it."""
-    try:
-        return check(text)
-    except MalformedError as error:
-        raise RejectedError(str(error)) from error
 
 
 def _is_complete(reports: dict[tuple[str, str], dict[str, Any]]) -> bool:

@@ -5,6 +5,8 @@
      |   +- IdUsedError       the log has another value under this id
      |   +- UndecidedError    the decree has no value yet
      |   +- HistoryLostError  the changes are so old that they are no longer kept
+     |   |   +- TrimmedError  the log begins at a later revision
+     |   +- ForgottenError    the decree was decided, and forgotten on purpose
      |   +- AddressError      the URL, or the name of a cluster or node, is invalid
      |   +- NotAwaitedError   redpaxos.asyncio.connect() was used as a client, without an `await`
      +- NotDoneError          not done: no quorum, no answer, or no connection to Redis; try again later
@@ -54,6 +56,21 @@ class UndecidedError(RejectedError):
 
 class HistoryLostError(RejectedError):
     """The changes are so old that they are no longer kept. Read the present state, and watch from its revision on."""
+
+
+class TrimmedError(HistoryLostError):
+    """The log is trimmed, and begins at `first_revision`."""
+
+    def __init__(self, first_revision: int) -> None:
+        super().__init__(first_revision)
+        self.first_revision = first_revision
+
+    def __str__(self) -> str:
+        return f"the log begins at revision {self.first_revision}: earlier entries are trimmed"
+
+
+class ForgottenError(RejectedError):
+    """The decree was decided, and then forgotten on purpose. Its name is never decided again."""
 
 
 class AddressError(RejectedError, ConfigurationError):

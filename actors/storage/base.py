@@ -14,7 +14,7 @@ from typing import Protocol, TypeVar
 from msgspec import Struct
 
 from redpaxos.paxos.storage.reader import AcceptorState
-from redpaxos.paxos.storage.records import Learned, Record, Voted
+from redpaxos.paxos.storage.records import Horizon, Learned, Record, Voted
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 
 RestoreCheck = Callable[[Iterable[SnapshotPart]], bool]
@@ -151,6 +151,10 @@ class Storage(Protocol):
 
     def truncated(self, group: str) -> int:
         """Return the end of the truncated slots, or 0. Below it, the votes are gone, and only slots that gave entries are left."""
+        ...
+
+    def horizon(self, group: str) -> Horizon:
+        """Return how far the log is trimmed."""
         ...
 
     def revision_of(self, group: str, command_id: str) -> int | None:

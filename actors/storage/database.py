@@ -4,18 +4,37 @@ It raises sqlite3's errors, and StoreDamagedError for a row with a wrong checksu
 """
 
 import contextlib
+import shutil
 import sqlite3
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, assert_never
+
+from msgspec.structs import astuple
 
 from redpaxos.actors.storage import schema
 from redpaxos.actors.storage.bloom_filter import BloomFilter
 from redpaxos.actors.storage.error_messages import damaged
 from redpaxos.actors.storage.schema import Row, with_checksum
 from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.records import (
+    Horizon,
+    KnownChosen,
+    Learned,
+    PeerStore,
+    Promised,
+    Purged,
+    Record,
+    Removed,
+    RoundUsed,
+    Truncated,
+    Voted,
+)
 from redpaxos.paxos.storage.releases import release_of_store, store_format
+
+# A file shrinks only by more than the first, and only to less than the second.
+_SHRINK_BYTES = 16 * 1024 * 1024
+_COPIED_BYTES = 512 * 1024 * 1024
 
 
 class Owner(NamedTuple):
@@ -144,6 +163,16 @@ class Database:
         self._set_syncing(True)
         self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
 
+    def shrink(self) -> None:
+        """Give free pages back to the file system if they are most of the file, and memory and disk have room for a copy of the rest."""
+        page_bytes, page_count, free_count = (
+            self._connection.execute(f"PRAGMA {name}").fetchone()[0] for name in ("page_size", "page_count", "freelist_count")
+        )
+        free_bytes, used_bytes = free_count * page_bytes, (page_count - free_count) * page_bytes
+        if free_bytes > max(used_bytes, _SHRINK_BYTES) and used_bytes < min(_COPIED_BYTES, shutil.disk_usage(self.path).free * 3 // 4):
+            self._connection.execute("VACUUM")
+            self.checkpoint()
+
     def close(self) -> None:
         """Close the connection; idempotent."""
         with contextlib.suppress(sqlite3.Error):
@@ -168,6 +197,8 @@ class Database:
                     # Later votes belong to a later write, and stay.
                     self._put_rows("voted", rows.pop("voted", []))
                     self._truncate(group, slot)
+                case Horizon() | Purged() | Removed():
+                    self._trim(record)
                 case PeerStore():
                     self._put_peer(record)
                 case _:
@@ -188,7 +219,29 @@ class Database:
             self._put_one(schema.ADD_REVISION, "revision", group, first, slot)
         if record.new_ids:
             rows = [with_checksum("executed", group, command_id, revision) for command_id, revision in record.new_ids]
-            self._connection.executemany(schema.ADD_EXECUTED, rows)
+            if self._connection.executemany(schema.ADD_EXECUTED, rows).rowcount < len(rows):
+                # Ids that have expired are used again.
+                end = self._horizon(group).first_id_revision
+                self._connection.executemany(schema.REMOVE_EXECUTED, [(group, name, min(at, end)) for name, at in record.new_ids])
+                self._connection.executemany(schema.ADD_EXECUTED, rows)
+
+    def _horizon(self, group: str) -> Horizon:
+        row = next(self.read("horizon", schema.READ_HORIZON, group), None) if self.release > 1 else None
+        return Horizon(*row[:-1]) if row else Horizon(group)
+
+    def _trim(self, record: Horizon | Purged | Removed) -> None:
+        match record:
+            case Horizon(group):
+                self._put_one(schema.PUT["horizon"], "horizon", *astuple(self._horizon(group).raised(record)))
+            case Purged(group, slot, value):
+                if (row := next(self.read("learned", schema.READ_LEARNED_AT, group, slot), None)) is not None:
+                    self._put_one(schema.PUT["learned"], "learned", *row[:6], value)
+            case Removed(group, slot, first_revision, end_revision, ids):
+                self._connection.execute(schema.REMOVE_LEARNED, (group, slot))
+                self._connection.execute(schema.REMOVE_REVISION, (group, first_revision, slot))
+                self._connection.executemany(schema.REMOVE_EXECUTED, [(group, command_id, end_revision) for command_id in ids])
+            case _:
+                assert_never(record)
 
     def _truncate(self, group: str, slot: int) -> None:
         """Delete what is not needed below this slot. Slots below an earlier truncation are not searched again."""

@@ -27,7 +27,7 @@ from redpaxos.actors.storage.schema import Row
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.actors.storage.write_behind import WriteBehind
 from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.storage.records import Learned, PeerStore, Record, Truncated, in_order
+from redpaxos.paxos.storage.records import Learned, PeerStore, Record, Removed, Truncated, in_order
 from redpaxos.paxos.storage.releases import RELEASE
 
 _WAITING_COUNT = 1024
@@ -195,6 +195,8 @@ class JournalStorage(SqliteStorage):
                 self._ends[record.group] = max(slot, record.slot + 1), max(revision, end_revision)
             elif isinstance(record, Truncated) and record.slot >= self._ends.get(record.group, (0, 1))[0]:
                 # The last learned slot may be truncated, so the next query has to ask the database.
+                self._ends.pop(record.group, None)
+            elif isinstance(record, Removed):
                 self._ends.pop(record.group, None)
             elif isinstance(record, PeerStore):
                 self._peers[record.store] = record.store_id

@@ -10,12 +10,27 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Generic, TypeVar, assert_never
 
+from msgspec.structs import replace
+
 from redpaxos.actors.storage.base import StorageError, StoreIdentity, first_page
 from redpaxos.actors.storage.snapshot_file import MemorySnapshotFile
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.storage.reader import AcceptorState
-from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Truncated, Voted, in_order
+from redpaxos.paxos.storage.records import (
+    Horizon,
+    KnownChosen,
+    Learned,
+    PeerStore,
+    Promised,
+    Purged,
+    Record,
+    Removed,
+    RoundUsed,
+    Truncated,
+    Voted,
+    in_order,
+)
 
 R = TypeVar("R", Learned, Voted)
 
@@ -79,6 +94,7 @@ class MemoryStorage:
         self._revisions: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)
         self._executed: dict[tuple[str, str], int] = {}
         self._truncated: dict[str, int] = {}
+        self._horizons: dict[str, Horizon] = {}
         self._peers: dict[str, str] = {}
 
     # ---- writing -----------------------------------------------------------------------------------------------------------------
@@ -127,6 +143,13 @@ class MemoryStorage:
                 self._learn(record)
             case Truncated():
                 self._truncate(record)
+            case Horizon():
+                self._horizons[record.group] = self.horizon(record.group).raised(record)
+            case Purged():
+                if (learned := self._learned[record.group].by_slot.get(record.slot)) is not None:
+                    self._learned[record.group].put(replace(learned, value=record.value))
+            case Removed():
+                self._remove(record)
             case PeerStore():
                 self._peers.setdefault(record.store, record.store_id)
             case _:
@@ -136,11 +159,21 @@ class MemoryStorage:
         if self._learned[record.group].by_slot.get(record.slot) is not None:
             return
         for command_id, revision in record.new_ids:
-            self._executed.setdefault((record.group, command_id), revision)
+            known = self._executed.get((record.group, command_id))
+            if known is None or known < min(revision, self.horizon(record.group).first_id_revision):
+                self._executed[record.group, command_id] = revision
         if record.command_count:
             insort(self._revisions[record.group], (record.first_revision, record.slot))
         bare = Learned(record.group, record.slot, record.ballot, record.value, record.first_revision, record.command_count, ())
         self._learned[record.group].put(bare)
+
+    def _remove(self, record: Removed) -> None:
+        self._learned[record.group].forget(record.slot, record.slot + 1, lambda _: False)
+        revisions, place = self._revisions[record.group], (record.first_revision, record.slot)
+        del revisions[bisect_left(revisions, place) : bisect_right(revisions, place)]
+        for command_id in record.ids:
+            if self._executed.get((record.group, command_id), END_SLOT) < record.end_revision:
+                del self._executed[record.group, command_id]
 
     def _truncate(self, record: Truncated) -> None:
         before = self._truncated.get(record.group, 0)
@@ -198,6 +231,11 @@ class MemoryStorage:
         """Return the end of the truncated slots."""
         self._require_open()
         return self._truncated.get(group, 0)
+
+    def horizon(self, group: str) -> Horizon:
+        """Return how far the log is trimmed."""
+        self._require_open()
+        return self._horizons.get(group, Horizon(group))
 
     def revision_of(self, group: str, command_id: str) -> int | None:
         """Return the revision at which this command id was executed."""

@@ -85,6 +85,8 @@ def open_database(path: Path, cluster: str, node: str, *, journal_bytes: int, be
             database.add_to_filters(records)
             database.commit(records, owner._replace(boot_count=owner.boot_count + 1, write_count=write_count), sync=True)
             _convert(database, journal_bytes)
+            if before is None:
+                database.shrink()
             guard.write(Mark(owner.store_id, write_count))
             guard.sync()
         except (sqlite3.Error, OSError, UnicodeDecodeError) as error:

@@ -63,6 +63,8 @@ WITHOUT_GROUP = ("store", "peer")
 PUT = {
     "promised": "INSERT OR REPLACE INTO promised VALUES (?, ?, ?, ?)",
     "voted": "INSERT OR REPLACE INTO voted VALUES (?, ?, ?, ?, ?, ?, ?)",
+    "learned": "INSERT OR REPLACE INTO learned VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+    "horizon": "INSERT OR REPLACE INTO horizon VALUES (?, ?, ?, ?, ?, ?, ?)",
     # These never decrease.
     "known_chosen": """INSERT INTO known_chosen VALUES (?, ?, ?) ON CONFLICT (group_name) DO UPDATE
         SET chosen_through = excluded.chosen_through, checksum = excluded.checksum WHERE excluded.chosen_through > chosen_through""",
@@ -78,7 +80,11 @@ ADD_PEER = "INSERT OR IGNORE INTO peer VALUES (?, ?, ?)"
 
 FORGET_VOTED = "DELETE FROM voted WHERE group_name = ? AND slot < ?"
 FORGET_LEARNED = "DELETE FROM learned WHERE group_name = ? AND slot >= ? AND slot < ? AND command_count = 0"
+REMOVE_LEARNED = "DELETE FROM learned WHERE group_name = ? AND slot = ?"
+REMOVE_REVISION = "DELETE FROM revision WHERE group_name = ? AND first_revision = ? AND slot = ?"
+REMOVE_EXECUTED = "DELETE FROM executed WHERE group_name = ? AND command_id = ? AND revision < ?"
 
+READ_HORIZON = "SELECT * FROM horizon WHERE group_name = ?"
 READ_PROMISED = "SELECT * FROM promised WHERE group_name = ?"
 READ_NEXT_GROUP = {
     "promised": "SELECT * FROM promised WHERE group_name > ? ORDER BY group_name LIMIT 1",

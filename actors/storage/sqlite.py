@@ -26,8 +26,8 @@ from redpaxos.actors.storage.schema import Row
 from redpaxos.actors.storage.snapshot_file import DiskSnapshotFile
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.storage.reader import AcceptorState
-from redpaxos.paxos.storage.records import Learned, PeerStore, Record, Voted, in_order
-from redpaxos.paxos.storage.releases import RELEASE, recorded_release
+from redpaxos.paxos.storage.records import Horizon, Learned, Record, Voted, in_order
+from redpaxos.paxos.storage.releases import RELEASE, release_of_record
 
 _NOTHING = AcceptorState(ZERO, 0, ())
 
@@ -89,8 +89,8 @@ class SqliteStorage:
             self._guard.close()
 
     def _upgrade_for(self, records: Sequence[Record]) -> None:
-        """Change the format if these records turn the cluster to a later release, so that no older node opens what follows."""
-        release = recorded_release(record.store for record in records if isinstance(record, PeerStore))
+        """Change the format if these records belong to a later release, so that no older node opens what follows."""
+        release = max(map(release_of_record, records), default=1)
         if release > self._database.release:
             self._catch_up(is_needed=False)
             self._database.set_format(release, has_journal=self._database.has_journal)
@@ -172,6 +172,12 @@ class SqliteStorage:
         self._require_open()
         row = self._read_one("truncated", schema.READ_TRUNCATED, group) if self._has(group) else None
         return int(row[1]) if row else 0
+
+    def horizon(self, group: str) -> Horizon:
+        """Return how far the log is trimmed."""
+        self._require_open()
+        row = self._read_one("horizon", schema.READ_HORIZON, group) if self._database.release > 1 else None
+        return Horizon(*row[:-1]) if row else Horizon(group)
 
     def revision_of(self, group: str, command_id: str) -> int | None:
         """Return the revision at which this command id was executed."""

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from redpaxos.paxos.effects import NOTHING, PROPOSERS, CancelTimer, Effects, StartTimer, sending
 from redpaxos.paxos.groups import is_decree
+from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.values import Command
@@ -155,7 +156,7 @@ class ClientRequest:
             case OutcomeKind.NOT_DONE | OutcomeKind.REJECTED:
                 # Another node may have accepted the command, since its settings may allow more.
                 self.open_attempts -= set(message.attempts)
-                return NOTHING if self.open_attempts else self._end(message)
+                return NOTHING if self.open_attempts and message.reason != FORGOTTEN_REASON else self._end(message)
             case _:
                 assert_never(message.kind)
 

@@ -8,10 +8,11 @@ Made Simple", section 2.2, P1a and P2c; ladders 1 and 2 in docs/protocol.md.
 from collections.abc import Iterable
 from typing import assert_never, get_args
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.paxos.ballot import END_SLOT, FORGOTTEN, ZERO, Ballot
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.messages.codec import Letter
+from redpaxos.paxos.messages.local import Forget
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskVotes, Heartbeat, Nack, Prepare, ProbeReply, Promise, Vote, VotesPage
@@ -19,7 +20,7 @@ from redpaxos.paxos.storage.reader import AcceptorState, StoreReader
 from redpaxos.paxos.storage.records import KnownChosen, Promised, Record, Truncated, Voted
 from redpaxos.paxos.values import value_digest
 
-AcceptorMessage = Prepare | Accept | AskVotes | ConfirmLeader | Heartbeat | SnapshotSaved
+AcceptorMessage = Prepare | Accept | AskVotes | ConfirmLeader | Heartbeat | SnapshotSaved | Forget
 
 _EMPTY_STATE = AcceptorState(ZERO, 0, ())
 _PAGE_BYTES = 256 * 1024
@@ -68,6 +69,9 @@ class Acceptor:
                 return self._refuse_stale_leader(source, message)
             case SnapshotSaved():
                 return self._truncate(message.truncated_end) if source == self._node else NOTHING
+            case Forget():
+                self.votes, self._stored_slots = {}, set()
+                return Effects(persist=(*self._promise(FORGOTTEN), Truncated(self.group, 1)))
             case _:
                 assert_never(message)
 

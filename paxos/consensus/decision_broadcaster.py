@@ -46,7 +46,7 @@ class DecisionBroadcaster:
         """Note a decision, or send the ones that wait."""
         match message:
             case Chosen():
-                if message.ballot == self._ballot:
+                if message.ballot == self._ballot and not (message.numbering and message.numbering.is_trimmed):
                     self._unsent.append(Decided(message.ballot, message.slot, message.value))
                 return NOTHING
             case Elected():

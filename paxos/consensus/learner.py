@@ -9,12 +9,15 @@ section 2.3 (the distinguished learner); ladders 2 and 4 in docs/protocol.md.
 from typing import assert_never, get_args
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.batch import numbering_of
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, StartTimer, sending
 from redpaxos.paxos.errors import InvariantViolation, OldCopyError
-from redpaxos.paxos.messages.local import Chosen, Expired, Proposed, SlotsSkipped
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Chosen, Expired, Forget, LocalMessage, Proposed, SlotsSkipped, Trimmed
 from redpaxos.paxos.messages.replicas import SnapshotPage
 from redpaxos.paxos.messages.wire import Accepted, AskChosen, AskVotes, ChosenPage, Decided, Heartbeat, ProbeReply, Vote, VotesPage
 from redpaxos.paxos.storage.reader import StoreReader
@@ -22,7 +25,9 @@ from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
 from redpaxos.paxos.values import value_digest
 
-LearnerMessage = Proposed | Accepted | Decided | VotesPage | AskChosen | ChosenPage | Heartbeat | ProbeReply | SnapshotPage | Expired
+LearnerMessage = (
+    Proposed | Accepted | Decided | VotesPage | AskChosen | ChosenPage | Heartbeat | ProbeReply | SnapshotPage | Expired | Forget
+)
 
 CATCH_UP = "catch-up"
 NEXT_PAGE = "next-page"
@@ -58,6 +63,8 @@ class Learner:
         self._skips_truncated = skips_truncated
         # Every slot below is learned, and was sent as Chosen.
         self.next_slot = store_reader.learned_end(group)[0]
+        # Slots below are learned only from pages with their revisions: this node has skipped ids that counted in them.
+        self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
         # Every slot below is chosen, as far as this node has heard. Slots from next_slot to here are missing.
         self.known_end = self.next_slot
         # Slots from next_slot to the horizon, and own proposals. To bound memory, other slots and values beyond a window are fetched later.
@@ -98,6 +105,9 @@ class Learner:
                 return self._note_chosen_end(source, message.slot)
             case Expired():
                 return self._expired(message)
+            case Forget():
+                self._skip(1)
+                return NOTHING
             case _:
                 assert_never(message)
 
@@ -190,6 +200,8 @@ class Learner:
 
     def _deliver_chosen(self) -> Effects:
         """Send Chosen for each next slot whose value is known to be chosen."""
+        if self.next_slot < self._numbered_end:
+            return NOTHING
         chosen = []
         while (tally := self._tallies.get(self.next_slot)) is not None and (won := tally.values.keys() & (tally.won | tally.decided)):
             if len(won) > 1 and len({tally.values[ballot] for ballot in won}) > 1:
@@ -231,7 +243,7 @@ class Learner:
         if message.timer == NEXT_PAGE:
             # During the pause the missing slots may have come in other messages.
             self._is_fetching = self._is_fetching and self.next_slot < self.known_end
-            return sending(self._page_source, AskChosen(self.next_slot)) if self._is_fetching else NOTHING
+            return sending(self._page_source, self._request()) if self._is_fetching else NOTHING
         if message.timer != CATCH_UP:
             return NOTHING
         stuck = self.next_slot == self._waiting_at < self.known_end
@@ -244,8 +256,11 @@ class Learner:
         turn = self._asked_count % (len(self._nodes_ahead) + 1)
         self._asked_count += 1
         if turn < len(self._nodes_ahead):
-            return sending(self._nodes_ahead[turn], AskChosen(self.next_slot))
+            return sending(self._nodes_ahead[turn], self._request())
         return self._ask_acceptors()
+
+    def _request(self) -> AskChosen:
+        return AskChosen(self.next_slot, self.next_slot < self._numbered_end)
 
     def _ask_acceptors(self) -> Effects:
         last_slot = min(self.known_end - 1, self.next_slot + _HORIZON_SLOTS)
@@ -255,22 +270,33 @@ class Learner:
         found = self._store_reader.learned(self.group, message.first_slot, self._settings.page_bytes)
         truncated_slots = find_truncated_slots(found, self.group, message.first_slot, self._store_reader)
         page = ChosenPage(message.first_slot, tuple((record.ballot, record.value) for record in found), self.next_slot, truncated_slots)
+        horizon = replace(self._store_reader.horizon(self.group), purged_slot=0, removed_slot=0)
+        if message.wants_numberings or horizon.first_revision > 1:
+            numberings = tuple(numbering_of(record, horizon.first_revision, self._store_reader) for record in found)
+            page = replace(page, numberings=numberings, horizon=horizon)
         return sending(source, page)
 
     def _chosen_page(self, source: str, message: ChosenPage) -> Effects:
         before = self.next_slot
         found, end = assign_slots(message.first_slot, message.values, message.truncated_slots)
-        messages: list[Chosen | SlotsSkipped] = []
+        numberings = dict(zip((slot for slot, _ in found), message.numberings, strict=False))
+        messages: list[LocalMessage] = []
+        if message.horizon is None and before < self._numbered_end:
+            # This answers an earlier request.
+            return NOTHING
+        if message.horizon is not None and self._skips_truncated:
+            self._numbered_end = max(self._numbered_end, message.horizon.end_slot)
+            messages.append(Trimmed(message.horizon))
         skipped_end = 0
         for slot, content in [*found, (end, None)] if message.first_slot <= before else ():
             if slot > self.next_slot:
-                messages.append(SlotsSkipped(slot))
+                messages.append(SlotsSkipped(slot, message.horizon))
                 if not self._skips_truncated:
                     break
                 skipped_end = slot
                 self._skip(slot)
             if slot == self.next_slot and content is not None:
-                messages.append(Chosen(slot, *content))
+                messages.append(Chosen(slot, *content, numberings.get(slot)))
                 self._advance()
         effects = Effects(send_local=tuple(messages), persist=(Truncated(self.group, skipped_end),) if skipped_end else ())
         effects += self._deliver_chosen()
@@ -291,6 +317,6 @@ class Learner:
         """Ask for the next page. Pause first if this node learns more than twice as fast as the others decide, so that they can go on."""
         learned_count, decided_count = self.next_slot - self._fetched_from[0], end - self._fetched_from[1]
         if decided_count == 0 or learned_count <= 2 * decided_count:
-            return sending(source, AskChosen(self.next_slot))
+            return sending(source, self._request())
         self._page_source = source
         return Effects(timers=(StartTimer(NEXT_PAGE, self._settings.page_pause_seconds),))

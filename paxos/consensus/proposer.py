@@ -8,11 +8,11 @@ names a higher ballot, and the next campaign goes above that. A decree's lowest 
 
 from typing import assert_never, get_args
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.paxos.ballot import END_SLOT, FORGOTTEN, ZERO, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.first_ballots import FIRST_ROUND, FirstBallots
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
-from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, retry_seconds
+from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing, retry_seconds
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, Timer, sending_local
 from redpaxos.paxos.errors import InvariantViolation, OldCopyError
@@ -25,11 +25,11 @@ from redpaxos.paxos.messages.local import (
     Executed,
     Expired,
     FindDecision,
+    Forget,
     NothingInFlight,
     PauseProposing,
     Piggyback,
     Propose,
-    Proposed,
     ResumeProposing,
     StartCampaign,
     StepDown,
@@ -51,6 +51,7 @@ ProposerMessage = (
     | Piggyback
     | Withdraw
     | FindDecision
+    | Forget
     | StartCampaign
     | StepDown
     | PauseProposing
@@ -109,8 +110,8 @@ class Proposer:
     def handle(self, source: str, message: ProposerMessage) -> Effects:
         """Handle work, promises, refusals and learned slots."""
         match message:
-            case Chosen():
-                return self._chosen(message)
+            case Chosen() | Forget():
+                return self._chosen(message) if isinstance(message, Chosen) else self._decided()
             case Propose():
                 return self._take(message)
             case Piggyback():
@@ -154,7 +155,7 @@ class Proposer:
             proposed.append(phase.propose_next(encode_batch(phase.ballot, self.queue.next_batch(), self.advance_clock())))
         if not again and not proposed:
             return NOTHING
-        effects = _proposing(proposed, self.next_slot, self._keep_retrying(phase))
+        effects = proposing(proposed, self.next_slot, self._keep_retrying(phase))
         return Effects(send=again) + effects if again else effects
 
     def advance_clock(self) -> int:
@@ -241,7 +242,7 @@ class Proposer:
             proposed.append(phase.repropose_next())
         sends = self._resend_accepts(phase.leading, phase.leading.continue_resend(self.next_slot))
         sends += tuple(Send(acceptor, phase.next_page(acceptor, self.next_slot)) for acceptor in phase.wanted(self._settings))
-        return Effects(send=sends) + _proposing(proposed, self.next_slot, ()) if sends or proposed else NOTHING
+        return Effects(send=sends) + proposing(proposed, self.next_slot, ()) if sends or proposed else NOTHING
 
     def _resolve_conflict(self, phase: Preparing, vote: Vote) -> Effects:
         """Handle votes for two values at one ballot. A quorum of acceptors that agree has still seen every value that may be chosen."""
@@ -261,7 +262,7 @@ class Proposer:
         self.phase, phase.next_slot_at_retry = phase, self.next_slot
         # The clock of an earlier term counts only as far as it reached the log. Other leaders have heard of the sessions since.
         self.clock, self._now = self._executed_clock, -1
-        effects = sending_local(Elected(won.ballot, free_slot)) + _proposing(again, self.next_slot, self._restart_retry())
+        effects = sending_local(Elected(won.ballot, free_slot)) + proposing(again, self.next_slot, self._restart_retry())
         if self._is_finding_decision and free_slot == 0 and not self.queue:
             self._is_finding_decision = False
             self.phase = Idle()
@@ -283,7 +284,8 @@ class Proposer:
         proposed = phase.take_learned(message.slot)
         if message.ballot > phase.ballot:
             return self._lost_to(message.ballot)
-        if message.slot >= phase.next_slot or (proposed is not None and proposed != message.value):
+        is_whole = not (message.numbering and message.numbering.is_trimmed)
+        if message.slot >= phase.next_slot or (proposed is not None and is_whole and proposed != message.value):
             raise InvariantViolation(f"{self.group}: slot {message.slot} chosen with another value than proposed at {phase.ballot.shown}")
         return sending_local(NothingInFlight()) if phase.is_paused and not phase.in_flight else NOTHING
 
@@ -327,7 +329,7 @@ class Proposer:
             return NOTHING
         if source not in self._quorum.members:
             return NOTHING
-        return self._lost_to(message.promised)
+        return sending_local(Forget()) if message.promised == FORGOTTEN else self._lost_to(message.promised)
 
     def _lost_to(self, ballot: Ballot) -> Effects:
         self._check_own_ballot(ballot)
@@ -395,9 +397,3 @@ class Proposer:
         seconds = retry_seconds(self._settings, self._resend_count)
         self._resend_count += 1
         return (StartTimer(RETRY, seconds, seconds),)
-
-
-def _proposing(proposed: list[Proposed], chosen_through: int, timers: tuple[Timer, ...]) -> Effects:
-    """Ask the acceptors to vote, and tell this node's learner the values. Other learners need them only once they are chosen."""
-    sends = tuple([Send(ACCEPTORS, Accept(one.ballot, one.slot, one.value, chosen_through)) for one in proposed])
-    return Effects(send=sends, timers=timers, send_local=tuple(proposed))

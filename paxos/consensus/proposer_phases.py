@@ -6,8 +6,9 @@ from msgspec import Struct
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.effects import ACCEPTORS, Effects, Send, Timer
 from redpaxos.paxos.messages.local import Proposed
-from redpaxos.paxos.messages.wire import Prepare, Vote
+from redpaxos.paxos.messages.wire import Accept, Prepare, Vote
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.settings import Settings
 
@@ -214,6 +215,12 @@ class Preparing(Struct):
         wanted = [acceptor for acceptor in sorted(self.paused) if has_room or self.votes_known_to[acceptor] <= self.leading.next_slot]
         self.paused.difference_update(wanted)
         return wanted
+
+
+def proposing(proposed: list[Proposed], chosen_through: int, timers: tuple[Timer, ...]) -> Effects:
+    """Ask the acceptors to vote, and tell this node's learner the values. Other learners need them only once they are chosen."""
+    sends = tuple([Send(ACCEPTORS, Accept(one.ballot, one.slot, one.value, chosen_through)) for one in proposed])
+    return Effects(send=sends, timers=timers, send_local=tuple(proposed))
 
 
 def retry_seconds(settings: Settings, resend_count: int) -> float:

@@ -147,7 +147,7 @@ class StateTransfer:
             return NOTHING
         self._is_asking = False
         self._check_stores(source, page)
-        self._truncated_slot = max([self._truncated_slot, *(state.truncated_end for state in page.groups)])
+        self._truncated_slot = max([self._truncated_slot, *(state.truncated_end for state in page.groups if state.group == LOG)])
         effects = Effects(persist=tuple(self._new_records(page)), timers=(CancelTimer(STATE_LOST),))
         if page.next != _START:
             self._next_requests[source] = page.next

@@ -3,6 +3,7 @@
 wire        the messages of Paxos and of clients, and the union of all that cross the transport
 leadership  transfers of leadership
 log         pages of the log
+decrees     lists of decrees, and forgetting them
 membership  stores and members
 reads       queries of state machines
 replicas    snapshots and state digests

@@ -3,7 +3,9 @@
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot, NodeName, Slot
+from redpaxos.paxos.messages.log import Numbering
 from redpaxos.paxos.messages.wire import Result, WireMessage
+from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Action, Command, Entry, Operations
 
 
@@ -27,12 +29,24 @@ class Chosen(Struct, frozen=True, gc=False):
     slot: Slot
     ballot: Ballot
     value: bytes
+    numbering: Numbering | None = None
+
+
+class Trimmed(Struct, frozen=True, gc=False):
+    """The replica reports that the log is trimmed so far. For a replica without state, the learner does too."""
+
+    horizon: Horizon
+
+
+class Forget(Struct, frozen=True, gc=False):
+    """The actor, or the role that has found it out, tells the roles of a decree that it is forgotten."""
 
 
 class SlotsSkipped(Struct, frozen=True, gc=False):
-    """The learner skips to this slot, because other nodes have truncated the slots before it. None of them gave an entry."""
+    """The learner skips to this slot, because other nodes have truncated the slots before it. Any entries in them are trimmed."""
 
     end_slot: Slot
+    horizon: Horizon | None = None
 
 
 class NeedsSnapshot(Struct, frozen=True, gc=False):
@@ -283,6 +297,8 @@ LocalMessage = (
     Begin
     | Expired
     | Chosen
+    | Trimmed
+    | Forget
     | SlotsSkipped
     | NeedsSnapshot
     | Restored

@@ -1,4 +1,4 @@
-"""Messages for reading the log slot by slot: everything that was chosen, and not only the entries of commands."""
+"""Messages for reading the log slot by slot, with everything that was chosen, and for trimming it."""
 
 from msgspec import Struct
 
@@ -33,3 +33,34 @@ class SlotsPage(Struct, frozen=True, array_like=True, tag=51, gc=False):
     slots: tuple[ChosenSlot, ...]
     end_slot: Slot
     truncated_slots: tuple[tuple[Slot, Slot], ...] = ()
+
+
+class Numbering(Struct, frozen=True, array_like=True, gc=False):
+    """The revisions that a slot gave, for a replica that lacks the ids to work them out. `revisions` are as in ChosenSlot.
+
+    If the slot `is_trimmed`, its value may differ from the chosen one: it may have digests in place of entries.
+    """
+
+    first_revision: Revision
+    command_count: Slot
+    revisions: tuple[Revision, ...]
+    is_trimmed: bool
+
+
+class TrimLog(Struct, frozen=True, array_like=True, tag=60, gc=False):
+    """The client asks the leader to trim the entries below a revision or, with `is_beginning`, to let an empty log begin there."""
+
+    number: Slot
+    before: Revision
+    is_beginning: bool
+
+
+class LogStart(Struct, frozen=True, array_like=True, tag=61, gc=False):
+    """The node tells a client that trims, or reads too far back, which entries it has.
+
+    A client of release 1 cannot decode this. It gets no answer, and so does not take a part of the log for all of it.
+    """
+
+    number: Slot
+    first_revision: Revision
+    end_revision: Revision

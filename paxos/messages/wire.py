@@ -11,11 +11,13 @@ from enum import IntEnum
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot, Digest, NodeName, Priority, Revision, Slot
+from redpaxos.paxos.messages.decrees import DecreesMessage, ForgetDecrees, ListDecrees
 from redpaxos.paxos.messages.leadership import LeadershipMessage
-from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
+from redpaxos.paxos.messages.log import LogStart, Numbering, ReadSlots, SlotsPage, TrimLog
 from redpaxos.paxos.messages.membership import StoreMessage
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.replicas import SnapshotMessage, StateDigest
+from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import CloseSession, Command, Entry, OpenSession, Operations
 
 # ---- phase 1 and phase 2 --------------------------------------------------------------------------------------------------------
@@ -121,6 +123,7 @@ class AskChosen(Struct, frozen=True, array_like=True, tag=10, gc=False):
     """A learner asks another one for the chosen values from this slot on."""
 
     first_slot: Slot
+    wants_numberings: bool = False
 
 
 class ChosenPage(Struct, frozen=True, array_like=True, tag=11, gc=False):
@@ -133,6 +136,9 @@ class ChosenPage(Struct, frozen=True, array_like=True, tag=11, gc=False):
     values: tuple[tuple[Ballot, bytes], ...]
     end: Slot
     truncated_slots: tuple[tuple[Slot, Slot], ...] = ()
+    # One for each value, if the asker wants them or the log is trimmed, and how far it is trimmed.
+    numberings: tuple[Numbering, ...] = ()
+    horizon: Horizon | None = None
 
 
 class AskVotes(Struct, frozen=True, array_like=True, tag=12, gc=False):
@@ -337,6 +343,9 @@ WireMessage = (
     | LogPage
     | ReadSlots
     | SlotsPage
+    | TrimLog
+    | LogStart
+    | DecreesMessage
     | Call
     | Results
     | CallDeclined
@@ -356,5 +365,7 @@ WireMessage = (
     | StoreMessage
 )
 
-CLIENT_MESSAGES = frozenset((FindLeader, Submit, Query, ReadLog, ReadSlots, Call, Read, TransferLeadership, AskReport))
+CLIENT_MESSAGES = frozenset(
+    (FindLeader, Submit, Query, ReadLog, ReadSlots, Call, Read, TransferLeadership, AskReport, TrimLog, ListDecrees, ForgetDecrees)
+)
 """The messages that clients may send. Nodes take all others only from senders that own a store."""

@@ -6,6 +6,7 @@ sessions           make sure that each operation is executed once
 session_leases     tell the leader which sessions are alive
 consistency_check  finds replicas whose state differs from the majority
 upgrade            turns the cluster to the next release
+purge              frees the room of trimmed entries
 truncation         deletes slots that the log no longer needs
 snapshot_transfer  copies the state of another replica to one without state
 """

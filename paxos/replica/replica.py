@@ -14,20 +14,32 @@ from typing import assert_never, get_args
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.batch import decode_batch, numbered_entries
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.errors import InvariantViolation, RestoreFailedError
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.machines.port import Machine
-from redpaxos.paxos.messages.local import Begin, Chosen, Executed, Expired, NeedsSnapshot, ReplicaStarted, SlotsSkipped, Stopping, Upgraded
+from redpaxos.paxos.messages.local import (
+    Begin,
+    Chosen,
+    Executed,
+    Expired,
+    Forget,
+    NeedsSnapshot,
+    ReplicaStarted,
+    SlotsSkipped,
+    Stopping,
+    Trimmed,
+    Upgraded,
+)
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import Learned, Truncated
+from redpaxos.paxos.storage.records import Horizon, Learned, Removed, Truncated
 from redpaxos.paxos.storage.snapshot import LogPosition, Origin, SnapshotWriter, Verdict, check_snapshot, origin_of
-from redpaxos.paxos.values import SLOW_VALUE_BYTES, Batch, Command, Entry
+from redpaxos.paxos.values import SLOW_VALUE_BYTES, Batch, Command, Entry, Trim
 
-ReplicaMessage = Begin | Chosen | SlotsSkipped | Expired | Stopping
+ReplicaMessage = Begin | Chosen | SlotsSkipped | Expired | Stopping | Trimmed | Forget
 
 SAVE = "save"
 _REPLAY_BYTES = 1024 * 1024
@@ -53,8 +65,9 @@ class Replica:
         self.group = group
         self._store_reader = store_reader
         self._settings = settings or Settings()
+        self.horizon = Horizon(group) if is_decree(group) else store_reader.horizon(group)
         # Every slot below is executed; every revision below is used.
-        self.next_slot, self.next_revision = store_reader.learned_end(group)
+        self.next_slot, self.next_revision = self._end_in(store_reader)
         self.executor = Executor(machines or {})
         # Slots that are chosen and not executed yet, in order.
         self.backlog: deque[Chosen] = deque()
@@ -100,6 +113,10 @@ class Replica:
                 return self._skip_truncated(message)
             case Expired():
                 return self._save_more() if message.timer == SAVE else NOTHING
+            case Trimmed():
+                return self._raise_horizon(message.horizon)
+            case Forget():
+                return Effects(persist=(Removed(self.group, 0, 1, 2, ()), Truncated(self.group, 1)))
             case Stopping():
                 return self._save_more() if self._snapshot_writer is not None or not self._unsaved_bytes else self.begin_saving()
             case Begin():
@@ -110,13 +127,16 @@ class Replica:
 
     def _skip_truncated(self, message: SlotsSkipped) -> Effects:
         """Skip slots that the others have truncated; a replica that has state needs another one's snapshot instead."""
+        if is_decree(self.group):
+            return sending_local(Forget())
         if self.is_without_state:
             self.next_slot = message.end_slot
             return NOTHING
         if self.backlog:
             # The learner will report the range again. If it were written now, a restart would take the deferred slots for learned.
             return NOTHING
-        return Effects(persist=(Truncated(self.group, message.end_slot),), send_local=(NeedsSnapshot(message.end_slot),))
+        horizons = () if message.horizon is None else (message.horizon,)
+        return Effects(persist=(Truncated(self.group, message.end_slot), *horizons), send_local=(NeedsSnapshot(message.end_slot),))
 
     @property
     def durable_slot(self) -> int:
@@ -132,22 +152,44 @@ class Replica:
             raise InvariantViolation(f"{self.group}: slot {message.slot} was reported out of order, expected {self.next_slot}")
         batch = decode_batch(message.value)
         first_revision, release = self.next_revision, self.executor.release
-        entries = self._new_entries(message.slot, batch)
+        if self.is_without_state and (numbering := message.numbering) is not None:
+            first_revision, count = numbering.first_revision, numbering.command_count
+            entries = numbered_entries(message.slot, batch, numbering.revisions)
+            self._unwritten.update((entry.id, entry.revision) for entry in entries)
+        else:
+            count = len(entries := self._new_entries(message.slot, batch))
         replies = () if self.is_without_state else self.executor.execute(message.slot, batch)
         self.next_slot += 1
-        self.next_revision += len(entries)
+        self.next_revision = max(first_revision + count, self.horizon.first_id_revision)
         # A decree has one command, so its id cannot be repeated.
         new_ids = () if not entries or is_decree(self.group) else tuple((entry.id, entry.revision) for entry in entries if entry.id)
-        learned = Learned(self.group, message.slot, message.ballot, message.value, first_revision, len(entries), new_ids)
+        learned = Learned(self.group, message.slot, message.ballot, message.value, first_revision, count, new_ids)
+        trimmed = self._trim(batch, first_revision + count) if Trim in map(type, batch.actions) else NOTHING
+        if entries and entries[0].revision < self.horizon.first_revision:
+            entries = tuple(entry for entry in entries if entry.revision >= self.horizon.first_revision)
         digest, clock = self.executor.digest_after(message.slot), self.executor.sessions.clock
         executed = Executed(message.slot, message.ballot, entries, replies, digest, clock)
-        effects = Effects(persist=(learned,), send_local=(executed,))
+        effects = Effects(persist=(learned, *trimmed.persist), send_local=(*trimmed.send_local, executed))
         if self.executor.release > release:
             effects += sending_local(Upgraded(self.executor.release, message.slot))
         if not self.executor.machines:
             return effects
         self._count_executed(self.next_slot, message.value)
         return effects if self._unsaved_bytes < max(self._settings.snapshot_bytes, self.saved_bytes) else effects + self.begin_saving()
+
+    def _trim(self, batch: Batch, end_revision: int) -> Effects:
+        """Carry out the trims of the slot that was just executed, whose entries end before this revision."""
+        horizon = self.horizon
+        for trim in batch.actions:
+            if isinstance(trim, Trim) and (trim.first_revision <= end_revision or end_revision == 1):
+                end_slot = self.next_slot if trim.first_id_revision > horizon.first_id_revision else 0
+                horizon = horizon.raised(Horizon(self.group, end_slot, trim.first_revision, trim.first_id_revision))
+        return self._raise_horizon(horizon) + sending_local(Trimmed(horizon))
+
+    def _raise_horizon(self, horizon: Horizon) -> Effects:
+        former, self.horizon = self.horizon, self.horizon.raised(horizon)
+        self.next_revision = max(self.next_revision, self.horizon.first_id_revision)
+        return NOTHING if self.horizon == former else Effects(persist=(self.horizon,))
 
     def flush(self) -> Effects:
         """End the cycle: the store is about to have all records."""
@@ -161,7 +203,7 @@ class Replica:
         for command in batch.actions:
             if not isinstance(command, Command):
                 continue
-            if command.id and self._revision_of(command.id):
+            if command.id and self._revision_of(command.id) >= self.horizon.first_id_revision:
                 continue
             revision = self.next_revision + len(entries)
             entries.append(Entry(revision, slot, batch.ballot, command.id, command.value))
@@ -244,7 +286,7 @@ class Replica:
         """
         durable_slot, writer = self.durable_slot, self._snapshot_writer
         is_same_store = store_reader.identity.store_id == self._store_reader.identity.store_id
-        is_same_slot = store_reader.learned_end(self.group) == (self.next_slot, self.next_revision)
+        is_same_slot = self._end_in(store_reader) == (self.next_slot, self.next_revision)
         is_restorable = store_reader.truncated(self.group) <= durable_slot
         # The learner will report again what was chosen and not executed.
         self.backlog.clear()
@@ -257,6 +299,11 @@ class Replica:
             self._snapshot_writer, self._unsaved_bytes = None, max(self._settings.snapshot_bytes, self.saved_bytes)
         self._is_reused = True
         return True
+
+    def _end_in(self, store_reader: StoreReader) -> tuple[int, int]:
+        """Return the next slot and revision by the store, from which all entries may have been removed."""
+        slot, revision = store_reader.learned_end(self.group)
+        return slot, max(revision, self.horizon.first_id_revision)
 
     def _origin(self) -> Origin:
         return origin_of(self._store_reader.identity.store_id, self.executor.machines)

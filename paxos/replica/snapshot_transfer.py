@@ -230,7 +230,7 @@ class SnapshotTransfer:
     def _complete(self) -> Effects:
         """Store the last part once the log on disk has reached the snapshot's slot."""
         part = self._last
-        if part is None or self._replica.next_slot < part.slot:
+        if part is None or self._replica.next_slot < max(part.slot, self._replica.horizon.end_slot):
             return NOTHING
         self._last = None
         return Effects(save=(part,), send_local=(Restored(part.slot, self._source),))

@@ -2,6 +2,8 @@
 
 commands          put values into the log
 decrees           decide named values, each once
+decree_lists      the names of decrees, from an acceptor
+retention         which proposed values the log forgets, on request or by the settings
 decree_fast_path  decides an uncontested decree in fewer steps
 operations        change the state machines, within a session
 queries           read the state machines, without a write

@@ -9,8 +9,9 @@ from collections.abc import Iterable
 from typing import assert_never, get_args
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from redpaxos.paxos.batch import entry_at
+from redpaxos.paxos.batch import entry_at, trimmed_value
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import MalformedError
@@ -128,7 +129,7 @@ class CommandHandler:
         if known is not None:
             return self._add_attempt(known, asker)
         # This comes before the check of the command: a former leader with higher limits may have accepted it.
-        if command.id and (entry := self._entry(command.id)) is not None:
+        if command.id and (entry := self._entry(command)) is not None:
             return self._done(entry, attempts)
         if (reason := rejection_reason(command, self._settings)) or not command.id:
             return self._outcome(command.id, OutcomeKind.REJECTED, reason or "a client's command needs an id", attempts)
@@ -152,7 +153,7 @@ class CommandHandler:
         command = message.command
         if command is None or command.id in self._requests:
             return NOTHING
-        if command.id and (entry := self._entry(command.id)) is not None:
+        if command.id and (entry := self._entry(command)) is not None:
             return Effects(announce=(repetition(self.group, entry),)) if self._answers_json_channels() else NOTHING
         if reason := rejection_reason(command, self._settings):
             return self._reject(command, reason) if self._answers_json_channels() else NOTHING
@@ -167,9 +168,15 @@ class CommandHandler:
         """Whether this node answers on the JSON channels: the leader does, or every node if no leader is known."""
         return self.leader in ("", self._node)
 
-    def _entry(self, command_id: str) -> Entry | None:
-        revision = self._store_reader.revision_of(self.group, command_id)
-        return entry_at(self.group, revision, self._store_reader) if revision else None
+    def _entry(self, command: Command) -> Entry | None:
+        """Return the entry with the command's id, unless that has expired. A trimmed entry of this very command gets its value back."""
+        revision = self._store_reader.revision_of(self.group, command.id)
+        if not revision or revision < (horizon := self._store_reader.horizon(self.group)).first_id_revision:
+            return None
+        entry = entry_at(self.group, revision, self._store_reader)
+        if entry is not None and revision < horizon.first_revision and entry.value == trimmed_value(command.value):
+            return replace(entry, value=command.value)
+        return entry
 
     def _find_leader(self, source: str) -> Effects:
         if not self.leader:
@@ -268,7 +275,7 @@ class CommandHandler:
         stale: list[Command] = []
         for key, request in list(self._requests.items()):
             request.age += 1
-            if request.command.id and (entry := self._entry(request.command.id)) is not None:
+            if request.command.id and (entry := self._entry(request.command)) is not None:
                 effects += Effects(send=tuple(self._answer_done(request, entry)))
                 self._drop(key)
             elif request.age >= _SWEEPS_PER_PATIENCE:

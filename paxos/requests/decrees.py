@@ -13,7 +13,8 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.groups import decides_members
 from redpaxos.paxos.json_channels import rejection, repetition
-from redpaxos.paxos.messages.local import Executed, Expired, FindDecision, JsonRequest, Propose, Undecided, Withdraw, Withdrawn
+from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
+from redpaxos.paxos.messages.local import Executed, Expired, FindDecision, Forget, JsonRequest, Propose, Undecided, Withdraw, Withdrawn
 from redpaxos.paxos.messages.wire import OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.requests.commands import NO_QUORUM, rejection_reason
 from redpaxos.paxos.settings import Settings
@@ -21,7 +22,7 @@ from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Action, Command, Entry
 
-DecreeMessage = Expired | Submit | Query | JsonRequest | Executed | Undecided | Withdrawn
+DecreeMessage = Expired | Submit | Query | JsonRequest | Executed | Undecided | Withdrawn | Forget
 
 PATIENCE = "patience"
 DEFERRED = "held"
@@ -70,6 +71,7 @@ class DecreeHandler:
         self._being_answered: list[Request] = []
         # The decision, as soon as it is executed; the store has it only after the current cycle.
         self._decided: Entry | None = None
+        self._is_forgotten = store_reader.truncated(group) > 0
         # Whether the patience timer runs, and how often it expired without a decision.
         self._is_timer_running = False
         self._timeout_count = 0
@@ -89,6 +91,9 @@ class DecreeHandler:
                 return self._json_request(message)
             case Executed():
                 return self._answer_all(message.entries[0])
+            case Forget():
+                self._is_forgotten, self._decided, self._being_answered = True, None, []
+                return self._end(self.requests, OutcomeKind.REJECTED, FORGOTTEN_REASON)
             case Undecided():
                 return self._undecided()
             case Withdrawn():
@@ -105,6 +110,8 @@ class DecreeHandler:
         return effects
 
     def _propose(self, request: Request, command: Command) -> Effects:
+        if self._is_forgotten:
+            return self._refuse([request], OutcomeKind.REJECTED, FORGOTTEN_REASON)
         if (entry := self._winner()) is not None:
             return self._answer(request, entry)
         if reason := rejection_reason(command, self._limits):
@@ -117,6 +124,8 @@ class DecreeHandler:
         return (NOTHING if known else sending_local(Propose((command,)))) + self._start_timer()
 
     def _query(self, request: Request) -> Effects:
+        if self._is_forgotten:
+            return self._refuse([request], OutcomeKind.REJECTED, FORGOTTEN_REASON)
         if (entry := self._winner()) is not None:
             return self._answer(request, entry)
         if not self._has_room(request):
@@ -147,7 +156,7 @@ class DecreeHandler:
 
     def _json_request(self, message: JsonRequest) -> Effects:
         """Take a request from the JSON channel: every node receives it, one acts at once, and the others if that one fails."""
-        if not message.eager and message.command is not None and self._winner() is None:
+        if not message.eager and message.command is not None and self._winner() is None and not self._is_forgotten:
             return self._defer(message.command)
         if not (message.eager or message.answers):
             return NOTHING

@@ -9,8 +9,8 @@ from typing import assert_never
 from redpaxos.paxos.batch import chosen_slot, entries_of
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, merge_effects, sending
 from redpaxos.paxos.groups import is_decree
-from redpaxos.paxos.messages.local import Executed, Expired
-from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
+from redpaxos.paxos.messages.local import Executed, Expired, Forget, Trimmed
+from redpaxos.paxos.messages.log import LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.wire import AskVotes, LogPage, ReadLog
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
@@ -26,14 +26,15 @@ _PAGE_COUNT = 16
 class LogPageHandler:
     """Handles the requests to read one group's log on one node."""
 
-    handles = (ReadLog, ReadSlots, Executed, Expired)
+    handles = (ReadLog, ReadSlots, Executed, Expired, Trimmed, Forget)
 
     def __init__(self, group: str, store_reader: StoreReader, settings: Settings) -> None:
         self.group = group
         self._store_reader = store_reader
         self._settings = settings
-        # Every revision below is executed.
-        self._end_revision = store_reader.learned_end(group)[1]
+        # Every revision below the first is trimmed, as is that of a forgotten decree, and every one below the second is executed.
+        self._first_revision = 1 + store_reader.truncated(group) if is_decree(group) else store_reader.horizon(group).first_revision
+        self._end_revision = max(self._first_revision, store_reader.learned_end(group)[1])
         # Requests that wait for the next revision, by client and number. A client whose request is removed asks again.
         self._waiting_reads: dict[tuple[str, int], ReadLog] = {}
         # The number of pages that this cycle has read, and the requests for the next ones. A client whose request is dropped asks again.
@@ -42,7 +43,7 @@ class LogPageHandler:
         # Whether the timer runs that continues the reading.
         self._is_timer_running = False
 
-    def handle(self, source: str, message: ReadLog | ReadSlots | Executed | Expired) -> Effects:
+    def handle(self, source: str, message: ReadLog | ReadSlots | Executed | Expired | Trimmed | Forget) -> Effects:
         """Read a page, or send new entries to the clients that wait for them."""
         match message:
             case Executed():
@@ -53,6 +54,10 @@ class LogPageHandler:
                 if len(self._deferred) < _WAITING_COUNT:
                     self._deferred.append((source, message))
                 return NOTHING if self._is_timer_running else self._read_some()
+            case Trimmed() | Forget():
+                self._first_revision = max(self._first_revision, message.horizon.first_revision if isinstance(message, Trimmed) else 2)
+                self._end_revision = max(self._end_revision, self._first_revision)
+                return NOTHING
             case Expired():
                 self._is_timer_running = self._is_timer_running and message.timer != CONTINUE
                 return self._read_some() if message.timer == CONTINUE else NOTHING
@@ -77,6 +82,8 @@ class LogPageHandler:
 
     def _answer(self, source: str, message: ReadLog | ReadSlots) -> Effects:
         if isinstance(message, ReadLog):
+            if max(message.first_revision, 1) < self._first_revision:
+                return sending(source, LogStart(message.number, self._first_revision, self._end_revision))
             entries = self._read(max(message.first_revision, 1))
             page = LogPage(message.number, entries, self._end_revision)
             return sending(source, page) if entries else self._await_next(source, message)
@@ -96,7 +103,7 @@ class LogPageHandler:
         return sending(ACCEPTORS, AskVotes(0, 0)) if is_decree(self.group) else NOTHING
 
     def _send_executed(self, message: Executed) -> Effects:
-        self._end_revision += len(message.entries)
+        self._end_revision = max(self._end_revision, message.entries[-1].revision + 1)
         if not self._waiting_reads:
             return NOTHING
         reads, self._waiting_reads = self._waiting_reads, {}

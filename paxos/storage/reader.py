@@ -5,7 +5,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.storage.records import Learned, Voted
+from redpaxos.paxos.storage.records import Horizon, Learned, Voted
 from redpaxos.paxos.storage.snapshot import SnapshotFile
 
 
@@ -49,6 +49,8 @@ class StoreReader(Protocol):
     def learned_end(self, group: str) -> tuple[int, int]: ...
 
     def truncated(self, group: str) -> int: ...
+
+    def horizon(self, group: str) -> Horizon: ...
 
     def revision_of(self, group: str, command_id: str) -> int | None: ...
 

@@ -10,8 +10,10 @@ A store may keep a record as an array of its tag and its fields, so both are par
 from collections.abc import Sequence
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
-from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.ballot import Ballot, Revision, Slot
+from redpaxos.paxos.groups import GroupName
 
 
 class Promised(Struct, frozen=True, array_like=True, tag="Promised", gc=False):
@@ -75,6 +77,41 @@ class Truncated(Struct, frozen=True, array_like=True, tag="Truncated", gc=False)
     slot: int
 
 
+class Horizon(Struct, frozen=True, array_like=True, tag="Horizon", gc=False):
+    """How far the log is trimmed. A store keeps the highest number that was ever written for each field. Since release 2."""
+
+    group: GroupName
+    # From this slot on, the ids of entries below `first_id_revision` may be used again. Entries below `first_revision` have no values.
+    end_slot: Slot = 0
+    first_revision: Revision = 1
+    first_id_revision: Revision = 1
+    # This store has replaced the values in the slots below the first, and removed the slots below the second.
+    purged_slot: Slot = 0
+    removed_slot: Slot = 0
+
+    def raised(self, other: "Horizon") -> "Horizon":
+        """Return the higher number of each field."""
+        return Horizon(*map(max, astuple(self), astuple(other)))
+
+
+class Purged(Struct, frozen=True, array_like=True, tag="Purged", gc=False):
+    """A learned slot, if it is there, gets this value, which has digests in place of trimmed entries. Since release 2."""
+
+    group: str
+    slot: int
+    value: bytes
+
+
+class Removed(Struct, frozen=True, array_like=True, tag="Removed", gc=False):
+    """A learned slot with these revisions is removed, and so are these ids, unless they were used again later. Since release 2."""
+
+    group: str
+    slot: int
+    first_revision: int
+    end_revision: int
+    ids: tuple[str, ...]
+
+
 class PeerStore(Struct, frozen=True, array_like=True, tag="PeerStore", gc=False):
     """The random id of a peer's store, `NODE/acceptor` or `NODE/log`; a different id under the same name means that the disk was lost.
 
@@ -95,7 +132,7 @@ ADMITTED = "/admitted"
 COPIED = "/copied"
 """Name of the PeerStore that says that a copy of the own store has taken part, so neither may take part again."""
 
-Record = Promised | Voted | RoundUsed | KnownChosen | Learned | Truncated | PeerStore
+Record = Promised | Voted | RoundUsed | KnownChosen | Learned | Truncated | Horizon | Purged | Removed | PeerStore
 
 LAZY = (Learned, KnownChosen)
 """Records that need no sync before the next message is sent, if the write has no others."""

@@ -10,7 +10,8 @@ formats follow from the release, so a node can name the release that wrote what 
 
 from collections.abc import Iterable
 
-from redpaxos.paxos.storage.records import PeerStore
+from redpaxos.paxos.ballot import FORGOTTEN
+from redpaxos.paxos.storage.records import Horizon, PeerStore, Promised, Purged, Record, Removed
 
 RELEASE = 2
 """The release of this code."""
@@ -42,6 +43,13 @@ def snapshot_format(release: int) -> bytes:
 def recorded_release(names: Iterable[str]) -> int:
     """Return the cluster's release, as the names of PeerStore records show it."""
     return max((int(name.removeprefix(_NAME)) for name in names if name.startswith(_NAME)), default=1)
+
+
+def release_of_record(record: Record) -> int:
+    """Return the release whose format a store must have before this record is written."""
+    if isinstance(record, PeerStore):
+        return recorded_release((record.store,))
+    return 2 if isinstance(record, Horizon | Purged | Removed) or (isinstance(record, Promised) and record.ballot == FORGOTTEN) else 1
 
 
 class Releases:

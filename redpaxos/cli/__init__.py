@@ -18,6 +18,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
 
 import click
 
+from redpaxos.cli.commands.decree import decree
 from redpaxos.cli.commands.demo import demo
 from redpaxos.cli.commands.kv import kv
 from redpaxos.cli.commands.lead import lead
@@ -65,7 +66,7 @@ def cli() -> None:
     """
 
 
-for command in (demo, node, propose, decide, kv, lock, log, status, lead, sim):
+for command in (demo, node, propose, decide, decree, kv, lock, log, status, lead, sim):
     cli.add_command(command)
 
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from typing import Any, NamedTuple
 
-from redpaxos.cli.output import ballot_text
+from redpaxos.cli.output import ballot_text, printable
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 
 Report = dict[str, Any]
@@ -53,6 +53,39 @@ def other_versions(reports: list[Report]) -> str:
     found = {node: version for report in reports for node, version in report.get("other_versions", {}).items()}
     versions = ", ".join(f"{node} has another wire version, {version}" for node, version in sorted(found.items()))
     return f"{versions}: run the same version of redpaxos everywhere" if versions else ""
+
+
+def cluster_release(reports: list[Report]) -> int:
+    """Return the release as which the cluster runs. A node of release 1 reports no release."""
+    return max((report.get("cluster_release", 1) for report in reports), default=1)
+
+
+def release_line(reports: list[Report]) -> str:
+    """Say as which release the cluster runs, and why not as a later one that some node has."""
+    release = cluster_release(reports)
+    line = f"the cluster runs as release {release}"
+    if old := sorted({report["node"] for report in reports if report.get("release", 1) < release}):
+        return f"{line}, and older nodes take no part: upgrade {', '.join(old)}"
+    if all(report.get("release", 1) == release for report in reports):
+        return line
+    needs = {member: "is up" for report in reports for member in report["members"]}
+    for report in reports:
+        is_old, is_held = (report.get(key, 1) <= release for key in ("release", "highest_release"))
+        needs[report["node"]] = "is upgraded" if is_old else "has a higher highest_release" if is_held else ""
+    conditions = " and ".join(f"{node} {need}" for node, need in sorted(needs.items()) if need)
+    return f"{line}, and turns to {release + 1} {f'when {conditions}' if conditions else 'with its next writes'}"
+
+
+def refusal_of(node: str, reports: list[Report]) -> str:
+    """Say why most members refuse this node, or speak a release that it cannot read; empty if neither is so."""
+    own = max(report.get("release", 1) for report in reports if report["node"] == node)
+    if own < cluster_release(reports):
+        return f"it is of release {own}, and the cluster runs as release {cluster_release(reports)}: upgrade it"
+    refusing = {report["node"]: report for report in reports if report["node"] != node and node in report.get("refused_members", ())}
+    for report in refusing.values():
+        if len(refusing.keys() & report["members"]) > len(report["members"]) // 2:
+            return f"{', '.join(sorted(refusing))} refuse its messages: {printable(report['refused_members'][node])}"
+    return ""
 
 
 def unheard_leader(reports: list[Report]) -> str:

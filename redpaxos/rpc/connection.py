@@ -18,7 +18,8 @@ from redpaxos.paxos.effects import BROADCAST_TARGETS, PROPOSERS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
-from redpaxos.paxos.messages.log import SlotsPage
+from redpaxos.paxos.messages.decrees import DecreesForgotten, DecreesPage
+from redpaxos.paxos.messages.log import LogStart, SlotsPage
 from redpaxos.paxos.messages.reads import Answer
 from redpaxos.paxos.messages.wire import (
     AskReport,
@@ -294,6 +295,8 @@ def _key_of(letter: Letter) -> Key:
             return transfer_key(attempt)
         case LeaderInfo():
             return LOCATED
+        case LogStart(number=number) | DecreesPage(number=number) | DecreesForgotten(number=number):
+            return page_key(letter.group, number)
         case Report():
             return REPORTS
         case _:

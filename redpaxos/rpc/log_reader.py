@@ -6,10 +6,11 @@ import time
 from collections.abc import Iterator
 from typing import overload
 
-from redpaxos.errors import NotDoneError, RejectedError
+from redpaxos.errors import ForgottenError, NotDoneError, RejectedError, TrimmedError
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
+from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
+from redpaxos.paxos.messages.log import LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import Entry
@@ -34,6 +35,8 @@ class LogReader:
         self._source = node
         # The highest revision of the log that this client was told of. Some nodes may not have it yet.
         self._told_revision = 0
+        # This client has trimmed the log up to here. Some nodes may not know it yet.
+        self.trimmed_end = 1
         self._lock = threading.Lock()
 
     def note_told(self, revision: int) -> None:
@@ -45,6 +48,8 @@ class LogReader:
         """Yield the entries from a revision on, as Client.entries() does."""
         if not 1 <= from_revision < END_SLOT:
             raise RejectedError(f"revisions go from 1 to {END_SLOT - 1}, found {from_revision}")
+        if from_revision < self.trimmed_end:
+            raise TrimmedError(self.first_revision(node=node, timeout=timeout))
         revision = from_revision
         # One number for all questions that wait, so that a node that is asked again answers once.
         waiting = secrets.randbits(60)
@@ -103,6 +108,14 @@ class LogReader:
                 return None
             self._page(source, group, ReadLog(waiting, 1, waits=True), min(left, _ATTEMPT_SECONDS))
 
+    def first_revision(self, *, node: str, timeout: float) -> int:
+        """Return the first revision that is not trimmed."""
+        try:
+            self._read(LOG, ReadLog(secrets.randbits(60), 1), timeout, node)
+        except TrimmedError as error:
+            return max(error.first_revision, self.trimmed_end)
+        return self.trimmed_end
+
     def end_revision(self, *, node: str, timeout: float) -> int:
         """Return the first revision that does not exist yet, as `node` knows it, or as any node and this client know it."""
         _, page = self._read(LOG, ReadLog(secrets.randbits(60), END_SLOT), timeout, node)
@@ -144,4 +157,6 @@ class LogReader:
                 self._connection.pause(PAUSE_SECONDS)
                 return None
             heard = answers.next(time.monotonic() + timeout)
+        if heard is not None and isinstance(heard[1], LogStart):
+            raise TrimmedError(heard[1].first_revision) if group == LOG else ForgottenError(FORGOTTEN_REASON)
         return heard[1] if heard is not None and isinstance(heard[1], LogPage | SlotsPage) else None

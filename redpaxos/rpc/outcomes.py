@@ -6,8 +6,9 @@ from decimal import Decimal, InvalidOperation
 from typing import Any, assert_never
 
 from redpaxos.decisions import Decision
-from redpaxos.errors import CLOSED, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
+from redpaxos.errors import CLOSED, ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
 from redpaxos.paxos.client.request import ClientRequest
+from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.values import Command, Entry
 
@@ -29,7 +30,7 @@ def conclude(request: ClientRequest, timeout: float, *, closed: bool, why: str) 
         case OutcomeKind.UNDECIDED:
             raise UndecidedError(outcome.reason)
         case OutcomeKind.REJECTED:
-            raise RejectedError(outcome.reason)
+            raise (ForgottenError if outcome.reason == FORGOTTEN_REASON else RejectedError)(outcome.reason)
         case OutcomeKind.NOT_DONE | OutcomeKind.REDIRECT:
             raise NotDoneError(outcome.reason)
         case OutcomeKind.UNKNOWN:

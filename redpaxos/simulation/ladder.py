@@ -41,6 +41,7 @@ from redpaxos.paxos.values import (
     MajorityDigest,
     OpenSession,
     Operations,
+    Trim,
     Upgrade,
 )
 
@@ -228,6 +229,8 @@ def _action(action: Action) -> str:
             return "digest request"
         case MajorityDigest():
             return f"majority digest of slot {action.slot}"
+        case Trim(first_revision):
+            return f"trim before {first_revision}"
         case Upgrade(release):
             return f"release {release}"
         case _:

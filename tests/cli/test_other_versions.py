@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from redpaxos.cli.cluster_health import assess, unheard_leader
+from redpaxos.cli.cluster_health import assess, refusal_of, unheard_leader
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
 from redpaxos.paxos.messages.wire import Heartbeat
@@ -48,3 +48,14 @@ def test_a_node_is_cut_off_if_it_follows_no_leader_that_it_can_read(reports: lis
 
 def test_status_names_members_of_another_version() -> None:
     assert assess([report({"n2": 11}, phase="leading", round=1)]).line.endswith(f"; {ADVICE}")
+
+
+def test_a_node_is_refused_if_most_members_say_so() -> None:
+    stage = Stage()
+    stage.put_frame(CHANNELS.outgoing("everyone", "n3"), b"rp\x63\0")
+    stage.drain()
+    refusing, own = stage.actor.report(), report({}, node="n3")
+    assert refusal_of("n3", [own, refusing]) == ""
+    assert refusal_of("n3", [own, refusing, refusing | {"node": "n2"}]).startswith("n1, n2 refuse its messages: wire version")
+    stage.play("n3", Heartbeat(Ballot(1, "n3"), 1))
+    assert stage.actor.report()["refused_members"] == {}

@@ -30,6 +30,8 @@ def of_type(annotation: Any) -> st.SearchStrategy[Any]:
 
 
 def _of_class(kind: Any) -> st.SearchStrategy[Any]:
+    if kind is types.NoneType:
+        return st.none()
     if kind in (bytes, str, bool):
         return {bytes: st.binary(max_size=40), str: st.text(max_size=12), bool: st.booleans()}[kind]
     if issubclass(kind, Enum):

@@ -16,15 +16,18 @@ from redpaxos.paxos.joining.state_transfer import StateSource
 from redpaxos.paxos.json_channels import JsonAnnouncer
 from redpaxos.paxos.messages.local import Begin, Deposed, FindDecision, Following, Message, Undecided
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
+from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource
 from redpaxos.paxos.replica.truncation import Truncation
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.commands import CommandHandler
+from redpaxos.paxos.requests.decree_lists import DecreeLister
 from redpaxos.paxos.requests.decrees import DecreeHandler
 from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import QueryHandler
+from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import RoundUsed
 from tests.unit.node_context import FIRST, context, empty_store
@@ -120,7 +123,7 @@ def kinds(role_group: RoleGroup) -> list[type]:
 
 def test_only_the_log_has_roles_for_elections() -> None:
     learning = [Learner, Replica, LogPageHandler]
-    assert kinds(assemble_acceptor(context(), LOG, empty_store())) == [Acceptor, ElectionResponder, StateSource]
+    assert kinds(assemble_acceptor(context(), LOG, empty_store())) == [Acceptor, ElectionResponder, StateSource, DecreeLister]
     assert kinds(assemble_acceptor(context(), DECREE, empty_store())) == [Acceptor]
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
         *learning,
@@ -129,6 +132,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         SnapshotSource,
         Truncation,
         ClusterUpgrade,
+        Purge,
         ConsistencyCheck,
     ]
     assert kinds(assemble_learner(context(), DECREE, empty_store())) == learning
@@ -143,6 +147,8 @@ def test_only_the_log_has_roles_for_elections() -> None:
         SnapshotSource,
         Truncation,
         ClusterUpgrade,
+        Purge,
+        Retention,
         Transferee,
         LeadershipTransfer,
         ConsistencyCheck,

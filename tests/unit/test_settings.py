@@ -9,13 +9,17 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.settings import Settings
 
+UNLIMITED_BY_ZERO = ("kept_entry_count", "kept_entry_bytes", "kept_entry_days", "kept_id_days")
+
 
 def test_the_defaults_work_together() -> None:
     assert Settings().checked() == Settings()
 
 
-@pytest.mark.parametrize("name", Settings.__struct_fields__)
-@pytest.mark.parametrize("value", [0, -1, math.nan])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [(name, value) for name in Settings.__struct_fields__ for value in (0, -1, math.nan) if value or name not in UNLIMITED_BY_ZERO],
+)
 def test_a_setting_that_is_not_above_zero_is_refused_by_its_name(name: str, value: float) -> None:
     with pytest.raises(ConfigurationError, match=f"{name} must be above 0, found {value}"):
         msgspec.structs.replace(Settings(), **{name: value}).checked()

@@ -2,7 +2,8 @@
 
 node     runs a node
 propose  `propose` and `decide`
-log      prints and follows the log
+decree   lists and forgets decrees
+log      prints, follows and trims the log
 kv       the key-value store
 lock     runs a command under a lock, and lists locks
 lead     transfers leadership

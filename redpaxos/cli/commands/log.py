@@ -8,7 +8,7 @@ import click
 
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster, Revision, Slot, Text, output_option, timeout_option, with_cluster
-from redpaxos.cli.output import print_entry
+from redpaxos.cli.output import print_entry, print_json
 from redpaxos.errors import NotDoneError
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ _TAIL_COUNT = 10
 _node_option = click.option("--node", type=Text(), default="", metavar="NAME", help="Read from this node.  [default: any node]")
 
 
-@click.group(short_help="Print the log, whose order is the same on every node.")
+@click.group(short_help="Print or trim the log, which is the same on every node.")
 def log() -> None:
     """Print the log: every chosen value once, in the same order on every node.
 
@@ -31,15 +31,18 @@ def log() -> None:
 
 
 @log.command()
-@click.option("--from", "from_revision", type=Revision(), default=1, show_default=True, metavar="REVISION", help="First revision.")
+@click.option("--from", "from_revision", type=Revision(), metavar="REVISION", help="First revision.  [default: the first that is kept]")
 @_node_option
 @with_cluster
 @timeout_option(10.0)
 @output_option
-def show(*, from_revision: int, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
+def show(*, from_revision: int | None, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Print the proposed values up to the end of the log."""
     with cluster.connect() as client:
-        _print_log(client, from_revision, node=node, follow=False, timeout=timeout, as_json=as_json)
+        first = from_revision or client.first_revision(node=node, timeout=timeout)
+        if first > (from_revision or 1):
+            say(f"the log begins at revision {first}: earlier entries are trimmed")
+        _print_log(client, first, node=node, follow=False, timeout=timeout, as_json=as_json)
 
 
 @log.command(short_help="Print the end of the log, and then new values as they come.")
@@ -54,7 +57,9 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
     Runs until Ctrl-C. If the log has not reached REVISION yet, waits for it.
     """
     with cluster.connect() as client:
-        first = from_revision or max(1, client.end_revision(node=node, timeout=timeout) - _TAIL_COUNT)
+        first = from_revision or max(
+            client.first_revision(node=node, timeout=timeout), client.end_revision(node=node, timeout=timeout) - _TAIL_COUNT
+        )
         _print_log(client, first, node=node, follow=True, timeout=timeout, as_json=as_json)
 
 
@@ -79,6 +84,25 @@ def slots(*, from_slot: int, follow: bool, node: str, cluster: Cluster, timeout:
         read = partial(client.slots, follow=follow, node=node, timeout=timeout)
         for logged in patiently(read, from_slot, lambda logged: logged.slot) if follow else read(from_slot):
             printer.show(logged)
+
+
+@log.command(short_help="Forget the oldest proposed values.")
+@click.option("--before", type=Revision(), required=True, metavar="REVISION", help="The first revision to keep.")
+@with_cluster
+@timeout_option(10.0)
+@output_option
+def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Forget the proposed values below a revision, on every node and for good.
+
+    Their ids still count as used, until `kept_id_days` (30) after they were proposed. Nodes use the room again at once, and give it back
+    to the file system when they start. The settings kept_entry_count, kept_entry_days and kept_entry_bytes trim by themselves.
+    """
+    with cluster.connect() as client:
+        first = client.trim(before, timeout=timeout)
+    if as_json:
+        print_json({"first_revision": first})
+    else:
+        click.echo(f"the log begins at revision {first}")
 
 
 def _print_log(client: "Client", from_revision: int, *, node: str, follow: bool, timeout: float, as_json: bool) -> None:

@@ -7,7 +7,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from redpaxos.cli.cluster_health import Report, assess, awaiting_admission, nodes_missing_state, unheard_leader
+from redpaxos.cli.cluster_health import (
+    Report,
+    assess,
+    awaiting_admission,
+    cluster_release,
+    nodes_missing_state,
+    refusal_of,
+    release_line,
+    unheard_leader,
+)
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Text, output_option, timeout_option, with_cluster
 from redpaxos.cli.output import ballot_text, print_json
@@ -17,6 +26,7 @@ if TYPE_CHECKING:
     from redpaxos.client import Client
 
 _CHECK_SECONDS = 3.0
+_OTHERS_SECONDS = 0.5
 # A server with less than this share of what the busiest one gets is on standby: heartbeats and probes go everywhere.
 _CARRYING_SHARE = 0.5
 _NO_ANSWER = "no answer"
@@ -46,7 +56,7 @@ def status(*, node: str, check: bool, node_name: str | None, cluster: Cluster, t
     """Show the state of every node, and whether the cluster works.
 
     Exits with 4 if no node answers, no node leads, the acceptors that answer are not a quorum, or nodes have different members.
-    With --check, exits with 4 if the node does not answer, is not admitted yet, or is still fetching its state.
+    With --check, exits with 4 if the node does not answer, is refused by the others, is not admitted yet, or is still fetching its state.
     """
     checked = node or node_name
     if check and not checked:
@@ -61,9 +71,21 @@ def status(*, node: str, check: bool, node_name: str | None, cluster: Cluster, t
     members = {member for report in reports for member in report["members"]}
     if as_json:
         silent = sorted(members - {report["node"] for report in reports})
-        print_json({"cluster": cluster.name, **health._asdict(), "members": sorted(members), "silent": silent, "nodes": by_node(reports)})
+        print_json(
+            {
+                "cluster": cluster.name,
+                **health._asdict(),
+                "members": sorted(members),
+                "silent": silent,
+                "release": cluster_release(reports) if reports else None,
+                "nodes": by_node(reports),
+            }
+        )
     elif reports:
         _print_table(reports, members)
+        releases = {report["node"]: report.get("release", 1) for report in reports}
+        click.echo("releases: " + ", ".join(f"{name} has {release}" for name, release in releases.items()))
+        click.echo(release_line(reports))
         click.echo(click.style(health.line, fg="green" if health.well else "red"))
     if not health.well and (as_json or not reports):
         say(f"cluster {cluster.name}: {health.line}")
@@ -90,8 +112,9 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
     deadline = time.monotonic() + _CHECK_SECONDS
     with cluster.connect() as client:
         reports = _reports_of(client, name, deadline - time.monotonic())
+        refusal = refusal_of(name, reports + client.status(timeout=_OTHERS_SECONDS)) if reports else ""
     answering = sorted({report["kind"] for report in reports})
-    problem = _problem(reports)
+    problem = refusal or _problem(reports)
     if as_json:
         print_json({"node": name, "well": not problem, "actors": answering})
     elif not problem:

@@ -6,11 +6,11 @@ They come from all writes to disks and from all messages. They share no code wit
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.batch import decode_batch, trimmed_value
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.storage.records import Voted
-from redpaxos.paxos.values import Command, Entry
+from redpaxos.paxos.values import Command, Entry, Trim
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica
 from redpaxos.simulation.ladder import describe_value
 from redpaxos.simulation.world.trace import render
@@ -51,6 +51,8 @@ class Group:
         self.executions: list[Execution] = []
         self.entries: list[Entry] = []
         self.revisions: dict[str, int] = {}
+        # Entries below the first are trimmed, and the ids of those below the second may be used again.
+        self.first_revision = self.first_id_revision = 1
 
     @property
     def chosen_through(self) -> int:
@@ -63,6 +65,24 @@ class Group:
         if known is None:
             known = self.slots[number] = Slot()
         return known
+
+    def has_value(self, number: int, value: bytes) -> bool:
+        """Return whether this is the value that was chosen for a slot, but for digests in place of entries that are trimmed."""
+        if value == self.slots[number].value or number >= self.chosen_through or self.first_revision == 1:
+            return value == self.slots[number].value
+        chosen, found = decode_batch(self.slots[number].value), decode_batch(value)
+        kept = {Command(entry.id, entry.value) for entry in self.entries[self.first_revision - 1 :] if entry.slot == number}
+        allowed = [(one, Command(one.id, trimmed_value(one.value))) if isinstance(one, Command) else (one,) for one in chosen.actions]
+        is_same = (found.ballot, found.timestamp, len(found.actions)) == (chosen.ballot, chosen.timestamp, len(allowed) + 1)
+        return is_same and kept <= set(found.actions) and all(map(tuple.__contains__, allowed, found.actions))
+
+    def is_execution(self, number: int, found: Execution) -> bool:
+        """Return whether a slot gave these revisions and ids. Ids that have expired do not count."""
+        right, other = (
+            (one.first_revision, one.command_count, [pair for pair in one.new_ids if pair[1] >= self.first_id_revision])
+            for one in (self.executions[number], found)
+        )
+        return right == other
 
     def execute(self) -> tuple[list[Entry], list[ExecutedOperation]]:
         """Execute newly chosen slots. Return the new entries and the operations that were executed."""
@@ -80,12 +100,15 @@ class Group:
             if not isinstance(command, Command):
                 continue
             revision = len(self.entries) + 1
-            if command.id in self.revisions:
+            if self.revisions.get(command.id, 0) >= self.first_id_revision:
                 continue
             if command.id:
                 self.revisions[command.id] = revision
                 new_ids.append((command.id, revision))
             self.entries.append(Entry(revision, number, batch.ballot, command.id, command.value))
+        for trim in (action for action in batch.actions if isinstance(action, Trim)):
+            self.first_revision = max(self.first_revision, trim.first_revision)
+            self.first_id_revision = max(self.first_id_revision, trim.first_id_revision)
         # No one asks for the ids of a decree, so replicas do not write them.
         written = () if is_decree(self.name) else tuple(new_ids)
         self.executions.append(Execution(first_revision, len(self.entries) + 1 - first_revision, written))

@@ -39,7 +39,9 @@ def judge(told: list[RecordedRequest], log: Group, machines: Machines) -> Incons
 def histories(told: list[RecordedRequest], log: Group) -> Iterator[tuple[Model[Any], list[Operation]]]:
     """Yield the histories of the log, of decrees and of the key-value store, each with its model."""
     plain = [one for one in told if one.request.verb not in MACHINE_VERBS]
-    yield AppendOnlyLog(), log_history([one for one in plain if not one.request.key], log)
+    # The model knows no id that is used again. The invariants "one log" and "outcomes" check such a log alone.
+    if len(log.revisions) == sum(1 for entry in log.entries if entry.id):
+        yield AppendOnlyLog(), log_history([one for one in plain if not one.request.key], log)
     yield Decree(), [operation for one in plain if one.request.key for operation in decree_history(one)]
     yield KeyValue(), store_history(told)
 

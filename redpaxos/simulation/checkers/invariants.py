@@ -11,7 +11,7 @@
 - durable first: A Prepare, Promise, Accepted, Nack, StoreRegistered or VotesPage says only what its sender has on disk, and omits nothing.
 - synced is on disk: A store that is opened has a prefix of what was written, with everything that was synced.
 - ballots: A proposer uses only its own ballots, and none again after a restart. A node on an old log may repeat ballots of decrees.
-- one log: Revisions have no gaps, an id is executed once, and all replicas execute the same.
+- one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same.
 - one state: After the same slot all replicas have the same digest, and the sessions that follow from the log.
 - releases: The log names a release only when every member has it, and no node speaks or executes as that release before.
 - ephemeral: An ephemeral key exists exactly as long as its session.
@@ -24,9 +24,11 @@
 from collections.abc import Callable, Collection, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.ballot import ZERO, Ballot
+from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.groups import LOG, is_decree
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Deleted, Found, Range, Written, decode_result, encode, result_decoder
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -250,12 +252,12 @@ class Invariants:
         if record.slot >= group.chosen_through:
             return self.fail("agreement", f"{disk.node} learned {shown(record.value)} for {where}, which is not chosen")
         slot = group.slot(record.slot)
-        voters = slot.voters.get((record.ballot, record.value), ())
-        if slot.value != record.value or not self._is_accepted(record.group, record.ballot, voters):
+        voters = slot.voters.get((record.ballot, slot.value), ())
+        if not group.has_value(record.slot, record.value) or not self._is_accepted(record.group, record.ballot, voters):
             seen = f"{shown(record.value)} at {render(record.ballot)}"
             return self.fail("agreement", f"{disk.node} learned {seen} for {where}, chosen is {shown(slot.value)}")
         found = Execution(record.first_revision, record.command_count, record.new_ids)
-        if found != group.executions[record.slot]:
+        if not group.is_execution(record.slot, found):
             return self.fail("one log", f"{disk.node} executed {where} as {found}, expected {group.executions[record.slot]}")
         return None
 
@@ -371,10 +373,12 @@ class Invariants:
         if command_id in self.group(group).revisions:
             self._check_not_done(self.group(group), command_id)
 
-    def check_entry(self, who: str, group: str, entry: Entry) -> None:
-        """Check an entry that a node reports as part of the log."""
+    def check_entry(self, who: str, group: str, entry: Entry, *, answers_id: bool = False) -> None:
+        """Check an entry that a node reports as part of the log. If that `answers_id`, it may be trimmed."""
         known = self.group(group).entries
         right = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None
+        if answers_id and right is not None and right != entry and entry.revision < self.group(group).first_revision:
+            right = replace(right, value=trimmed_value(right.value))
         if right != entry:
             told = f"{who} tells {render(entry)} at revision {entry.revision} of {group}"
             self.fail("outcomes", f"{told}, expected {render(right)}")

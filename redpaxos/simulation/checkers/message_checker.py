@@ -107,7 +107,7 @@ class MessageChecker:
     def _check_chosen_text(self, who: str, payload: bytes) -> None:
         text = _chosen_decoder.decode(payload)
         entry = Entry(text.revision, text.slot, text.ballot, text.id or "", bytes(text.value))
-        self._invariants.check_entry(f"{who} on the JSON channel", text.group, entry)
+        self._invariants.check_entry(f"{who} on the JSON channel", text.group, entry, answers_id=True)
 
     def _check_message(self, envelope: Envelope, group: str, message: WireMessage) -> None:
         match message:
@@ -128,7 +128,7 @@ class MessageChecker:
             case ProbeReply():
                 self._check_chosen_through(envelope, group, message.chosen_through)
             case Outcome() if message.kind is OutcomeKind.DONE:
-                self._invariants.check_entry(envelope.source, group, message.entries[0])
+                self._invariants.check_entry(envelope.source, group, message.entries[0], answers_id=True)
             case LogPage():
                 self._check_page(envelope, group, message)
             case ChosenPage():
@@ -208,7 +208,7 @@ class MessageChecker:
         self._check_chosen_through(envelope, group, end)
         slots = self._invariants.group(group).slots
         for number, (_, value) in found:
-            if number in slots and slots[number].value != value:
+            if number in slots and not self._invariants.group(group).has_value(number, value):
                 self._invariants.fail("agreement", f"{envelope.source} says that {shown(value)} is chosen in {group} slot {number}")
 
     def _check_page(self, envelope: Envelope, group: str, message: LogPage) -> None:

@@ -13,6 +13,7 @@ paxos/client/request.py for commands and paxos/client/session.py for operations.
 
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
+from contextlib import suppress
 from functools import partial
 from random import Random
 from typing import TypeVar
@@ -21,9 +22,10 @@ from msgspec import Struct
 
 from redpaxos.paxos.client.operation import OperationOutcome
 from redpaxos.paxos.client.request import ClientRequest, ProposerId
-from redpaxos.paxos.effects import PROPOSERS, Effects, StartTimer
+from redpaxos.paxos.effects import EVERYONE, PROPOSERS, Effects, StartTimer
 from redpaxos.paxos.groups import LOG, decree_group, members_group
 from redpaxos.paxos.json_channels import PROPOSE
+from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON, ForgetDecrees
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, LogPage, Outcome, OutcomeKind, Query, ReadLog, Submit, WireMessage
@@ -196,7 +198,7 @@ class Lane:
     def _ask(self, request: Request, record: RecordedRequest) -> Wait[OutcomeKind]:
         """Run a proposal or query until it has an outcome or its time is over."""
         context = self._context
-        command = None if request.verb == "query" else Command(request.id, request.value)
+        command = None if request.verb in ("query", "forget") else Command(request.id, request.value)
         if command is not None:
             context.invariants.note_command(group_of(request), command)
         attempts: list[int] = []
@@ -219,6 +221,13 @@ class Lane:
         self._check_pace(len(attempts), self._world.now - began)
         if client_request.outcome is None:
             return OutcomeKind.UNKNOWN if client_request.open_attempts else OutcomeKind.NOT_DONE
+        if client_request.outcome.reason == FORGOTTEN_REASON:
+            # This request may be the one that was decided.
+            return OutcomeKind.UNKNOWN
+        if request.verb == "forget" and client_request.outcome.kind is OutcomeKind.DONE:
+            # Once only, so that some actors miss it.
+            with suppress(TransportError):
+                context.connection.send(EVERYONE, LOG, ForgetDecrees(0, (request.key,)))
         record.entries = client_request.outcome.entries
         return client_request.outcome.kind
 

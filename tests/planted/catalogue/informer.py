@@ -9,8 +9,8 @@ MISTAKES = (
     Mistake(
         "an informer tells what was decided at another's ballot",
         INFORMER,
-        "if message.ballot == self._ballot:",
-        "if message:",
+        "if message.ballot == self._ballot and not",
+        "if not",
         "PMS 2.3: the distinguished learner tells what it has counted",
         UNIT + "test_decisions_at_another_ballot_are_not_sent",
     ),

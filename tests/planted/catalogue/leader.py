@@ -81,7 +81,7 @@ MISTAKES = (
     Mistake(
         "a leader overlooks that another value was chosen where it leads",
         PROPOSER,
-        "(proposed is not None and proposed != message.value)",
+        "(proposed is not None and is_whole and proposed != message.value)",
         "False",
         "a broken invariant stops the node",
         UNIT + "test_a_chosen_value_that_this_leader_did_not_propose_stops_the_node",

@@ -13,7 +13,7 @@ MISTAKES = (
     Mistake(
         "a replica executes an id twice",
         "paxos/replica/replica.py",
-        "if command.id and self._revision_of(command.id):",
+        "if command.id and self._revision_of(command.id) >= self.horizon.first_id_revision:",
         "if False:",
         "a command with an id is executed once",
         SCRIPT + "a_command_through_two_leaders_executes_once]",
@@ -40,8 +40,8 @@ MISTAKES = (
     Mistake(
         "a replica counts repeated commands",
         "paxos/replica/replica.py",
-        "self.next_revision += len(entries)",
-        "self.next_revision += len(batch.actions)",
+        "max(first_revision + count,",
+        "max(first_revision + len(batch.actions),",
         "revisions are 1, 2, 3 …, the same on every node",
         REPLICA + "test_a_command_with_an_id_is_executed_once_however_often_it_is_chosen",
     ),
@@ -92,7 +92,7 @@ MISTAKES = (
     Mistake(
         "a replica starts again at slot 0",
         "paxos/replica/replica.py",
-        "self.next_slot, self.next_revision = store_reader.learned_end(group)",
+        "self.next_slot, self.next_revision = self._end_in(store_reader)",
         "self.next_slot, self.next_revision = 0, 1",
         "PMMC 2: a slot is executed once",
         REPLICA + "test_a_restarted_replica_continues_after_the_last_executed_slot",

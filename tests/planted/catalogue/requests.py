@@ -38,10 +38,8 @@ MISTAKES = (
     Mistake(
         "an intake does not recognise what was executed",
         "paxos/requests/commands.py",
-        """        if command.id and (entry := self._entry(command.id)) is not None:
-            return self._done""",
-        """        if command.id and (entry := self._entry(command.id)) is not None and False:
-            return self._done""",
+        "(command)) is not None:\n            return self._done",
+        "(command)) is not None and False:\n            return self._done",
         "a command executed before is done",
         INTAKE + "test_a_command_executed_before_is_done_and_not_proposed_again",
     ),
@@ -133,8 +131,8 @@ MISTAKES = (
     Mistake(
         "a client takes one refusal for all",
         "paxos/client/request.py",
-        "return NOTHING if self.open_attempts else self._end(message)",
-        "return self._end(message)",
+        "NOTHING if self.open_attempts and message.reason != FORGOTTEN_REASON else ",
+        "",
         "not done is said only when no attempt is open",
         ERRAND + "test_not_done_is_said_only_when_no_attempt_is_open",
     ),

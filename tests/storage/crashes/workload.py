@@ -21,7 +21,20 @@ from redpaxos.actors.storage.base import Storage
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.records import (
+    Horizon,
+    KnownChosen,
+    Learned,
+    PeerStore,
+    Promised,
+    Purged,
+    Record,
+    Removed,
+    RoundUsed,
+    Truncated,
+    Voted,
+)
+from redpaxos.paxos.storage.releases import Releases
 from tests.storage.crashes import planted
 
 NAME = "acceptor.sqlite3"
@@ -100,6 +113,15 @@ def batch(run: Run, seed: int, number: int) -> Batch:
     records += [RoundUsed(group, number), KnownChosen(group, number // 2)] * chance.randint(0, 1)
     records += [Truncated("log", number // 3)] * (number % 8 == 7)
     records += [PeerStore(f"n{number}/log", f"{number:032x}")] * (number % 10 == 0)
+    # The store changes its format in the middle of a run, and is trimmed from then on.
+    records += Releases().turn_to(2) * (number == 32)
+    old = number - 30
+    trimmed = [
+        Horizon("log", number, old + 3, old + 2),
+        Purged("log", old + 1, b"digest"),
+        Removed("log", old, old + 1, old + 2, (f"id {old}",)),
+    ]
+    records += trimmed * (number > 32 and number % 4 == 0)
     return Batch(tuple(records), sync=chance.random() < 0.7)
 
 
@@ -112,7 +134,7 @@ def open_store(directory: Path, run: Run, kind: str) -> SqliteStorage:
 
 def answers(store: Storage) -> bytes:
     """Return a digest of the store's answers."""
-    found: list[Any] = [store.peer_stores()]
+    found: list[Any] = [store.peer_stores(), store.horizon("log")]
     for group in GROUPS:
         found += [store.acceptor_state(group), store.votes(group, 0, END_SLOT, END_SLOT), store.round_used(group)]
     found += [store.learned("log", 0, END_SLOT), store.learned_end("log"), [store.learned_at_revision("log", number) for number in (1, 50)]]

@@ -9,5 +9,6 @@ ephemeral_keys      keys that are deleted when their session ends
 slow_links          links that stay slow
 several_servers     several Redis servers, which fail one by one
 upgrades            nodes of two releases, and upgrades
+forgetting          trimmed logs, ids that expire, forgotten decrees
 real_stores         production stores on real files
 """

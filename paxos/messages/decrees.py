@@ -1,0 +1,60 @@
+"""Messages that list decrees and forget them. Clients send them only to a cluster that runs as release 2 or later."""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from redpaxos.paxos.ballot import Ballot, Digest, Slot
+
+NAME_COUNT = 100
+"""At most so many decrees are listed or forgotten by one message, because votes wait meanwhile."""
+
+FORGOTTEN_REASON = "the decree was decided, and then forgotten on purpose; its name is never decided again"
+
+DecreeName = Annotated[str, Meta(max_length=249)]
+
+
+class ListDecrees(Struct, frozen=True, array_like=True, tag=62, gc=False):
+    """The client asks the acceptors for the decrees whose names begin with `prefix` and come after `after`."""
+
+    number: Slot
+    prefix: DecreeName
+    after: DecreeName
+
+
+class ListedDecree(Struct, frozen=True, array_like=True, gc=False):
+    """An acceptor's vote for a decree. The ballot is ZERO if it has none, and FORGOTTEN if the decree is.
+
+    The digest is 0 unless the acceptor has cast the vote itself.
+    """
+
+    name: DecreeName
+    ballot: Ballot
+    digest: Digest
+
+
+class DecreesPage(Struct, frozen=True, array_like=True, tag=63, gc=False):
+    """The acceptor lists decrees in order; a full page may have a next one. `quorum_count` of these `members` know every decided decree."""
+
+    number: Slot
+    decrees: tuple[ListedDecree, ...]
+    quorum_count: Slot
+    members: Annotated[str, Meta(max_length=16)]
+
+
+class ForgetDecrees(Struct, frozen=True, array_like=True, tag=64, gc=False):
+    """The client asks every actor to forget the values of these decrees, which are decided."""
+
+    number: Slot
+    names: Annotated[tuple[DecreeName, ...], Meta(max_length=NAME_COUNT)]
+
+
+class DecreesForgotten(Struct, frozen=True, array_like=True, tag=65, gc=False):
+    """The actor of this kind has it on disk that the decrees are forgotten."""
+
+    number: Slot
+    kind: Annotated[str, Meta(max_length=16)]
+
+
+DecreesMessage = ListDecrees | DecreesPage | ForgetDecrees | DecreesForgotten
+"""Every message about several decrees."""

@@ -1,0 +1,117 @@
+"""Decide, on the leader, which proposed values the log forgets: when a client asks, and as the settings say.
+
+The decision is the action `Trim` in the log, so all replicas forget the same from the same slot on. Entries lose their values first, and
+their ids later: until then a command with such an id is not executed again. Ages are counted by the log's clock, which stands still
+without a leader. paxos/replica/purge.py frees the room; docs/adr/0019 has the argument.
+"""
+
+from bisect import bisect_left
+from collections import deque
+from typing import assert_never, get_args
+
+from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.batch import decode_batch, entries_of
+from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, sending, sending_local
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Expired, Propose
+from redpaxos.paxos.messages.log import LogStart, TrimLog
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.values import TRIM_RELEASE, Trim
+
+RetentionMessage = TrimLog | Elected | Deposed | Expired
+
+_DAY_MILLISECONDS = 24 * 60 * 60 * 1000
+_CHECK_HEARTBEATS = 10
+# With `kept_entry_bytes`, the leader measures this much of the log with each heartbeat, and remembers the sizes of so many stretches.
+_MEASURED_BYTES = 512 * 1024
+_STRETCH_COUNT = 1000
+
+
+class Retention:
+    """Proposes trims while this node leads."""
+
+    handles = get_args(RetentionMessage)
+
+    def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica, proposer: Proposer) -> None:
+        self._settings = context.settings
+        self._store_reader = store_reader
+        self._replica = replica
+        self._proposer = proposer
+        # The leader acts when every slot below is executed; END_SLOT while this node does not lead.
+        self._ready_slot = END_SLOT
+        # The last trim that was proposed in this term.
+        self._proposed = Trim(1, 1)
+        self._heartbeat_count = 0
+        # Consecutive stretches of entries up to `_measured_end`: the first revision of each, and the bytes of its values.
+        self._stretches: deque[tuple[int, int]] = deque()
+        self._measured_end = self._measured_bytes = 0
+
+    def handle(self, source: str, message: RetentionMessage) -> Effects:
+        """Answer a client, or look at the settings with a heartbeat."""
+        is_ready = self._replica.next_slot >= self._ready_slot and self._replica.executor.release >= TRIM_RELEASE
+        match message:
+            case Elected() | Deposed():
+                self._ready_slot, self._proposed = message.free_slot if isinstance(message, Elected) else END_SLOT, Trim(1, 1)
+                return NOTHING
+            case TrimLog():
+                return self._asked(source, message) if is_ready else NOTHING
+            case Expired():
+                return self._heartbeat() if is_ready and message.timer == HEARTBEAT else NOTHING
+            case _:
+                assert_never(message)
+
+    def _asked(self, source: str, message: TrimLog) -> Effects:
+        """Propose what the client asks, if it is possible, and say where the log begins so far. The client asks until that changes."""
+        end = self._replica.next_revision
+        answer = sending(source, LogStart(message.number, self._replica.horizon.first_revision, end))
+        if message.is_beginning:
+            return answer + self._propose(Trim(message.before, message.before)) if end == 1 else answer
+        return answer + self._propose(Trim(message.before, 1)) if message.before <= end else answer
+
+    def _heartbeat(self) -> Effects:
+        settings, horizon, end = self._settings, self._replica.horizon, self._replica.next_revision
+        first = self._first_by_bytes() if settings.kept_entry_bytes else 1
+        self._heartbeat_count += 1
+        if self._heartbeat_count % _CHECK_HEARTBEATS:
+            return NOTHING
+        first = max(first, horizon.first_revision, end - settings.kept_entry_count if settings.kept_entry_count else 1)
+        first = self._first_younger(first, end, settings.kept_entry_days)
+        return self._propose(Trim(first, self._first_younger(horizon.first_id_revision, first, settings.kept_id_days)))
+
+    def _propose(self, trim: Trim) -> Effects:
+        horizon = self._replica.horizon
+        if trim == self._proposed or (
+            trim.first_revision <= horizon.first_revision and trim.first_id_revision <= horizon.first_id_revision
+        ):
+            return NOTHING
+        self._proposed = trim
+        return sending_local(Propose((trim,)))
+
+    def _first_younger(self, first: int, end: int, days: float) -> int:
+        """Return the first of these revisions that was proposed less than `days` ago, or `end`. With 0 days every entry is young."""
+        oldest = self._proposer.advance_clock() - days * _DAY_MILLISECONDS
+
+        def is_young(revision: int) -> bool:
+            # The entries of this cycle are not in the store yet.
+            slot = self._store_reader.learned_at_revision(LOG, revision)
+            return slot is None or revision >= slot.first_revision + slot.command_count or decode_batch(slot.value).timestamp > oldest
+
+        return first if not days or first == end or is_young(first) else first + bisect_left(range(first, end), True, key=is_young)
+
+    def _first_by_bytes(self) -> int:
+        """Measure the next entries. Return the last revision from which on the measured values have `kept_entry_bytes`, or else 1."""
+        limit, stretches = self._settings.kept_entry_bytes, self._stretches
+        begin = max(self._measured_end, self._replica.horizon.first_revision)
+        at = self._store_reader.learned_at_revision(LOG, begin) if begin < self._replica.next_revision else None
+        page = self._store_reader.learned(LOG, at.slot, _MEASURED_BYTES) if at is not None else []
+        for entry in (entry for slot in page if slot.command_count for entry in entries_of(slot, self._store_reader)):
+            if entry.revision >= begin:
+                first, size = stretches.pop() if stretches and stretches[-1][1] < limit / _STRETCH_COUNT else (entry.revision, 0)
+                stretches.append((first, size + len(entry.value)))
+                self._measured_end, self._measured_bytes = entry.revision + 1, self._measured_bytes + len(entry.value)
+        while stretches and self._measured_bytes - stretches[0][1] >= limit:
+            self._measured_bytes -= stretches.popleft()[1]
+        return stretches[0][0] if stretches else 1

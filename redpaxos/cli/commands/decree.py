@@ -1,0 +1,46 @@
+"""`redpaxos decree`: list decrees, and forget their values."""
+
+import click
+
+from redpaxos.cli.options import Cluster, Text, output_option, timeout_option, with_cluster
+from redpaxos.cli.output import print_json, printable
+
+
+@click.group()
+def decree() -> None:
+    """List decrees, and forget them. `redpaxos decide` makes and reads one."""
+
+
+@decree.command("list")
+@click.argument("prefix", type=Text(), default="")
+@click.option("--forgotten", is_flag=True, help="List the names that are forgotten instead.")
+@with_cluster
+@timeout_option(10.0)
+@output_option
+def list_names(*, prefix: str, forgotten: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Print the names of the decided decrees that begin with PREFIX, in order."""
+    with cluster.connect() as client:
+        for name in client.decrees(prefix, forgotten=forgotten, timeout=timeout):
+            if as_json:
+                print_json({"name": name, "forgotten": forgotten})
+            else:
+                click.echo(printable(name))
+
+
+@decree.command()
+@click.argument("name", type=Text())
+@click.option("--prefix", is_flag=True, help="Forget every decided decree whose name begins with NAME.")
+@with_cluster
+@timeout_option(10.0)
+@output_option
+def forget(*, name: str, prefix: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Forget the value of a decree, on every node and for good.
+
+    Its name is never decided again, and `decide` says so with exit code 3. Every member has to be up. After exit code 5, run this again.
+    """
+    with cluster.connect() as client:
+        count = client.forget(name, prefix=prefix, timeout=timeout)
+    if as_json:
+        print_json({"forgotten": count})
+    else:
+        click.echo(f"forgot {count} decree{'' if count == 1 else 's'}")

@@ -1,0 +1,50 @@
+"""Check the values, ids and names that users propose."""
+
+import json
+import reprlib
+import secrets
+from collections.abc import Callable
+from typing import Any
+
+from msgspec import Raw
+
+from redpaxos.errors import RejectedError
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.json_channels import check_id, check_json
+from redpaxos.paxos.messages.codec import FRAME_BYTES
+
+_VALUE_BYTES = FRAME_BYTES // 2
+
+
+def to_json(value: Any) -> bytes:
+    """Return a value as JSON text; a msgspec.Raw is such a text already. Raises RejectedError if that is impossible."""
+    try:
+        if isinstance(value, Raw):
+            text = bytes(value)
+        else:
+            text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+        check_json(text)
+    except MalformedError as error:
+        raise RejectedError(str(error)) from error
+    except (TypeError, ValueError, RecursionError, UnicodeEncodeError) as error:
+        raise RejectedError(f"the value is not JSON: {error}") from error
+    if len(text) > _VALUE_BYTES:
+        raise RejectedError(f"the value has {len(text)} bytes, at most {_VALUE_BYTES} can be sent")
+    return text
+
+
+def checked_id(chosen: str | None) -> str:
+    """Return the caller's id, or a random one. An empty id is refused, because it would not make a repeated request execute once."""
+    if chosen is not None and not isinstance(chosen, str):
+        raise RejectedError(f"an id is text, found {reprlib.repr(chosen)}")
+    if chosen == "":
+        raise RejectedError("the id is empty: leave it out, or choose one")
+    return secrets.token_hex(16) if chosen is None else checked(check_id, chosen)
+
+
+def checked(check: Callable[[str], str], text: str) -> str:
+    """Return what the check makes of the text. Raises RejectedError if the check refuses it."""
+    try:
+        return check(text)
+    except MalformedError as error:
+        raise RejectedError(str(error)) from error

@@ -1,0 +1,125 @@
+"""A client's requests that let data go: trim the log, and list and forget decrees."""
+
+import secrets
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any
+
+from redpaxos.errors import ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
+from redpaxos.paxos.ballot import END_SLOT, FORGOTTEN, ZERO
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.decrees import NAME_COUNT, DecreesForgotten, DecreesPage, ForgetDecrees, ListDecrees, ListedDecree
+from redpaxos.paxos.messages.log import LogStart, TrimLog
+from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.paxos.values import TRIM_RELEASE
+from redpaxos.rpc.connection import PAUSE_SECONDS, Connection, page_key
+from redpaxos.rpc.futures import checked_seconds
+from redpaxos.rpc.queries import find_proposer
+from redpaxos.transport.base import TransportError
+
+_ATTEMPT_SECONDS = 1.0
+
+
+def trim_log(connection: Connection, before: int, timeout: float, *, is_beginning: bool = False) -> int:
+    """Have the log begin at this revision, and return where it begins. With `is_beginning` it has to be empty."""
+    if type(before) is not int or not 1 <= before < END_SLOT // 2:
+        raise RejectedError(f"a revision is a whole number from 1 on, found {before!r}")
+    deadline = _deadline(connection, "trimming the log", timeout)
+    sent_count = 0
+    # NotDoneError says that the client was closed.
+    with suppress(NotDoneError):
+        while time.monotonic() < deadline:
+            if (leader := find_proposer(connection, deadline, leading=True)) is None:
+                continue
+            sent_count += 1
+            request = TrimLog(secrets.randbits(60), before, is_beginning)
+            _, start = next(_answers(connection, leader.node, request, min(deadline, time.monotonic() + _ATTEMPT_SECONDS)), ("", None))
+            if isinstance(start, LogStart):
+                if start.first_revision >= before:
+                    return start.first_revision
+                if sent_count == 1 and (start.end_revision > 1 if is_beginning else before > start.end_revision):
+                    raise RejectedError(f"the log cannot begin at revision {before}: its next entry will have {start.end_revision}")
+                connection.pause(PAUSE_SECONDS)
+    if sent_count:
+        raise OutcomeUnknownError(f"no answer within {timeout} s: the log may be trimmed, now or later; ask again", "")
+    raise NotDoneError(f"no leader answered within {timeout} s: {connection.why_silent('is a quorum running')}")
+
+
+def list_decrees(connection: Connection, prefix: str, find: Callable[[str], object], timeout: float) -> Iterator[tuple[str, bool]]:
+    """Yield each decided name in order, and whether it is forgotten. `find` asks for a decree on which the acceptors differ."""
+    after: str | None = ""
+    while after is not None:
+        pages = _pages(connection, ListDecrees(secrets.randbits(60), prefix, after), timeout)
+        # Beyond the end of a full page, too few acceptors have answered.
+        after = min((page.decrees[-1].name for page in pages if len(page.decrees) == NAME_COUNT), default=None)
+        votes: dict[str, list[ListedDecree]] = {}
+        for vote in (vote for page in pages for vote in page.decrees if vote.ballot != ZERO and (after is None or vote.name <= after)):
+            votes.setdefault(vote.name, []).append(vote)
+        for name, found in sorted(votes.items()):
+            is_forgotten = any(vote.ballot == FORGOTTEN for vote in found)
+            try:
+                if not is_forgotten and not (found[0].digest and found == found[:1] * len(pages)):
+                    find(name)
+            except UndecidedError:
+                continue
+            except ForgottenError:
+                is_forgotten = True
+            yield name, is_forgotten
+
+
+def forget_decrees(connection: Connection, names: Sequence[str], reports: list[dict[str, Any]], timeout: float) -> None:
+    """Have every actor that sent one of the reports forget these decrees. All members have to be among them."""
+    _deadline(connection, "forgetting a decree", timeout)
+    actors = {(report["node"], kind) for report in reports for kind in report["actors"]}
+    voters = {report["node"] for report in reports if report.get("admitted")}
+    if not voters or (absent := {member for report in reports for member in report["members"]} - voters):
+        raise NotDoneError(
+            f"every member has to be up to forget a decree, or it keeps the value; missing: {_shown(absent) if voters else 'all'}"
+        )
+    for begin in range(0, len(names), NAME_COUNT):
+        request, silent = ForgetDecrees(secrets.randbits(60), tuple(names[begin : begin + NAME_COUNT])), set(actors)
+        with suppress(NotDoneError):
+            for node, answer in _answers(connection, EVERYONE, request, time.monotonic() + timeout):
+                if isinstance(answer, DecreesForgotten):
+                    silent.discard((node, answer.kind))
+                if not silent:
+                    break
+        if silent:
+            nodes = _shown({node for node, _ in silent})
+            raise OutcomeUnknownError(f"no answer from {nodes} within {timeout} s: some nodes may have forgotten the value; ask again", "")
+
+
+def _shown(nodes: set[str]) -> str:
+    return ", ".join(sorted(nodes))
+
+
+def _pages(connection: Connection, request: ListDecrees, timeout: float) -> list[DecreesPage]:
+    """Return the pages of a quorum of acceptors that count the same members."""
+    by_members: dict[str, dict[str, DecreesPage]] = {}
+    for node, page in _answers(connection, ACCEPTORS, request, _deadline(connection, "listing decrees", timeout)):
+        if isinstance(page, DecreesPage):
+            pages = by_members.setdefault(page.members, {})
+            pages[node] = page
+            if len(pages) >= page.quorum_count:
+                return list(pages.values())
+    raise NotDoneError(f"no quorum of acceptors answered within {timeout} s: {connection.why_silent('is one running')}")
+
+
+def _deadline(connection: Connection, what: str, timeout: float) -> float:
+    """Return when the time is over, as soon as the cluster's release can do this."""
+    deadline = time.monotonic() + checked_seconds("timeout", timeout)
+    connection.require_release(TRIM_RELEASE, what, timeout)
+    return deadline
+
+
+def _answers(
+    connection: Connection, target: str, request: TrimLog | ListDecrees | ForgetDecrees, deadline: float
+) -> Iterator[tuple[str, WireMessage]]:
+    """Send a request again and again until the deadline, and yield the answers."""
+    with connection.listening(page_key(LOG, request.number)) as answers:
+        while time.monotonic() < deadline:
+            with suppress(TransportError):
+                connection.send(target, LOG, request)
+            yield from answers.until(min(deadline, time.monotonic() + _ATTEMPT_SECONDS))

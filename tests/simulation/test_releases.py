@@ -1,0 +1,36 @@
+"""Simulated clusters are upgraded, stay mixed, trim their logs and forget decrees."""
+
+from random import Random
+
+from redpaxos.simulation.runs.simulation import run
+from redpaxos.simulation.scenarios.swarm import draw_any
+from redpaxos.simulation.scenarios.targeted.forgetting import forgetting
+from redpaxos.simulation.scenarios.targeted.upgrades import upgrading
+from tests.planted.catalogue.all import BY_NAME
+from tests.planted.planting import planted
+from tests.simulation.truncated_logs import truncated
+
+
+def upgrades(count):
+    return (run(plan=upgrading(draw_any(Random(seed), seed), Random(seed))) for seed in range(count))
+
+
+def test_some_upgrades_end_and_some_stay_half_finished():
+    results = list(upgrades(12))
+    assert [result.report() for result in results if result.violation] == []
+    assert {result.log.reference.release for result in results} == {1, 2}
+
+
+def test_a_cluster_that_turns_before_every_member_can_is_found():
+    with planted(BY_NAME["a node offers a release that it lacks"]):
+        assert any(result.violation and result.violation.invariant == "releases" for result in upgrades(60))
+
+
+def test_nodes_that_missed_trimmed_entries_come_to_the_same_log():
+    """Runs clusters until one has a node that needs the state of another while ids expire."""
+    for seed in range(40):
+        result = run(plan=forgetting(truncated(seed), Random(seed)))
+        assert result.violation is None, result.report()
+        if result.log.first_id_revision > 1 and result.fired["state lacked"]:
+            return
+    raise AssertionError("no run came so far")

@@ -1,0 +1,168 @@
+"""Trimming: the leader decides, replicas forget the same, and a replica that is behind comes to the same revisions and ids."""
+
+import pytest
+
+from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
+from redpaxos.paxos.ballot import END_SLOT, ZERO
+from redpaxos.paxos.batch import encode_batch, trimmed_value
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Expired, Propose, StartCampaign, StepDown
+from redpaxos.paxos.messages.log import LogStart, TrimLog
+from redpaxos.paxos.messages.wire import Accept, Accepted, AskChosen, ChosenPage, Decided, Echo, Outcome, Promise, ReadLog, Submit, Vote
+from redpaxos.paxos.replica.purge import PURGE
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.records import Truncated
+from redpaxos.paxos.values import Command, Trim, Upgrade
+from tests.unit.node_context import FIRST, context, empty_store, end_cycle, started
+
+DAY = 24 * 60 * 60 * 1000
+
+
+def command(name):
+    return Command(name, b'"secret %b"' % name.encode())
+
+
+class Node:
+    """The log's roles on a store. Two acceptors vote for whatever they propose."""
+
+    def __init__(self, assemble=assemble_learner, name="a1", **settings):
+        self.store, self.context, self.assemble = empty_store(), context(name, settings=Settings(**settings)), assemble
+        self.restart()
+
+    def restart(self):
+        self.roles = self.assemble(self.context, LOG, self.store)
+        self.replica = self.roles.role(Replica)
+        self.hear(Begin())
+
+    def hear(self, message, source="p1"):
+        """Return all messages that follow from this one, after the purge."""
+        effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
+        said = [send.message for send in effects.send]
+        for accept in [one for one in said if isinstance(one, Accept)]:
+            for acceptor in ("a1", "a2"):
+                said += self.hear(Accepted(FIRST, accept.slot, accept.slot), acceptor)
+        return said + self.hear(Expired(PURGE)) if PURGE in started(effects) else said
+
+    def propose(self, *commands):
+        return [one.entries[0] for one in self.hear(Submit(commands, 1, 1), "c") if isinstance(one, Outcome)]
+
+    def wait(self, days=0):
+        self.context.time.milliseconds += int(days * DAY)
+        for _ in range(10):
+            self.hear(Expired(HEARTBEAT))
+            for acceptor in ("a1", "a2"):
+                self.hear(Echo(FIRST), acceptor)
+
+    def read(self, revision):
+        (page,) = self.hear(ReadLog(7, revision), "c")
+        return page if isinstance(page, LogStart) else [(entry.revision, entry.id) for entry in page.entries]
+
+    def stored(self):
+        return b"".join(slot.value for slot in self.store.learned(LOG, 0, 1 << 20))
+
+    def learn_from(self, other):
+        self.hear(other.hear(AskChosen(self.replica.next_slot), "a1")[0])
+
+
+def leading(*batches, **settings):
+    """Return a leader that has one slot for each of these texts, with a command for each letter."""
+    node = Node(assemble_proposer, "p1", **settings)
+    node.hear(StartCampaign(ZERO))
+    for acceptor in ("a1", "a2"):
+        node.hear(Promise(FIRST, 0, END_SLOT, ()), acceptor)
+    assert node.hear(TrimLog(7, 1, False), "c") == [], "a cluster of release 1 does not trim"
+    node.hear(Propose((Upgrade(2),)))
+    for names in batches:
+        node.hear(Propose(tuple(map(command, names))))
+    return node
+
+
+def test_trimmed_values_leave_the_store_and_a_late_reader_is_told_where_the_log_begins():
+    leader = leading("a", "bc", "d")
+    assert LogStart(7, 1, 5) in leader.hear(TrimLog(7, 3, False), "c")
+    assert leader.hear(TrimLog(7, 3, False), "c") == [LogStart(7, 3, 5)]
+    for _ in range(2):
+        assert (leader.read(2), leader.read(3)) == (LogStart(7, 3, 5), [(3, "c"), (4, "d")])
+        assert [command(name).value in leader.stored() for name in "abcd"] == [False, False, True, True]
+        leader.restart()
+
+
+def test_nothing_is_trimmed_beyond_the_end_or_by_a_node_that_does_not_lead():
+    leader = leading("a")
+    assert leader.hear(TrimLog(7, 3, False), "c") == leader.hear(TrimLog(7, 2, True), "c") == [LogStart(7, 1, 2)]
+    leader.hear(Propose((Trim(9, 9),)))
+    leader.hear(StepDown())
+    assert leader.hear(TrimLog(7, 2, False), "c") == []
+    assert leader.read(1) == [(1, "a")]
+
+
+def test_an_empty_log_can_begin_later():
+    leader = leading()
+    leader.hear(TrimLog(7, 500, True), "c")
+    assert assemble_learner(leader.context, LOG, leader.store).role(Replica).next_revision == 500
+    assert leader.propose(command("a"))[0].revision == 500
+
+
+def test_the_id_of_a_trimmed_entry_is_used_until_it_expires():
+    leader = leading("a", "b", kept_id_days=2)
+    leader.hear(TrimLog(7, 2, False), "c")
+    leader.wait(1.5)
+    again, other = leader.propose(command("a"), Command("a", b"0"))
+    assert (again.revision, again.value, other.revision, other.value) == (1, command("a").value, 1, trimmed_value(again.value))
+    leader.wait(1)
+    assert [leader.propose(command(name))[0].revision for name in "aab"] == [3, 3, 2]
+
+
+@pytest.mark.parametrize("setting", [{"kept_entry_count": 2}, {"kept_entry_bytes": 20}, {"kept_entry_days": 1}], ids=str)
+def test_a_setting_keeps_the_latest_entries(setting):
+    leader = leading("ab", "c", **setting)
+    leader.hear(TrimLog(7, 2, False), "c")
+    leader.wait(0.7)
+    leader.propose(command("d"), command("e"))
+    leader.wait(0.7)
+    assert leader.read(1) == LogStart(7, 4, 6)
+    end_slot = leader.replica.next_slot
+    leader.wait()
+    assert leader.replica.next_slot == end_slot
+
+
+def test_a_replica_that_is_behind_executes_purged_slots_and_shows_no_digest():
+    leader, late = leading("a", "bab", "cd", page_bytes=1), Node()
+    leader.hear(TrimLog(7, 4, False), "c")
+    for _ in range(4):
+        late.learn_from(leader)
+    assert (late.read(3), late.read(4)) == (LogStart(7, 4, 5), [(4, "d")])
+    assert [late.store.revision_of(LOG, name) for name in "abcd"] == [1, 2, 3, 4]
+
+
+def test_a_leader_that_is_behind_neither_doubts_nor_spreads_a_purged_slot():
+    ahead, late = leading("a"), Node(assemble_proposer, "p1")
+    votes = tuple(Vote(slot.slot, ZERO, slot.value) for slot in ahead.store.learned(LOG, 0, 1000))
+    ahead.hear(TrimLog(7, 2, False), "c")
+    late.hear(StartCampaign(ZERO))
+    for acceptor in ("a1", "a2"):
+        late.roles.handle(acceptor, Promise(FIRST, 0, END_SLOT, votes))
+    (page,) = ahead.hear(AskChosen(0), "p1")
+    said = late.hear(ChosenPage(0, page.values[:2], 2, (), page.numberings[:2], page.horizon), "a1")
+    assert [one.slot for one in said if isinstance(one, Decided)] == [0]
+
+
+def test_a_replica_that_skips_expired_ids_takes_the_revisions_from_the_others():
+    leader, late = leading("a", "b", "ac", "ad", page_bytes=1), Node()
+    repeating = Decided(FIRST, 4, leader.store.learned(LOG, 4, 1)[0].value)
+    leader.store.write([Truncated(LOG, 3)], sync=True)
+    leader.hear(Propose((Trim(3, 2),)))
+    assert [leader.store.revision_of(LOG, name) for name in "ab"] == [None, 2]
+    late.learn_from(leader)
+    late.restart()
+    assert late.replica.is_without_state
+    for _ in range(2):
+        late.learn_from(leader)
+    late.hear(repeating)
+    late.hear(ChosenPage(4, ((FIRST, repeating.value),), 5))
+    assert late.replica.next_slot == 4, "it cannot know that the slot repeats an id"
+    for _ in range(2):
+        late.learn_from(leader)
+    late.hear(Decided(FIRST, 6, encode_batch(FIRST, (command("b"), command("a")))))
+    assert late.read(3) == [(3, "c"), (4, "d"), (5, "a")]
