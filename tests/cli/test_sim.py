@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from redpaxos.paxos.consensus.learner import Learner
 from tests.cli.conftest import Redpaxos
+from tests.planted.catalogue.all import BY_NAME
+from tests.planted.planting import planted
 
 
 @pytest.fixture
-def credulous_learners(monkeypatch: pytest.MonkeyPatch) -> None:
+def credulous_learners():
     """Make learners accept the vote of a single acceptor."""
-    monkeypatch.setattr(
-        Learner, "_winner", lambda learner, tally: max((ballot for ballot in tally.voters if ballot in tally.values), default=None)
-    )
+    with planted(BY_NAME["a learner believes one acceptor"]):
+        yield
 
 
 def test_a_run_of_many_seeds_prints_the_faults_and_violations(redpaxos: Redpaxos) -> None:
