@@ -49,15 +49,15 @@ def test_a_seed_that_does_not_fail_cannot_be_shrunk(redpaxos: Redpaxos) -> None:
 
 @pytest.mark.usefixtures("credulous_learners")
 def test_a_violation_is_printed_with_its_seed_and_is_exit_code_3(redpaxos: Redpaxos) -> None:
-    result = redpaxos("sim", "run", "--seed", "0", "--runs", "3")
+    result = redpaxos("sim", "run", "--seed", "2", "--runs", "3")
     assert result.exit_code == 3, result.output
-    assert "seed 0: " in result.output
+    assert "seed 2: " in result.output
 
 
 @pytest.mark.usefixtures("credulous_learners")
 def test_a_failing_seed_shrinks_to_a_ladder_that_can_be_replayed(redpaxos: Redpaxos, tmp_path: Path) -> None:
     plan, page = str(tmp_path / "plan.json"), tmp_path / "page.html"
-    result = redpaxos("sim", "shrink", "--seed", "0", "--budget", "30", "--save", plan, "--page", str(page))
+    result = redpaxos("sim", "shrink", "--seed", "2", "--budget", "30", "--save", plan, "--page", str(page))
     assert result.exit_code == 3, result.output
     assert "Accept " in result.output
     assert page.read_text().startswith("<!doctype html>")

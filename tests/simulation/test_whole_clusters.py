@@ -10,7 +10,7 @@ import pytest
 from msgspec import json
 
 from redpaxos.paxos.quorum import majority
-from redpaxos.simulation.runs.campaign import SEEDS_PER_PART, Campaign, Summary, core_count, run_in_parallel
+from redpaxos.simulation.runs.campaign import SEEDS_PER_PART, Campaign, Summary, core_count
 from redpaxos.simulation.runs.rounds import draw_rounds
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import CONSEQUENCES, FAULTS
@@ -75,17 +75,6 @@ def test_the_same_seed_gives_the_same_trace_again_in_one_process() -> None:
     assert [fingerprint(seed) for seed in (1, 2, 3)] == [fingerprint(seed) for seed in (1, 2, 3)]
 
 
-def test_many_processes_find_the_same_as_one() -> None:
-    alone, together = [sum_of(jobs) for jobs in (1, 2)]
-    assert alone == together
-
-
-def sum_of(jobs: int) -> tuple[int, int, int]:
-    """Return the sums of 20 runs in this many processes."""
-    parts = list(run_in_parallel(range(20), jobs))
-    return sum(part.run_count for part in parts), sum(part.step_count for part in parts), sum(part.chosen_count for part in parts)
-
-
 def test_a_plan_can_be_written_and_read() -> None:
     for plan in (draw(12), draw_rounds(12)):
         assert run(plan=json.decode(json.encode(plan), type=Plan)).step_count == run(plan=plan).step_count
@@ -134,9 +123,10 @@ def test_a_healthy_cluster_answers_at_once_with_one_order() -> None:
     assert result.recovery_seconds < 0.5
 
 
-def test_a_stopped_campaign_continues_where_it_was(tmp_path: Path) -> None:
+def test_a_stopped_campaign_in_one_process_finds_the_same_as_a_whole_one_in_two(tmp_path: Path) -> None:
+    """Forty clusters are simulated."""
     whole, halted = Campaign(0, 20), Campaign(0, 20)
-    for _ in whole.go_on(1):
+    for _ in whole.go_on(2):
         pass
     next(halted.go_on(1))
     halted.save(tmp_path / "runs.json")
