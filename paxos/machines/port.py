@@ -86,6 +86,19 @@ class UpgradableMachine(Machine, Protocol):
         ...
 
 
+@runtime_checkable
+class LeftoverMachine(Machine, Protocol):
+    """A machine that frees removed state later, in slices. Leftovers must not show in any result, answer, digest or snapshot."""
+
+    def leftover_count(self) -> int:
+        """Return how many leftovers there are. The replica takes no snapshot while there are many."""
+        ...
+
+    def free_leftovers(self, count: int) -> None:
+        """Free at most `count` leftovers."""
+        ...
+
+
 Waiter = Callable[[], bytes]
 """Answers a question that waits, or returns b"" while there is no answer."""
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.errors import ConfigurationError, MachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
-from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine, batch_executor
+from redpaxos.paxos.machines.port import LeftoverMachine, Machine, SessionMachine, UpgradableMachine, batch_executor
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_COUNT, SESSION_COUNT, Session, Sessions, refused
 from redpaxos.paxos.storage.releases import RELEASE
@@ -124,6 +124,7 @@ class Executor:
         # still match.
         self._initial_digests = {name: machine.digest() for name, machine in machines.items()}
         self._session_machines = {name: machine for name, machine in machines.items() if isinstance(machine, SessionMachine)}
+        self.leftover_machines = [machine for machine in machines.values() if isinstance(machine, LeftoverMachine)]
         self.sessions = Sessions(self._session_ended)
         # The highest ballot that proposed any batch so far. A batch of a lower ballot is from a deposed leader that did not know it: its
         # clock went on, but clients renewed their sessions at the new leader.

@@ -42,6 +42,12 @@ from redpaxos.paxos.values import SLOW_VALUE_BYTES, Batch, Command, Entry, Trim
 ReplicaMessage = Begin | Chosen | SlotsSkipped | Expired | Stopping | Trimmed | Forget
 
 SAVE = "save"
+FREE = "free leftovers"
+# A slice of leftovers takes a few milliseconds. The pause lets the acceptor's thread run.
+_SLICE_COUNT = 2000
+_SLICE_PAUSE_SECONDS = 0.005
+# A snapshot frees all leftovers at once, so none begins while there are more than this.
+_SNAPSHOT_LEFTOVER_COUNT = 20_000
 _REPLAY_BYTES = 1024 * 1024
 _SLOT_BYTES = 64
 _POSITION_COUNT = 32
@@ -87,6 +93,8 @@ class Replica:
         self._snapshot_writer: SnapshotWriter | None = None
         # The snapshot's last part was returned in this cycle, and is written at the end of it.
         self._has_just_saved = False
+        # Whether the timer for the next slice of leftovers runs.
+        self._is_freeing = False
         # The slot of the snapshot that this replica started from.
         self._restored_slot = 0
         # Whether the replica kept its state in memory while the node restarted in its process.
@@ -101,7 +109,7 @@ class Replica:
             self._resume()
 
     def handle(self, source: str, message: ReplicaMessage) -> Effects:
-        """Execute the next slot, or defer it if it takes long; or save the next part of a snapshot."""
+        """Execute the next slot, or defer it if it takes long; or save the next part of a snapshot, or free leftovers."""
         match message:
             case Chosen():
                 if not self.backlog and (len(message.value) <= SLOW_VALUE_BYTES or not self.executor.machines):
@@ -112,7 +120,7 @@ class Replica:
             case SlotsSkipped():
                 return self._skip_truncated(message)
             case Expired():
-                return self._save_more() if message.timer == SAVE else NOTHING
+                return self._save_more() if message.timer == SAVE else self._free_slice() if message.timer == FREE else NOTHING
             case Trimmed():
                 return self._raise_horizon(message.horizon)
             case Forget():
@@ -121,7 +129,7 @@ class Replica:
                 return self._save_more() if self._snapshot_writer is not None or not self._unsaved_bytes else self.begin_saving()
             case Begin():
                 is_news = (self.saved_slot or self.problem) and not self.is_without_state and not self._is_reused
-                return sending_local(ReplicaStarted(self.saved_slot, self.problem)) if is_news else NOTHING
+                return (sending_local(ReplicaStarted(self.saved_slot, self.problem)) if is_news else NOTHING) + self._free_later()
             case _:
                 assert_never(message)
 
@@ -174,6 +182,7 @@ class Replica:
             effects += sending_local(Upgraded(self.executor.release, message.slot))
         if not self.executor.machines:
             return effects
+        effects += self._free_later()
         self._count_executed(self.next_slot, message.value)
         return effects if self._unsaved_bytes < max(self._settings.snapshot_bytes, self.saved_bytes) else effects + self.begin_saving()
 
@@ -211,6 +220,20 @@ class Replica:
                 self._unwritten[command.id] = revision
         return tuple(entries)
 
+    def _free_later(self) -> Effects:
+        """Start the timer for the next slice of leftovers, if there are any and it does not run."""
+        for machine in self.executor.leftover_machines:
+            if machine.leftover_count() and not self._is_freeing:
+                self._is_freeing = True
+                return Effects(timers=(StartTimer(FREE, _SLICE_PAUSE_SECONDS),))
+        return NOTHING
+
+    def _free_slice(self) -> Effects:
+        self._is_freeing = False
+        for machine in self.executor.leftover_machines:
+            machine.free_leftovers(_SLICE_COUNT)
+        return self._free_later()
+
     # ---- snapshots ---------------------------------------------------------------------------------------------------------------
 
     def _count_executed(self, end_slot: int, value: bytes) -> None:
@@ -226,11 +249,13 @@ class Replica:
         return self._was_copied and not self.executor.is_confirmed
 
     def begin_saving(self) -> Effects:
-        """Start to save a snapshot, unless one is being saved or synced.
+        """Start to save a snapshot, unless one is being saved or synced, or a machine has many leftovers.
 
         A snapshot that failed its test does not prevent the next one: there may only have been too little memory for the test.
         """
         if self._snapshot_writer is not None or self._has_just_saved or self._store_reader.snapshot_file.is_syncing:
+            return NOTHING
+        if any(machine.leftover_count() > _SNAPSHOT_LEFTOVER_COUNT for machine in self.executor.leftover_machines):
             return NOTHING
         origin = replace(
             self._origin(), log_positions=tuple(self.log_positions), executed_bytes=self.executed_bytes, is_unconfirmed=self.is_unconfirmed
@@ -297,7 +322,7 @@ class Replica:
         if writer is not None:
             # The unfinished snapshot was deleted with the former store, so the next one starts soon.
             self._snapshot_writer, self._unsaved_bytes = None, max(self._settings.snapshot_bytes, self.saved_bytes)
-        self._is_reused = True
+        self._is_reused, self._is_freeing = True, False
         return True
 
     def _end_in(self, store_reader: StoreReader) -> tuple[int, int]:

@@ -2,6 +2,7 @@
 
 store           executes commands and answers questions
 messages        its commands, questions and answers
+items           the item of each key; frees those of large removals in slices
 keys            all keys, in order
 ephemeral_keys  which keys end with which session
 history         the latest changes, for watches

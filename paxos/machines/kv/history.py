@@ -1,8 +1,10 @@
 """The latest changes to the key-value store, in order. Watches read them, and digests are made of them."""
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
+from itertools import accumulate, repeat
 
+from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Change, Changed, Changes, Item
 from redpaxos.paxos.machines.kv.snapshot import as_change
 
@@ -40,11 +42,51 @@ class History:
         if len(self.changes) > self.most_count or self.kept_bytes > self.most_bytes:
             self.forget_oldest()
 
+    def note_deletions(self, revision: int, removed: Runs) -> None:
+        """Add the deletions of these keys, with the same outcome as note() for each. Only those that stay in the history are made."""
+        keys = removed.without(self.most_count, self.most_count + self._traceless_count(removed))
+        lengths = list(accumulate(map(len, keys), initial=0))
+        places = range(len(lengths))
+
+        def bytes_before(place: int) -> int:
+            return lengths[place] + place * CHANGE_BYTES
+
+        # The deletions of keys[first:end] count as added. Each turn goes on to the next one after which note() would drop changes.
+        first = end = 0
+        while True:
+            full_by_count = first + self.most_count - len(self.changes) + 1
+            full_by_bytes = bisect_right(places, bytes_before(first) + self.most_bytes - self.kept_bytes, key=bytes_before)
+            end = max(end + 1, min(full_by_count, full_by_bytes))
+            if end > len(keys):
+                break
+            self._forget_beyond(self._count - end, self._bytes - bytes_before(end), least_count=0)
+            first_by_bytes = bisect_left(places, bytes_before(end) - self._bytes, key=bytes_before)
+            first = max(first, end - self._count, min(first_by_bytes, end - 1))
+        if first:
+            self.start = revision + 1
+        self.changes += map(Change, repeat(revision), keys[first:], repeat(None))
+        self.kept_bytes += bytes_before(len(keys)) - bytes_before(first)
+
+    def _traceless_count(self, removed: Runs) -> int:
+        """Return how many deletions after the first `most_count` can be left out without changing the outcome.
+
+        The first `most_count` push out all earlier changes, and the last `most_count` all before them. If the keys are too short to fill
+        the history by bytes, its length repeats itself in between, after every `period` deletions.
+        """
+        if (self.most_count + 1) * (removed.longest + CHANGE_BYTES) > self._bytes:
+            return 0
+        period = self.most_count + 1 - self._count
+        return max(0, removed.count - 2 * self.most_count) // period * period
+
     def forget_oldest(self) -> None:
         """Drop the oldest changes that exceed the limits, but never the last change."""
-        dropped = max(0, len(self.changes) - self._count)
+        self._forget_beyond(self._count, self._bytes, least_count=1)
+
+    def _forget_beyond(self, most_count: int, most_bytes: int, *, least_count: int) -> None:
+        """Drop the oldest changes that exceed these limits. The last `least_count` stay, however large they are."""
+        dropped = max(0, len(self.changes) - max(0, most_count))
         self.kept_bytes -= sum(map(change_bytes, self.changes[:dropped]))
-        while self.kept_bytes > self._bytes and dropped < len(self.changes) - 1:
+        while self.kept_bytes > most_bytes and dropped < len(self.changes) - least_count:
             self.kept_bytes -= change_bytes(self.changes[dropped])
             dropped += 1
         if dropped:

@@ -7,13 +7,42 @@ read in order never has to sort millions.
 import sys
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain, filterfalse, islice
 
 _UNSORTED_COUNT = 1024
 _PART_COUNT = 1024
 _LAST = chr(sys.maxunicode)
 _INSERT_COUNT = 16
-"""At most this many keys are inserted into a part one by one. With more, the part is sorted."""
+"""At most this many keys are inserted into a part, or removed from it, one by one. With more, the part is made anew."""
+
+
+class Runs:
+    """Removed keys, in lists that are each in order. Joining a million keys that lie scattered in memory takes a tenth of a second."""
+
+    def __init__(self, lists: Iterable[list[str]] = (), longest: int = 0) -> None:
+        # None is empty.
+        self.lists = [keys for keys in lists if keys]
+        self.count = sum(map(len, self.lists))
+        # No key has more characters.
+        self.longest = longest
+
+    def __iter__(self) -> Iterator[str]:
+        return chain.from_iterable(self.lists)
+
+    def extend(self, later: "Runs") -> None:
+        """Add these keys at the end."""
+        self.lists += later.lists
+        self.count += later.count
+        self.longest = max(self.longest, later.longest)
+
+    def without(self, begin: int, end: int) -> list[str]:
+        """Return the keys but those from place `begin` up to `end`, which it does not look at."""
+        kept: list[str] = []
+        for keys in self.lists:
+            kept += keys[:begin]
+            kept += keys[end:]
+            begin, end = max(0, begin - len(keys)), max(0, end - len(keys))
+        return kept
 
 
 class SortedKeys:
@@ -26,7 +55,20 @@ class SortedKeys:
         self._bounds: list[str] = []
         # The keys that were added last, in the order of arrival.
         self._unsorted = dict.fromkeys(keys)
+        # No key in the parts has ever had more characters.
+        self._longest = 0
         self._sort()
+
+    def __len__(self) -> int:
+        return sum(map(len, self._parts)) + len(self._unsorted)
+
+    def __bool__(self) -> bool:
+        return bool(self._parts[0] or self._unsorted)
+
+    def __contains__(self, key: str) -> bool:
+        part = self._parts[bisect_right(self._bounds, key)]
+        place = bisect_left(part, key)
+        return (place < len(part) and part[place] == key) or key in self._unsorted
 
     def add(self, key: str) -> None:
         """Add a key that is missing."""
@@ -42,8 +84,39 @@ class SortedKeys:
         place = bisect_right(self._bounds, key)
         part = self._parts[place]
         del part[bisect_left(part, key)]
-        if not part and self._bounds:
-            del self._parts[place], self._bounds[max(0, place - 1)]
+        self._drop_if_empty(place)
+
+    def remove_all(self, keys: list[str]) -> None:
+        """Remove keys that are there and in order. Keys that follow each other leave together."""
+        self._sort()
+        begin = 0
+        while begin < len(keys):
+            place = bisect_right(self._bounds, keys[begin])
+            part = self._parts[place]
+            end = bisect_right(keys, part[-1], begin)
+            first = bisect_left(part, keys[begin])
+            if part[first + end - begin - 1] == keys[end - 1]:
+                del part[first : first + end - begin]
+            elif end - begin <= _INSERT_COUNT:
+                for key in keys[begin:end]:
+                    del part[bisect_left(part, key)]
+            else:
+                part[:] = filterfalse(set(keys[begin:end]).__contains__, part)
+            self._drop_if_empty(place)
+            begin = end
+
+    def remove_prefix(self, prefix: str) -> Runs:
+        """Remove the keys that begin with `prefix`, and return them. Only the first and the last of their parts are looked into."""
+        self._sort()
+        end = _end_of(prefix)
+        first, last = bisect_right(self._bounds, prefix), len(self._bounds) if end is None else bisect_left(self._bounds, end)
+        removed = [_cut(self._parts[first], prefix, end)]
+        if first < last:
+            removed += [*self._parts[first + 1 : last], _cut(self._parts[last], prefix, end)]
+            del self._parts[first + 1 : last], self._bounds[first : last - 1]
+            self._drop_if_empty(first + 1)
+        self._drop_if_empty(first)
+        return Runs(removed, self._longest)
 
     def between(self, first: str, end: str | None, after: str | None = None) -> Iterator[str]:
         """Return the keys from `first` up to `end` in order, or those that begin with `first`. Keys up to `after` are left out."""
@@ -68,8 +141,15 @@ class SortedKeys:
                 return
             yield key
 
+    def _drop_if_empty(self, place: int) -> None:
+        if not self._parts[place] and self._bounds:
+            del self._parts[place], self._bounds[max(0, place - 1)]
+
     def _sort(self) -> None:
         """Move the unsorted keys into the parts."""
+        if not self._unsorted:
+            return
+        self._longest = max(self._longest, *map(len, self._unsorted))
         fresh, self._unsorted = sorted(self._unsorted), {}
         begin, count = 0, len(fresh)
         while begin < count:
@@ -93,6 +173,14 @@ class SortedKeys:
             pieces = [part[begin : begin + _PART_COUNT // 2] for begin in range(0, len(part), _PART_COUNT // 2)]
             self._parts[place : place + 1] = pieces
             self._bounds[place:place] = [piece[0] for piece in pieces[1:]]
+
+
+def _cut(part: list[str], first: str, end: str | None) -> list[str]:
+    """Remove the keys from `first` up to `end` from a part, and return them."""
+    places = slice(bisect_left(part, first), None if end is None else bisect_left(part, end))
+    keys = part[places]
+    del part[places]
+    return keys
 
 
 def _end_of(prefix: str) -> str | None:

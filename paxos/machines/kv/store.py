@@ -18,7 +18,8 @@ import msgspec
 
 from redpaxos.paxos.machines.kv.ephemeral_keys import SessionKeys
 from redpaxos.paxos.machines.kv.history import CHANGE_BYTES, History, change_bytes
-from redpaxos.paxos.machines.kv.keys import SortedKeys
+from redpaxos.paxos.machines.kv.items import Items
+from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.messages import (
     PAGE_BYTES,
     PAGE_COUNT,
@@ -72,13 +73,13 @@ class KeyValue:
     """The key-value store of one replica."""
 
     def __init__(self, history_count: int = _HISTORY_COUNT, history_bytes: int = _HISTORY_BYTES) -> None:
-        self._items: dict[str, Item] = {}
-        # The keys of _items, in order.
-        self._keys = SortedKeys()
+        self._items = Items()
         # The session whose commands are executed now.
         self._session = 0
         self._session_keys = SessionKeys()
         self._history = History(history_count, history_bytes)
+        # Keys that the present command has removed, and the history lacks. It skips the more of them, the more it gets together.
+        self._unnoted = Runs()
         # The revision of the last command that changed anything, without and with the command that is executed now.
         self._revision = 0
         self._latest_revision = 0
@@ -114,9 +115,20 @@ class KeyValue:
 
     def end_session(self, session: int) -> None:
         """Remove the ephemeral keys of this session, which has ended, all at one revision."""
-        for key in self._session_keys.keys(session):
-            self._remove(key)
+        removed = self._session_keys.end(session)
+        for keys in removed.lists:
+            self._items.keys.remove_all(keys)
+        self._discard(removed)
+        self._note_removed()
         self._revision = self._latest_revision
+
+    def leftover_count(self) -> int:
+        """Return how many items of removed keys are not freed yet."""
+        return self._items.leftover_count
+
+    def free_leftovers(self, count: int) -> None:
+        """Free at most `count` items of removed keys."""
+        self._items.free_leftovers(count)
 
     def query(self, question: bytes) -> bytes:
         """Answer a KeyValueQuestion."""
@@ -149,19 +161,18 @@ class KeyValue:
         latest = self._history.changes[-_DIGESTED_COUNT:]
         sizes = accumulate(map(change_bytes, reversed(latest)))
         count = max(1, sum(size <= _DIGESTED_BYTES for size in sizes))
-        return crc32(encode((self._revision, self._history.start, len(self._items), [as_change(change) for change in latest[-count:]])))
+        return crc32(encode((self._revision, self._history.start, len(self._items.keys), list(map(as_change, latest[-count:])))))
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the whole store in parts. It includes the history, so a watch can continue after a restart of its node."""
-        return to_parts(StoreState(self._revision, self._history.start, list(self._items.values()), self._history.changes.copy()))
+        return to_parts(StoreState(self._revision, self._history.start, self._items.snapshot(), self._history.changes.copy()))
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load the store from the parts of a snapshot."""
         state = from_parts(parts)
         self._revision = self._latest_revision = state.revision
         self._history.restore(state.history_start, state.changes)
-        self._items = {item.key: item for item in state.items}
-        self._keys = SortedKeys(self._items)
+        self._items = Items(state.items)
         for item in state.items:
             self._session_keys.add(item)
 
@@ -170,6 +181,7 @@ class KeyValue:
             # Not the decoder's own message, which may differ between replicas.
             return encode(Malformed(_NO_COMMAND))
         result = encode(self._execute(command))
+        self._note_removed()
         self._revision = self._latest_revision
         return result
 
@@ -218,7 +230,7 @@ class KeyValue:
         return Branch(succeeded, self._latest_revision, tuple(results))
 
     def _compare_and_set(self, command: CompareAndSet) -> KeyValueResult:
-        current = self._items.get(command.key)
+        current = self._items.find(command.key)
         if (current.revision if current else 0) != command.revision:
             return Refused(current)
         if command.value is None:
@@ -227,14 +239,16 @@ class KeyValue:
 
     def _put_all(self, puts: Sequence[Put]) -> list[bytes]:
         """Execute puts that are one command each. Every replica runs this for every put, so the loop calls as little as possible."""
-        items, history, revision = self._items, self._history, self._revision
+        if self._items.leftover_count:
+            return list(map(self._carry_out, puts))
+        items, keys, history, revision = self._items.by_key, self._items.keys, self._history, self._revision
         changes, kept_bytes = history.changes, history.kept_bytes
         for put in puts:
             revision += 1
             key, value = put.key, put.value
             previous = items.get(key)
             if previous is None:
-                self._keys.add(key)
+                keys.add(key)
                 item = Item(key, value, revision, revision, 1)
             else:
                 if previous.session:
@@ -252,48 +266,57 @@ class KeyValue:
         return list(map(encode, map(Written, range(first, revision + 1))))
 
     def _put(self, command: Put) -> Written:
-        previous, revision = self._items.get(command.key), self._revision + 1
-        if previous is None:
-            self._keys.add(command.key)
-        else:
+        previous, revision = self._items.find(command.key), self._revision + 1
+        if previous is not None:
             self._session_keys.remove(previous)
         session = self._session if command.ephemeral else 0
-        item = self._items[command.key] = _next_item(previous, command.key, command.value, revision, session)
+        item = _next_item(previous, command.key, command.value, revision, session)
+        self._items.put(item)
         self._session_keys.add(item)
         self._note(item)
         return Written(revision, previous if command.previous else None)
 
     def _delete(self, command: Delete) -> Deleted:
-        keys = list(self._keys.between(command.key, None)) if command.prefix else [command.key] if command.key in self._items else []
-        previous = None
-        for key in keys:
-            previous = self._remove(key)
-        return Deleted(self._revision + bool(keys), len(keys), previous if command.previous and not command.prefix else None)
-
-    def _remove(self, key: str) -> Item:
-        item = self._items.pop(key)
-        self._keys.remove(key)
+        if command.prefix:
+            return self._delete_prefix(command.key)
+        item = self._items.find(command.key)
+        if item is None:
+            return Deleted(self._revision, 0)
+        self._items.remove(item.key)
         self._session_keys.remove(item)
-        self._note(Change(self._revision + 1, key, None))
-        return item
+        self._note(Change(self._revision + 1, item.key, None))
+        return Deleted(self._revision + 1, 1, item if command.previous else None)
+
+    def _delete_prefix(self, prefix: str) -> Deleted:
+        removed = self._items.keys.remove_prefix(prefix)
+        self._session_keys.remove_prefix(prefix, removed, self._items.by_key)
+        self._discard(removed)
+        return Deleted(self._revision + bool(removed.count), removed.count)
+
+    def _discard(self, removed: Runs) -> None:
+        """Complete the removal of keys that have left the sorted keys. There may be millions, so nothing here looks at each."""
+        if removed.count:
+            self._latest_revision = self._revision + 1
+            self._unnoted.extend(removed)
+            self._items.discard(removed)
 
     def _read(self, question: Get | Range) -> Found:
         if isinstance(question, Get):
-            item = self._items.get(question.key)
+            item = self._items.find(question.key)
             return Found((item,) if item else (), self._revision)
         limit = max(0, min(question.limit, PAGE_COUNT))
         items: list[Item] = []
         size = 0
-        keys = self._keys.backwards if question.descending else self._keys.between
+        keys = self._items.keys.backwards if question.descending else self._items.keys.between
         for key in keys(question.first, question.end, question.after):
             if len(items) == limit or size >= PAGE_BYTES:
                 return Found(tuple(items), self._revision, more=True)
-            items.append(self._items[key])
+            items.append(self._items.by_key[key])
             size += _item_bytes(items[-1])
         return Found(tuple(items), self._revision)
 
     def _holds(self, condition: Condition) -> bool:
-        item = self._items.get(condition.key)
+        item = self._items.find(condition.key)
         found: int | bytes
         match condition.subject:
             case Subject.VALUE:
@@ -309,7 +332,14 @@ class KeyValue:
     def _note(self, change: Item | Change) -> None:
         """Add a change of the present command to the history."""
         self._latest_revision = change.revision
+        self._note_removed()
         self._history.note(change)
+
+    def _note_removed(self) -> None:
+        """Add the deletions that the history lacks."""
+        if self._unnoted.count:
+            self._history.note_deletions(self._latest_revision, self._unnoted)
+            self._unnoted = Runs()
 
 
 def _decoded(command: bytes) -> KeyValueCommand | None:

@@ -10,8 +10,8 @@ MISTAKES = (
     Mistake(
         "an ephemeral key outlives its session",
         "paxos/machines/kv/store.py",
-        "for key in self._session_keys.keys(session):",
-        "for key in ():",
+        "removed = self._session_keys.end(session)",
+        "removed = Runs()",
         "who died holds nothing",
         EPHEMERAL + "test_a_session_that_ends_removes_its_own_ephemeral_keys_at_one_revision",
     ),

@@ -1,0 +1,72 @@
+"""The items of the key-value store, by key and in order.
+
+A key exists if it is among the sorted keys. Very many keys leave these quickly, but freeing their items takes seconds. So such items stay
+as leftovers, which no command, question or snapshot sees, and are freed in slices. Each replica does that at its own pace.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+
+from redpaxos.paxos.machines.kv.keys import Runs, SortedKeys
+from redpaxos.paxos.machines.kv.messages import Item
+
+_AT_ONCE_COUNT = 16
+"""A removal of at most this many keys has no leftovers."""
+_PER_PUT_COUNT = 2
+"""A put frees this many leftovers, so they cannot pile up however busy the node is."""
+
+
+class Items:
+    """All keys with their items."""
+
+    def __init__(self, items: Iterable[Item] = ()) -> None:
+        # The items in the order in which their keys were created, and the leftovers.
+        self.by_key = {item.key: item for item in items}
+        self.keys = SortedKeys(self.by_key)
+        # The keys of the leftovers, in lists that are not empty, and their number. Some may have been written again.
+        self._leftovers: deque[list[str]] = deque()
+        self.leftover_count = 0
+        # How many keys of the first list are freed.
+        self._freed_count = 0
+
+    def find(self, key: str) -> Item | None:
+        """Return the key's item, or None if the key does not exist."""
+        return None if self._leftovers and key not in self.keys else self.by_key.get(key)
+
+    def put(self, item: Item) -> None:
+        """Create the item's key, or replace its item."""
+        if item.version == 1:
+            self.keys.add(item.key)
+            # In the place of its leftover, the key would come too early in snapshots.
+            self.by_key.pop(item.key, None)
+        self.by_key[item.key] = item
+        if self._leftovers:
+            self.free_leftovers(_PER_PUT_COUNT)
+
+    def remove(self, key: str) -> None:
+        """Remove a key that exists."""
+        self.keys.remove(key)
+        del self.by_key[key]
+
+    def discard(self, removed: Runs) -> None:
+        """Make leftovers of the items whose keys have left `keys`."""
+        self._leftovers += removed.lists
+        self.leftover_count += removed.count
+        self.free_leftovers(_AT_ONCE_COUNT)
+
+    def free_leftovers(self, count: int) -> None:
+        """Free at most `count` leftovers."""
+        for _ in range(min(count, self.leftover_count)):
+            key = self._leftovers[0][self._freed_count]
+            self._freed_count += 1
+            self.leftover_count -= 1
+            if key not in self.keys:
+                self.by_key.pop(key, None)
+            if self._freed_count == len(self._leftovers[0]):
+                self._leftovers.popleft()
+                self._freed_count = 0
+
+    def snapshot(self) -> list[Item]:
+        """Return all items, in the order in which their keys were created. This frees all leftovers first."""
+        self.free_leftovers(self.leftover_count)
+        return list(self.by_key.values())

@@ -1,0 +1,35 @@
+"""Simulated clusters in which removed keys leave leftovers for long, so that commands, reads, snapshots and crashes meet them."""
+
+from itertools import count, islice
+from unittest.mock import patch
+
+import pytest
+
+from redpaxos.paxos.machines.kv.messages import Delete, encode
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.simulation.runs.simulation import run
+from redpaxos.simulation.scenarios.limits import overridden
+from redpaxos.simulation.scenarios.plan import Plan
+from redpaxos.simulation.scenarios.swarm import draw
+
+SLOW_FREEING = (
+    ("redpaxos.paxos.machines.kv.items", "_AT_ONCE_COUNT", 0),
+    ("redpaxos.paxos.machines.kv.items", "_PER_PUT_COUNT", 0),
+    ("redpaxos.paxos.replica.replica", "_SLICE_COUNT", 1),
+    ("redpaxos.paxos.replica.replica", "_SLICE_PAUSE_SECONDS", 0.1),
+    ("redpaxos.paxos.replica.replica", "_SNAPSHOT_LEFTOVER_COUNT", 1),
+)
+
+
+def deletes_a_prefix(plan: Plan) -> bool:
+    return sum(request.value == encode(Delete("k", prefix=True)) for client in plan.clients for request in client.requests) >= 3
+
+
+@pytest.mark.parametrize("run_count", [4, pytest.param(300, marks=[pytest.mark.prove, pytest.mark.timeout(0)])])
+def test_leftovers_break_no_invariant(run_count: int) -> None:
+    """Each run is a whole cluster with faults, and takes some tenths of a second."""
+    with overridden(SLOW_FREEING), patch.object(KeyValue, "free_leftovers", autospec=True, side_effect=KeyValue.free_leftovers) as free:
+        for plan in islice(filter(deletes_a_prefix, map(draw, count())), run_count):
+            result = run(plan=plan)
+            assert result.violation is None, result.report()
+    assert free.called

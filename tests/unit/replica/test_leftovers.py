@@ -1,0 +1,75 @@
+"""A replica frees the items of a large removal in slices, and handles other messages in between."""
+
+import pytest
+
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.effects import Effects
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Delete, Put, Transaction, encode
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.messages.local import Begin, Chosen, Expired
+from redpaxos.paxos.replica.replica import FREE, Replica
+from redpaxos.paxos.values import Action, CloseSession, OpenSession, Operations
+from tests.unit.node_context import FIRST, empty_store, end_cycle
+
+DELETE = Delete("k", prefix=True)
+REMOVALS: dict[str, Action] = {
+    "prefix": Operations(1, 1, 0, KEY_VALUE, (encode(DELETE),)),
+    "transaction": Operations(1, 1, 0, KEY_VALUE, (encode(Transaction((), (DELETE,), ())),)),
+    "session": CloseSession(1),
+}
+
+
+class Node:
+    """A replica whose session 1 has 5,000 ephemeral keys."""
+
+    def __init__(self) -> None:
+        self.storage, self.machine = empty_store(), KeyValue()
+        self.replica = Replica(LOG, self.storage, {KEY_VALUE: self.machine})
+        self.execute(OpenSession("c", 1, 1000))
+        self.machine.enter_session(1)
+        for number in range(5000):
+            self.machine.execute(encode(Put(f"k{number}", b"", ephemeral=True)))
+
+    def execute(self, *actions: Action) -> Effects:
+        """Execute the next slot."""
+        effects = self.replica.handle("n", Chosen(self.replica.next_slot, FIRST, encode_batch(FIRST, actions)))
+        end_cycle(self.storage, self.replica, effects)
+        return effects
+
+
+def timers(effects: Effects) -> list[str]:
+    return [timer.name for timer in effects.timers]
+
+
+@pytest.mark.parametrize("removal", REMOVALS)
+def test_a_large_removal_is_freed_in_slices(removal: str) -> None:
+    node = Node()
+    assert timers(node.execute(REMOVALS[removal])) == [FREE]
+    assert timers(node.execute()) == [], "later slots do not put the slice off"
+    digest = node.machine.digest()
+    assert [timers(node.replica.handle("n", Expired(FREE))) for _ in range(3)] == [[FREE], [FREE], []]
+    assert (node.machine.leftover_count(), node.machine.digest()) == (0, digest)
+
+
+def test_a_snapshot_waits_until_few_leftovers_remain(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("redpaxos.paxos.replica.replica._SNAPSHOT_LEFTOVER_COUNT", 4000)
+    node = Node()
+    node.execute(REMOVALS["prefix"])
+    assert not node.replica.begin_saving().save
+    node.replica.handle("n", Expired(FREE))
+    assert node.replica.begin_saving().save
+
+
+def test_freeing_goes_on_after_a_restart_in_the_process() -> None:
+    node = Node()
+    node.execute(REMOVALS["prefix"])
+    assert node.replica.resume_with(node.storage)
+    assert timers(node.replica.handle("n", Begin())) == [FREE]
+
+
+def test_puts_free_leftovers_faster_than_they_add_keys() -> None:
+    node = Node()
+    node.execute(REMOVALS["prefix"])
+    node.machine.execute_some([encode(Put(f"new{number}", b"")) for number in range(2500)])
+    assert node.machine.leftover_count() == 0
