@@ -12,6 +12,7 @@ import contextlib
 import secrets
 import sqlite3
 from pathlib import Path
+from typing import NoReturn
 
 import msgspec
 
@@ -68,6 +69,8 @@ def open_database(path: Path, cluster: str, node: str, *, journal_bytes: int, be
         undo.callback(guard.close)
         try:
             _create_if_missing(path, cluster, node, guard, JOURNALED_PAGE_BYTES if journal_bytes else PAGE_BYTES)
+            _check_header(path)
+            checkpointed_count = _checkpointed_count(path)
             connection = _connect_to_existing(path)
             undo.callback(connection.close)
             # SQLite does this for its log, but does not report a failure.
@@ -80,6 +83,8 @@ def open_database(path: Path, cluster: str, node: str, *, journal_bytes: int, be
             _check_mark(path, owner._replace(write_count=owner.write_count + len(frames)), guard)
             # Until the journal has a new mark, a frame with the next number would be believed. So this number is above all frames.
             write_count = max(last, owner.write_count) + 1
+            if checkpointed_count > owner.write_count:
+                _refuse_short_log(path, owner, guard, max(checkpointed_count, write_count))
             database.check(before)
             records = [record for frame in frames for record in _decode(frame.payload)]
             database.add_to_filters(records)
@@ -142,9 +147,28 @@ def _create_if_missing(path: Path, cluster: str, node: str, guard: Guard, page_b
     move_durably(beside(path, "-new"), path)
 
 
+def _checkpointed_count(path: Path) -> int:
+    """Return how many writes the database file has without its write-ahead log; 0 if it cannot be read without it."""
+    try:
+        with contextlib.closing(_connect(path, "ro&immutable=1")) as connection:
+            return _read_owner(connection, path).write_count
+    except (sqlite3.DatabaseError, UnicodeDecodeError, StorageError):
+        # A checkpoint was interrupted, or the later checks will find the damage.
+        return 0
+
+
+def _refuse_short_log(path: Path, owner: Owner, guard: Guard, missing_write: int) -> NoReturn:
+    """Refuse a store whose write-ahead log lost its end after a checkpoint. The log's older pages hide some of the database's newer ones.
+
+    Closing makes SQLite copy these pages and delete the log. So the guard counts a write that the store lacks, and later openings fail too.
+    """
+    guard.write(Mark(owner.store_id, missing_write))
+    guard.sync()
+    raise damaged(path, f"{path.name}-wal that ends at write {owner.write_count}", "also the later writes that the database has from it")
+
+
 def _connect_to_existing(path: Path) -> sqlite3.Connection:
     """Connect to an existing database, with an exclusive lock and a write-ahead log."""
-    _check_header(path)
     connection = _connect(path, "rw")
     try:
         (page_bytes,) = connection.execute("PRAGMA page_size").fetchone()

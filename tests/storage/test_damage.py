@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from redpaxos.actors.storage.base import StoreDamagedError, StoreMismatchError
+from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from tests.storage.samples import contents, some_of_each, vote
 
@@ -180,3 +181,20 @@ def test_a_store_that_voted_before_its_first_close_never_comes_back_empty(direct
         store.write([vote(0)], sync=True)
         files = files_of(tmp_path)
     assert answers_of(directory, {DATABASE: files[DATABASE]}) is None
+
+
+@pytest.mark.parametrize("has_journal", [False, True])
+def test_a_log_that_was_cut_after_its_checkpoint_is_found_at_each_opening(directory: Path, tmp_path: Path, has_journal: bool) -> None:
+    """The rest of the log would hide newer pages of the database. No write was synced, so the guard's count cannot show it."""
+    store = JournalStorage.open(tmp_path / NAME, cluster="demo", node="n1", journal_bytes=1 << 16) if has_journal else open_at(tmp_path)
+    with contextlib.closing(store):
+        store.write([vote(0)], sync=False)
+        # Reading moves the journal's records into the log.
+        contents(store)
+        first_bytes = (tmp_path / LOG).stat().st_size
+        store.write(some_of_each(2), sync=False)
+        answers, files = contents(store), files_of(tmp_path)
+    files[DATABASE] = files_of(tmp_path)[DATABASE]
+    assert answers_of(directory, files) == answers
+    assert answers_of(directory, files | {LOG: files[LOG][:first_bytes]}) is None
+    assert answers_of(directory, files_of(directory)) is None
