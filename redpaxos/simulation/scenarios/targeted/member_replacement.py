@@ -4,6 +4,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.simulation.scenarios.fault_kinds import FLIPPED, JOINED, REPLACED, SNAPSHOT_LOST
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
 
@@ -36,7 +37,7 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         roles[name] = roles[lost[0] if lost else chance.choice(there)]
         proposers = proposers.difference(lost) | ({name} if "proposer" in roles[name] else set())
         there = [*(member for member in there if member not in lost), name]
-        new_nodes.append(NodePlan(name, roles[name], comes_later=True))
+        new_nodes.append(NodePlan(name, roles[name], comes_later=True, release=RELEASE))
         kind = REPLACED if lost else JOINED
         faults.append(Fault(at, kind, (*lost, name), chance.choice((0.0, 0.0, 0.2)), float(chance.random() < 0.3)))
         if chance.random() < 0.5:
