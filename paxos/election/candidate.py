@@ -112,6 +112,8 @@ class Candidate:
         self.highest = ZERO
         # The highest ballot that is known to have led. A failed campaign's ballot does not count, so it hides no leader.
         self._highest_leader = ZERO
+        # No ballot of this node's last campaign is lower.
+        self._last_campaign = ZERO
         # The leader whose heartbeat made this node's proposer step down, until it has; ZERO otherwise.
         self._next_leader = ZERO
         self._priority = context.priority
@@ -191,7 +193,9 @@ class Candidate:
             self._next_leader = message.ballot
             return sending_local(StepDown())
         known = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
-        self._allowed_timeouts = 1 + self._probe_timeouts
+        if message.ballot >= self._last_campaign:
+            # A leader below this node's last campaign may be deposed by it. Then the next campaign needs the patience that this one lacked.
+            self._allowed_timeouts = 1 + self._probe_timeouts
         self._leader_timeout.restart()
         self.phase = Waiting(message.ballot)
         # A follower competes with no candidate, so the plain jitter is enough.
@@ -308,7 +312,8 @@ class Candidate:
 
     def _campaign(self) -> StartCampaign:
         """Begin a campaign above every ballot heard of."""
-        self.phase = Campaigning(self.highest.above(self._node), self._next_slot)
+        self._last_campaign = self.highest.above(self._node)
+        self.phase = Campaigning(self._last_campaign, self._next_slot)
         self._timeouts_left = self._allowed_timeouts
         return StartCampaign(self.highest)
 

@@ -92,6 +92,12 @@ def test_a_leader_whose_window_exceeds_its_learners_horizon_makes_progress():
     assert run(plan=plan).violation is None
 
 
+def test_a_candidate_that_gave_up_too_early_does_not_depose_one_leader_after_the_other():
+    """On slow links its Prepare deposed each leader, whose few heartbeats made it as impatient as before."""
+    plan = json.decode((Path(__file__).parent / "impatient_candidates.json").read_bytes(), type=Plan)
+    assert run(plan=plan).violation is None
+
+
 def test_plans_can_be_run_and_their_cores_can_progress() -> None:
     for plan in (*map(draw, range(300)), *map(draw_rounds, range(100))):
         plan.settings.checked()
