@@ -73,6 +73,7 @@ def draw_commands(chance: Random) -> list[KeyValueCommand]:
 @example(2, 9, 200)
 @example(3, 200, 100_000)
 def test_results_answers_digests_and_snapshots_are_the_same(old_store: type[KeyValue], seed: int, count: int, size_bytes: int) -> None:
+    """Each example has some 400 commands, since only stores with many keys have several parts."""
     chance = Random(seed)
     new, old = KeyValue(count, size_bytes), old_store(count, size_bytes)
     for _ in range(30):
