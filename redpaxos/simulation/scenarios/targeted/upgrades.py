@@ -22,7 +22,7 @@ def with_releases(plan: Plan) -> Plan:
 
 def upgraded(plan: Plan) -> Plan:
     """Return the plan with nodes that all have this release from the start."""
-    return replace(plan, nodes=tuple(replace(node, release=RELEASE) for node in plan.nodes))
+    return replace(plan, nodes=tuple(replace(node, release=RELEASE, upgraded_at=None) for node in plan.nodes))
 
 
 def upgrading(plan: Plan, chance: Random) -> Plan:
