@@ -40,9 +40,14 @@ class Stream:
         self.backlog_bytes = 0
         self.problem = ""  # Why it is broken; empty while it works.
 
+    @property
+    def is_dropping(self) -> bool:
+        """Whether the connection is broken, or its backlog full."""
+        return bool(self.problem) or self.backlog_bytes > BACKLOG_BYTES
+
     def send(self, data: bytes) -> bool:
         """Send data, or keep it for flush(), or drop it if the backlog is full. Returns whether the socket took all of it at once."""
-        if self.problem or self.backlog_bytes > BACKLOG_BYTES:
+        if (self.problem or self._backlog) and self.is_dropping:
             return False
         try:
             sent = 0 if self._backlog else self._send(data)

@@ -106,13 +106,16 @@ class PolledTransport:
                 command = PUBLISH % (len(name), name, size, payload)
                 for server in paths.servers_for(channel, payload, now) if paths else self._ready:
                     commands.setdefault(server, []).append(command)
+            is_taken = not commands
             for server, some in commands.items():
-                self._send(self._ready[server], some)
+                is_taken |= self._send(self._ready[server], some)
             if paths and self._review_at == math.inf and paths.needs_review:
                 self._review_at = now + REVIEW_SECONDS
                 self._wake()
         if oversize_bytes:
             raise PayloadTooLargeError(f"a payload of {oversize_bytes} bytes is over the limit of {MAX_PAYLOAD_BYTES}")
+        if not is_taken:
+            raise TransportError("the connection broke while publishing, or too much waits for the server")
 
     def stats(self) -> TransportStats:
         """Return the counters as they are now."""
@@ -171,10 +174,13 @@ class PolledTransport:
         if self._subscriptions.is_stopped:
             raise TransportClosedError(f"the transport to {' and '.join(dialer.name for dialer in self._dialers)} is closed")
 
-    def _send(self, session: Session, commands: list[bytes]) -> None:
+    def _send(self, session: Session, commands: list[bytes]) -> bool:
+        """Send commands, or leave them to the polling thread. Returns False if they may have been dropped."""
         session.sent_count += len(commands)
-        if not session.link.publishing.send(b"".join(commands)):
-            self._wake()
+        if session.link.publishing.send(b"".join(commands)):
+            return True
+        self._wake()
+        return not session.link.publishing.is_dropping
 
     def _wake(self) -> None:
         """Have the polling thread call _maintain()."""
