@@ -5,8 +5,10 @@ unknown. A node that does not lead redirects clients to the leader. Every node r
 until it is executed, so that few are lost when the leader changes.
 """
 
+from collections import OrderedDict
 from collections.abc import Iterable
 from typing import assert_never, get_args
+from zlib import crc32
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -27,6 +29,7 @@ CommandMessage = Expired | FindLeader | Submit | JsonRequest | Elected | Deposed
 SWEEP = "sweep"
 _SWEEPS_PER_PATIENCE = 4
 _WAITING_FOR_LEADER_COUNT = 1000
+_OVERTAKEN_COUNT = 10_000
 _REQUEST_BYTES = 256
 """The approximate size of a request without its value."""
 _ATTEMPT_BYTES = 100
@@ -74,6 +77,9 @@ class CommandHandler:
         self._requests: dict[Key, Request] = {}
         # Requests without id, by value and in order of arrival.
         self._without_id: dict[bytes, dict[Key, Request]] = {}
+        # How often each of the latest values without id was executed before its proposal arrived here, by its checksum. A proposal and
+        # its decision may come over different servers.
+        self._overtaken: OrderedDict[int, int] = OrderedDict()
         # Requests that the proposer does not have, in the order in which it will get them.
         self._unproposed: dict[Key, Request] = {}
         self._waiting_bytes = 0
@@ -97,7 +103,7 @@ class CommandHandler:
                 return self._submit(source, message)
             case Executed():
                 self._next_slot = message.slot + 1
-                return self._executed(message) if self._requests else NOTHING
+                return self._executed(message) if self._requests or message.entries else NOTHING
             case JsonRequest():
                 return self._json_request(message)
             case FindLeader():
@@ -155,6 +161,10 @@ class CommandHandler:
             return NOTHING
         if command.id and (entry := self._entry(command)) is not None:
             return Effects(announce=(repetition(self.group, entry),)) if self._answers_json_channels() else NOTHING
+        if not (command.id or self._leads) and self._overtaken.get(checksum := crc32(command.value)):
+            # Kept, it would be proposed again if this node led next. If it is a new proposal after all, the leader has it too.
+            self._overtaken[checksum] -= 1
+            return NOTHING
         if reason := rejection_reason(command, self._settings):
             return self._reject(command, reason) if self._answers_json_channels() else NOTHING
         if self._is_full(command):
@@ -252,10 +262,15 @@ class CommandHandler:
     def _executed(self, message: Executed) -> Effects:
         sends: list[Send] = []
         for entry in message.entries:
-            request = self._find(Command(entry.id, entry.value))
+            request = self._find(Command(entry.id, entry.value)) if self._requests else None
             if request is not None:
                 sends += self._answer_done(request, entry)
                 self._drop(request.key)
+            elif not entry.id:
+                checksum = crc32(entry.value)
+                self._overtaken[checksum] = self._overtaken.pop(checksum, 0) + 1
+                if len(self._overtaken) > _OVERTAKEN_COUNT:
+                    self._overtaken.popitem(last=False)
         return Effects(send=tuple(sends)) + self._propose_queued()
 
     # ---- timeouts ----------------------------------------------------------------------------------------------------------------

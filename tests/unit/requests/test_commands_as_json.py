@@ -48,6 +48,24 @@ def test_a_follower_forgets_a_json_proposal_that_was_executed() -> None:
     assert handler.handle("p1", Elected(FIRST, 0)) == NOTHING
 
 
+def test_a_follower_drops_one_late_proposal_for_each_execution_that_overtook_it() -> None:
+    handler = following()
+    handler.handle("p1", Executed(0, FIRST, (BLUE_ENTRY, GREEN_ENTRY, GREEN_ENTRY)))
+    assert [handler.handle("p1", json_request(GREEN)) for _ in range(3)] == [NOTHING, NOTHING, SWEEPING]
+
+
+def test_a_leader_takes_every_proposal_without_an_id_for_a_new_one() -> None:
+    handler = leading()
+    handler.handle("p1", Executed(0, FIRST, (GREEN_ENTRY,)))
+    assert handler.handle("p1", json_request(GREEN)).send_local == (Propose((GREEN,)),)
+
+
+def test_a_follower_remembers_only_the_latest_executions_without_a_proposal() -> None:
+    handler = following()
+    handler.handle("p1", Executed(0, FIRST, (GREEN_ENTRY, *(Entry(2, 0, FIRST, "", b"%d" % number) for number in range(10_000)))))
+    assert handler.handle("p1", json_request(GREEN)) == SWEEPING
+
+
 def test_a_follower_releases_the_memory_of_executed_proposals() -> None:
     handler = following()
     value = json.dumps("x" * 1000).encode()
