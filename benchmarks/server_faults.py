@@ -27,9 +27,11 @@ from tests.integration.cluster import eventually
 from tests.proxy import Proxy
 from tests.servers import RedisServer
 
-FAULTS = ("killed", "restarted", "frozen", "cut-from-some", "cut-from-all", "slow", "moved")
+# The move comes first, because a node with a long log takes long to restart.
+FAULTS = ("moved", "killed", "restarted", "frozen", "cut-from-some", "cut-from-all", "slow")
 # How long a fault lasts, in turn. Only the last outlasts the connections to a silent server.
 _SECONDS = (0.7, 0.7, 0.7, 2.0)
+_CATCH_UP_SECONDS = 120.0
 _BEAT = ("-m", "celery", "-b", "memory://", "beat", "-S", "redpaxos.celery:Scheduler")
 
 
@@ -122,13 +124,13 @@ class _Stage:
                 self._nodes.send(name, signal.SIGTERM)
                 self._nodes.await_end(name)
                 self._nodes.start(name, " ".join(self._both(name).split()[place] for place in places))
-                eventually(self._have_all_caught_up)
+                eventually(self._have_all_caught_up, _CATCH_UP_SECONDS)
 
     def _both(self, name: str) -> str:
         return f"{self._proxies[name].url} {self._second.url}"
 
     def _have_all_caught_up(self) -> bool:
-        slots = [report["slots"] for report in self.client.status(timeout=0.2) if report.get("leader")]
+        slots = [report["slots"] for report in self.client.status(timeout=0.5) if report.get("leader")]
         return len(slots) == len(NAMES) and max(slots) - min(slots) < 20
 
     def _is_first_carrying(self) -> bool:

@@ -14,6 +14,8 @@ from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from redpaxos.transport.relays import Relays
+
 PROBE_SECONDS = 0.08
 DOUBT_SECONDS = 0.12
 """A server that has brought nothing from a peer for this long is in doubt. Longer than PROBE_SECONDS, shorter than an election timeout."""
@@ -27,6 +29,9 @@ FORGET_SECONDS = 60.0
 
 _KEPT_SECONDS = 0.25
 _KEPT_COUNT = 64
+# Larger payloads are not sent again, so that those of a channel stay below the 32 MB at which Redis cuts a subscriber off.
+_KEPT_BYTES = 300_000
+_UNHEARD_SECONDS = 0.25
 # Limits each table, since anyone may publish under any name. What is forgotten is in doubt, or is delivered twice.
 _TABLE_COUNT = 8192
 _ARRIVAL_COUNT = 2048
@@ -56,6 +61,7 @@ class _Route:
     target: str
     servers: Servers = ()
     probe_at: float = -math.inf
+    full_probe_at: float = -math.inf  # When a probe next goes also where the target is not heard.
     # The last payloads that went over one server alone, each with its time and that server.
     kept: deque[tuple[float, int, bytes]] = field(default_factory=lambda: deque(maxlen=_KEPT_COUNT))
 
@@ -71,14 +77,10 @@ class Paths:
         self._senders: dict[str, _Peer] = {}  # By channel.
         self._routes: dict[str, _Route] = {}  # By channel.
         self._keeping: dict[str, _Route] = {}  # The routes that keep payloads.
-        # When and where each payload arrived first, by its hash: the latest ones, and those before.
-        self._arrivals: dict[int, tuple[float, int]] = {}
-        self._older_arrivals: dict[int, tuple[float, int]] = {}
-        # Pairs of servers of which the second delivers what is published on the first, as in a Redis Cluster.
-        self._relays: set[tuple[int, int]] = set()
-        # For channels without a sender: the servers that reach every subscriber once, and those that only repeat another.
-        self._announcing: Servers = ()
-        self._repeating: Servers = ()
+        # When each payload arrived first and over which servers since, by its hash: the latest ones, and those before.
+        self._arrivals: dict[int, tuple[float, list[int]]] = {}
+        self._older_arrivals: dict[int, tuple[float, list[int]]] = {}
+        self.relays = Relays()
 
     @property
     def needs_review(self) -> bool:
@@ -89,25 +91,16 @@ class Paths:
         """Note to which servers there is a connection now."""
         self._up = tuple(servers)
         for route in self._routes.values():
-            route.probe_at = -math.inf
-        self._set_relays({(source, target) for source, target in self._relays if source in self._up and target in self._up})
-
-    def note_relay(self, source: int, target: int) -> None:
-        """Note that one server has delivered what was published on another."""
-        if source in self._up and target in self._up:
-            self._set_relays(self._relays | {(source, target)})
+            route.probe_at = route.full_probe_at = -math.inf
+        self.relays.set_up(self._up)
 
     def servers_for(self, channel: str, payload: bytes, now: float) -> Servers:
         """Return the servers on which to publish a payload."""
         route = self._routes.get(channel) or self._add_route(channel)
         if route is None:
-            return self._announcing
-        if now >= route.probe_at:
-            route.probe_at = now + PROBE_SECONDS
-            route.servers, servers = self._choose(route.target, now)
-        else:
-            servers = route.servers
-        if len(servers) == 1 < len(self._up):
+            return self.relays.announcing
+        servers = self._probe(route, now) if now >= route.probe_at else route.servers
+        if len(servers) == 1 < len(self._up) and len(payload) <= _KEPT_BYTES:
             route.kept.append((now, servers[0], payload))
             self._keeping[channel] = route
         return servers
@@ -130,19 +123,32 @@ class Paths:
         """Note that a payload has arrived. Return False if another server has brought it too."""
         peer = self._senders.get(channel) or self._add_sender(channel)
         if peer is None:
-            # Equal payloads of unknown senders are two messages.
-            return server not in self._repeating
+            return self.relays.is_new(server, channel, payload, now)
         peer.heard_at[server] = now
         key = hash((channel, payload))
         first = self._arrivals.get(key) or self._older_arrivals.get(key)
-        if first is None or first[1] == server:
+        if first is None or server in first[1]:
             if len(self._arrivals) >= _ARRIVAL_COUNT:
                 self._older_arrivals, self._arrivals = self._arrivals, {}
-            self._arrivals[key] = now, server
+            self._arrivals[key] = now, [server]
             return True
-        peer.avoided_until[first[1]] = -math.inf
+        first[1].append(server)
+        peer.avoided_until[first[1][0]] = -math.inf
         peer.avoided_until[server] = now + AVOID_SECONDS if now - first[0] > SLOW_SECONDS else -math.inf
         return False
+
+    def _probe(self, route: _Route, now: float) -> Servers:
+        """Choose a route's servers anew, and return those of its probe.
+
+        Where a peer is not heard, it gets only one probe in AVOID_SECONDS. With more, it would stay on a server that drops what it sends.
+        """
+        route.probe_at = now + PROBE_SECONDS
+        route.servers, servers = self._choose(route.target, now)
+        if now >= route.full_probe_at:
+            route.full_probe_at = now + AVOID_SECONDS
+        elif peer := self._nodes.get(route.target) or self._clients.get(route.target):
+            return tuple(server for server in servers if server in route.servers or peer.heard_at[server] > now - _UNHEARD_SECONDS)
+        return servers
 
     def _choose(self, target: str, now: float) -> tuple[Servers, Servers]:
         """Return the servers for a target's payloads, and those for its probes.
@@ -161,13 +167,6 @@ class Paths:
             if reaches_all and any(peer.heard_at[server] > now - DOUBT_SECONDS for peer in peers):
                 return (server,), prompt
         return self._up, self._up
-
-    def _set_relays(self, relays: set[tuple[int, int]]) -> None:
-        """Of servers that pass on to each other, the first stands for all."""
-        self._relays = relays
-        reached = {target for source, target in relays if source < target or (target, source) not in relays}
-        self._announcing = tuple(server for server in self._up if server not in reached)
-        self._repeating = tuple(source for source, target in relays if target < source or (target, source) not in relays)
 
     def _add_route(self, channel: str) -> _Route | None:
         names = _CHANNEL.fullmatch(channel)

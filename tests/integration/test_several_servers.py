@@ -82,7 +82,7 @@ def test_status_shows_the_servers_however_they_are_named(cluster, server, tmp_pa
     (tmp_path / "c.toml").write_text(f"redis = {json.dumps(urls)}")
     command = ["status", "--cluster", "test", "--timeout", "20"]
     for words in (["--redis", urls[1], "--redis", urls[0]], ["--config", f"{tmp_path}/c.toml"]):
-        assert CliRunner().invoke(cli, command + words).stdout.splitlines()[-3:-1] == [
+        assert [line for line in CliRunner().invoke(cli, command + words).stdout.splitlines() if " redis " in line] == [
             f"n1 redis {tmp_path}/gone: unreachable: cannot connect: No such file or directory",
             f"n1 redis 127.0.0.1:{server.port}: carries",
         ]

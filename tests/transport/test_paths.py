@@ -1,12 +1,13 @@
 """Test the choice of paths with given times."""
 
-from itertools import count
+from itertools import count, permutations
 
 import pytest
 
 from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
 from redpaxos.transport.paths import AVOID_SECONDS, DOUBT_SECONDS, FORGET_SECONDS, PROBE_SECONDS, Paths
+from redpaxos.transport.relays import COPY_SECONDS, Relays
 
 CHANNELS = Channels("demo")
 A, B = BOTH = (0, 1)
@@ -46,7 +47,7 @@ def test_heartbeats_and_searches_go_over_all_servers(paths, target):
 
 
 def test_now_and_then_a_payload_probes_the_other_servers(paths):
-    hear(paths, "n2", (A,))
+    hear(paths, "n2", BOTH)
     assert [paths.servers_for(TO_N2, b"", share * PROBE_SECONDS) for share in (0, 0.9, 1, 1.1)] == [BOTH, (A,), BOTH, (A,)]
 
 
@@ -90,11 +91,46 @@ def test_copies_are_dropped_but_equal_proposals_are_not(paths):
     assert [paths.is_new(server, PROPOSE, b"1", 0.0) for server in BOTH] == [True, True]
 
 
-@pytest.mark.parametrize(("relays", "publishing", "listening"), [([(A, B), (B, A)], A, A), ([(A, B)], A, B), ([(B, A)], B, A)])
-def test_servers_that_pass_on_to_each_other_count_once_for_the_json_channels(paths, relays, publishing, listening):
-    for relay in relays:
-        paths.note_relay(*relay)
-    assert paths.servers_for(PROPOSE, b"1", 0.0) == (publishing,)
-    assert [server for server in BOTH if paths.is_new(server, PROPOSE, b"1", 0.0)] == [listening]
-    paths.set_up((1 - listening,))
-    assert paths.is_new(1 - listening, PROPOSE, b"1", 0.0)
+def test_a_payload_that_its_sender_repeats_is_no_copy(paths):
+    assert hear(paths, "n2", (A, B, B, B)) == [True, False, True, True]
+
+
+def test_a_server_that_brings_nothing_from_a_live_peer_is_seldom_probed(paths):
+    probes = []
+    for now in (0.0, AVOID_SECONDS / 2, AVOID_SECONDS):
+        hear(paths, "n2", (B,), now)
+        probes.append(paths.servers_for(TO_N2, b"", now))
+    assert probes == [BOTH, (B,), BOTH]
+
+
+def relays_of(*pairs):
+    relays = Relays()
+    relays.set_up((0, 1, 2))
+    for pair in pairs:
+        relays.note_heartbeat(*pair)
+    return relays
+
+
+def delivered(relays, *servers, now=0.0):
+    """Return how many of these arrivals of one payload are delivered."""
+    return sum(relays.is_new(server, PROPOSE, b"1", now) for server in servers)
+
+
+@pytest.mark.parametrize(
+    ("pairs", "announcing"), [(list(permutations(range(3), 2)), 0), ([(1, 0), (1, 2)], 1)], ids=["cluster", "replicas"]
+)
+def test_servers_that_pass_on_to_each_other_count_once_for_the_json_channels(pairs, announcing):
+    relays = relays_of(*pairs)
+    assert relays.announcing == (announcing,)
+    assert delivered(relays, 2, 2, 0, 1, 1, 0) == 2
+    assert delivered(relays, 2) == 1
+    assert delivered(relays, 0, now=3 * COPY_SECONDS) == 1
+
+
+def test_a_relay_outlasts_a_connection_but_ends_when_heartbeats_no_longer_cross():
+    relays = relays_of((A, B))
+    for up, arrivals in (((A,), 1), (BOTH, 2)):
+        relays.set_up(up)
+        for _ in range(20):
+            relays.note_heartbeat(A, A)
+        assert (relays.announcing, delivered(relays, A, B)) == (up, arrivals)

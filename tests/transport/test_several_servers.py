@@ -116,7 +116,7 @@ def test_a_redis_cluster_delivers_once_and_survives_the_loss_of_a_node(stack):
     first, second = sorted(nodes, key=lambda node: node.port)
     transport, inbox = listening(stack, stack.enter_context(redis.RedisCluster("127.0.0.1", second.port)))
     _, other_inbox = listening(stack, second.url)
-    wait_until(lambda: len(transport._paths._relays) == 2, "it has noticed that they pass on")  # noqa: SLF001 - nothing else shows it.
+    wait_until(lambda: transport._paths.relays.announcing == (0,), "it sees the relay")  # noqa: SLF001 - nothing else shows it.
     second.cli("PUBLISH", "x", b"proposed")
     inbox.wait_for(1)
     transport.publish_together([("x", b"chosen"), ("x", b"end")])

@@ -256,10 +256,10 @@ class PolledTransport:
         elif reply[-1] == session.beat:
             session.note_echo()
             dialer.is_awaited, self._due_at = True, 0.0
-        elif self._paths:
+        if self._paths and type(reply) is list:
             for other in self._ready.values():
                 if reply[-1] == other.beat:
-                    self._paths.note_relay(other.server, session.server)
+                    self._paths.relays.note_heartbeat(other.server, session.server)
 
     def _maintain(self, now: float) -> None:
         """Begin, keep and end sessions."""

@@ -19,6 +19,8 @@ _SCHEMES = ("redis", "rediss", "unix", *_SENTINEL_SCHEMES)
 _SENTINEL_PORT = 26379
 # A space alone does not end a URL, because a password or a path may have one.
 _BETWEEN_URLS = re.compile(rf"(?<![\s,;])\s+(?=(?:{'|'.join(_SCHEMES)})://)")
+# Another scheme, or other credentials after a whole address.
+_SECOND_SERVER = re.compile(r"[\s,;]\w+://|(@\S+|:///\S*|//[\w.-]+(:\d+)?)[\s,;]+\S*:\S*@")
 _SEVERAL = "give several servers as whole URLs with only spaces between them"
 _ESCAPES = "in a user name or password write %23 for #, %2F for /, %3F for ?, %5B for [ and %5D for ]"
 _HOST = re.compile(r"([\w.-]*|\[[\w.:]*\])(:\d{1,5})?")
@@ -86,8 +88,10 @@ def _address_problem(url: str) -> str:
     scheme = url.partition("://")[0].lower()
     if scheme not in _SCHEMES:
         return "expected redis://, rediss://, unix://, sentinel:// or sentinels:// and a server, such as redis://localhost:6379"
-    if re.search(r"[\s,;]\w+://", url):
+    if _SECOND_SERVER.search(url):
         return _SEVERAL
+    if "password=" in url.partition("?")[0]:
+        return "its options have to begin with ?"
     try:
         parts = _split(url)
         hosts = [host for host, _ in _hosts(parts)]
@@ -99,11 +103,12 @@ def _address_problem(url: str) -> str:
         return "" if parts.path else "it has no path of a socket"
     path = parts.path.strip("/")
     if scheme in _SENTINEL_SCHEMES:
-        is_whole = all(hosts) and path and "/" not in path and " " not in "".join([*hosts, path])
+        is_whole = all(hosts) and " " not in "".join(hosts) and re.fullmatch(r"[\w.:%-]+", path)
         return "" if is_whole else f"expected {scheme}://HOST:PORT,HOST:PORT/SERVICE, with the addresses of the Sentinels"
     if len(hosts) > 1 or " " in hosts[0] + path:
         return _SEVERAL
-    return f"{path!r} is not the number of a database" if path and not path.isdigit() else ""
+    shown = repr(path) if path.isalnum() else "its path"
+    return f"{shown} is not the number of a database" if path and not path.isdigit() else ""
 
 
 def _has_cut_password(parts: SplitResult) -> bool:

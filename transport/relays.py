@@ -1,0 +1,68 @@
+"""Know which servers pass on to each other what is published, as the nodes of a Redis Cluster do, or a primary to its replicas.
+
+On a channel that names no sender, equal payloads are different messages, unless such servers each bring one. A transport finds these
+servers by its own heartbeats. Times are arguments.
+"""
+
+from collections import Counter
+
+# After so many heartbeats in a row that were not passed on, a relay is not relied on, and then forgotten.
+_DOUBT_COUNT = 3
+_FORGET_COUNT = 10
+COPY_SECONDS = 3.0
+"""A copy is expected for this long at least, and for three times as long at most."""
+
+
+class Relays:
+    """The relays between the servers of one transport, for its reading thread."""
+
+    def __init__(self) -> None:
+        self._up: tuple[int, ...] = ()
+        self._missed: dict[tuple[int, int], int] = {}  # For each source and target, the heartbeats since one was passed on.
+        self._related: dict[int, set[int]] = {}  # For each server with a relay, all that relays connect it to, and itself.
+        # How many copies each server has yet to bring of each payload, by its hash: the latest ones, and those before.
+        self._expected: Counter[tuple[int, int]] = Counter()
+        self._older_expected: Counter[tuple[int, int]] = Counter()
+        self._turned_at = 0.0
+        self.announcing: tuple[int, ...] = ()  # The servers that together reach the subscribers of all.
+
+    def set_up(self, servers: tuple[int, ...]) -> None:
+        """Note to which servers there is a connection now. Relays outlast connections."""
+        self._up = servers
+        self._update()
+
+    def note_heartbeat(self, source: int, target: int) -> None:
+        """Note that `target` has delivered a heartbeat that was published on `source`, which may be the same."""
+        if source != target:
+            self._missed[source, target] = 0
+        else:
+            for pair in self._missed:
+                self._missed[pair] += pair[0] == source and pair[1] in self._up
+        self._update()
+
+    def is_new(self, server: int, channel: str, payload: bytes, now: float) -> bool:
+        """Return False if a payload is the copy of one that a related server has brought."""
+        if server not in self._related:
+            return True
+        if (seconds := now - self._turned_at) > COPY_SECONDS:
+            self._older_expected = self._expected if seconds < 2 * COPY_SECONDS else Counter()
+            self._expected, self._turned_at = Counter(), now
+        key = hash((channel, payload))
+        for expected in (self._older_expected, self._expected):
+            if expected[server, key]:
+                expected[server, key] -= 1
+                return False
+        self._expected.update((other, key) for other in self._related[server] if other != server)
+        return True
+
+    def _update(self) -> None:
+        self._missed = {pair: count for pair, count in self._missed.items() if count < _FORGET_COUNT}
+        self._related = {}
+        for source, target in self._missed:
+            related = self._related.get(source, {source}) | self._related.get(target, {target})
+            self._related.update(dict.fromkeys(related, related))
+        announcing = list(self._up)
+        for target in reversed(self._up):
+            if any(self._missed.get((source, target), _DOUBT_COUNT) < _DOUBT_COUNT for source in announcing):
+                announcing.remove(target)
+        self.announcing = tuple(announcing)
