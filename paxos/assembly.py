@@ -25,10 +25,12 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource, SnapshotTransfer
 from redpaxos.paxos.replica.truncation import Truncation
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
+from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decree_fast_path import DecreeFastPath
 from redpaxos.paxos.requests.decree_lists import DecreeLister
 from redpaxos.paxos.requests.decrees import DecreeBudget, DecreeHandler
+from redpaxos.paxos.requests.key_expiry import KeyExpiry
 from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import QueryHandler
@@ -45,6 +47,7 @@ def assemble_acceptor(
     roles: list[Role] = [acceptor]
     if not is_decree(group):
         roles += [ElectionResponder(context, acceptor), StateSource(context, store_reader), DecreeLister(context, store_reader)]
+        roles += [DecreeSource(context, store_reader)]
         # All groups share the store, so only the log's role group handles the messages of its admission.
         roles += [] if admission is None else [admission]
     return RoleGroup(context.node, roles) if admission is None else GuardedRoleGroup(context.node, group, tuple(roles), admission)
@@ -127,14 +130,16 @@ def _state_roles(context: NodeContext, store_reader: StoreReader, replica: Repli
     if replica.is_without_state:
         return [SnapshotTransfer(context, store_reader, replica)]
     query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer)
-    retention = [] if proposer is None else [Retention(context, store_reader, replica, proposer)]
+    leading: list[Role] = [Retention(context, store_reader, replica, proposer), KeyExpiry(replica.executor, proposer)] if proposer else []
     return [
         query_handler,
         SnapshotSource(store_reader, replica, context.time),
         Truncation(context, store_reader, replica),
         ClusterUpgrade(context),
         Purge(context, store_reader, replica),
-        *retention,
+        BackupHandler(context, store_reader, replica),
+        DecreeSource(context, store_reader),
+        *leading,
     ]
 
 

@@ -22,6 +22,7 @@ from redpaxos.paxos.values import (
     MajorityDigest,
     OpenSession,
     Operations,
+    Tick,
     Trim,
     Upgrade,
     operations_size,
@@ -47,7 +48,7 @@ def action_size(action: Action) -> int:
             return len(action.value) + len(action.id) + 8
         case OpenSession():
             return 64
-        case CloseSession() | DigestRequest() | MajorityDigest() | ExpireSession() | Upgrade() | Trim():
+        case CloseSession() | DigestRequest() | MajorityDigest() | ExpireSession() | Upgrade() | Trim() | Tick():
             return 16
         case _:
             assert_never(action)
@@ -76,7 +77,7 @@ def numbered_entries(slot: int, batch: Batch, revisions: Iterable[int]) -> tuple
 def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
     """Return a learned slot for clients, with the revisions of its commands. It has only actions that clients of every release know."""
     batch = decode_batch(learned.value)
-    actions = tuple(action for action in batch.actions if not isinstance(action, Upgrade | Trim))
+    actions = tuple(action for action in batch.actions if not isinstance(action, Upgrade | Trim | Tick))
     return ChosenSlot(learned.ballot, encode_batch(batch.ballot, actions, batch.timestamp), tuple(_revisions(learned, batch, store_reader)))
 
 

@@ -106,7 +106,16 @@ class Trim(Struct, frozen=True, array_like=True, tag=9, gc=False):
     first_id_revision: Revision
 
 
-Action = Command | OpenSession | Operations | CloseSession | DigestRequest | MajorityDigest | ExpireSession | Upgrade | Trim
+class Tick(Struct, frozen=True, array_like=True, tag=10, gc=False):
+    """Starts the times to live of writes up to this revision of the key-value store, and ends keys whose time is over.
+
+    Nothing happens if the action comes from a deposed leader and follows a batch of the next one.
+    """
+
+    revision: Revision
+
+
+Action = Command | OpenSession | Operations | CloseSession | DigestRequest | MajorityDigest | ExpireSession | Upgrade | Trim | Tick
 """One item of a batch."""
 
 

@@ -15,6 +15,7 @@ For users
 
 Inside
     rpc/           sends a client's requests and receives the answers
+    backup/        writes a backup, and restores it
     membership     adds or replaces a member
     config         the configuration file
     task_notes     remembers when Celery's tasks were sent

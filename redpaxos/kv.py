@@ -24,6 +24,7 @@ from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     OPERATION_COUNT,
     PAGE_COUNT,
+    TTL_RELEASE,
     Append,
     Branch,
     Change,
@@ -33,6 +34,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Condition,
     Delete,
     Deleted,
+    Expiring,
     Found,
     Get,
     Item,
@@ -49,7 +51,7 @@ from redpaxos.paxos.machines.kv.messages import (
     appended_key,
 )
 from redpaxos.rpc.futures import FOREVER_SECONDS, InterruptibleFuture, checked_seconds
-from redpaxos.rpc.kv_messages import checked_key, checked_value, decode_answer, encode_command, encode_query, expect
+from redpaxos.rpc.kv_messages import checked_key, checked_value, decode_answer, encode_command, encode_query, expect, with_ttl
 from redpaxos.rpc.queries import Consistency, QueryClient
 from redpaxos.rpc.session import Session
 
@@ -62,6 +64,7 @@ __all__ = [
     "Consistency",
     "Delete",
     "Deleted",
+    "Expiring",
     "Found",
     "Get",
     "Item",
@@ -99,12 +102,23 @@ class KeyValueStore:
 
     # ---- writing -----------------------------------------------------------------------------------------------------------------
 
-    def put(self, key: str, value: bytes | str, *, previous: bool = False, ephemeral: bool = False, timeout: float = 10.0) -> Written:
+    def put(
+        self,
+        key: str,
+        value: bytes | str,
+        *,
+        previous: bool = False,
+        ephemeral: bool = False,
+        ttl: float | None = None,
+        timeout: float = 10.0,
+    ) -> Written:
         """Write a value, and return the revision of the write. With `previous`, the result also has what the key had before.
 
-        An `ephemeral` key is removed when the client that wrote it last is closed, or has not been heard from for a minute.
+        An `ephemeral` key is removed when the client that wrote it last is closed, or has not been heard from for a minute. With `ttl`
+        the key is removed after so many seconds, and never earlier. Each write replaces the key's time to live, or takes it away.
         """
-        return expect(self._call(Put(checked_key(key), checked_value(value), previous, ephemeral), timeout), Written)
+        command = Put(checked_key(key), checked_value(value), previous, ephemeral)
+        return expect(self._call(command if ttl is None else with_ttl(command, ttl), timeout), Written)
 
     def delete(self, key: str, *, previous: bool = False, timeout: float = 10.0) -> Deleted:
         """Remove a key. `count` of the result is 0 if it did not exist. With `previous`, the result also has what the key had."""
@@ -114,15 +128,24 @@ class KeyValueStore:
         """Remove every key that begins with `prefix`, all at one revision. `count` of the result is their number."""
         return expect(self._call(Delete(checked_key(prefix), prefix=True), timeout), Deleted)
 
-    def cas(self, key: str, value: bytes | str | None, *, revision: int, ephemeral: bool = False, timeout: float = 10.0) -> Swap:
+    def cas(
+        self,
+        key: str,
+        value: bytes | str | None,
+        *,
+        revision: int,
+        ephemeral: bool = False,
+        ttl: float | None = None,
+        timeout: float = 10.0,
+    ) -> Swap:
         """Write a value if the key was last written at `revision`; 0 means that the key does not exist.
 
-        If the value is None, delete the key instead. `ephemeral` is as in put().
+        If the value is None, delete the key instead. `ephemeral` and `ttl` are as in put().
         """
         if revision < 0:
             raise RejectedError(f"a key's revision is at least 0, found {revision}")
         command = CompareAndSet(checked_key(key), revision, None if value is None else checked_value(value), ephemeral)
-        match self._call(command, timeout):
+        match self._call(command if ttl is None else with_ttl(command, ttl), timeout):
             case Refused(current):
                 return Swap(False, 0, current)
             case Written(written):
@@ -136,6 +159,7 @@ class KeyValueStore:
         """Carry out `then` if all conditions are true, and `otherwise` if not, in one step.
 
         Each list has at most 128 entries. A transaction reads at most 2 MiB: results beyond that have no items, but `more`.
+        `Expiring(Put(key, value), ttl=30)` writes a key with a time to live, here and in submit().
         """
         for name, entries in (("conditions", conditions), ("then", then), ("otherwise", otherwise)):
             if len(entries) > OPERATION_COUNT:
@@ -152,7 +176,7 @@ class KeyValueStore:
         raises NotDoneError if there is none within `timeout` seconds.
         """
         seconds = checked_seconds("timeout", timeout)
-        return self._session.submit(KEY_VALUE, encode_command(command), self._decoder(command), timeout=seconds)
+        return self._session.submit(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
 
     def hand_in(self, command: KeyValueCommand, reply: InterruptibleFuture[KeyValueResult], *, timeout: float) -> None:
         """Start a command that has no time limit, and settle `reply` with its outcome.
@@ -160,7 +184,7 @@ class KeyValueStore:
         The caller has `reply` even if a signal handler interrupts this call. Raises NotDoneError if there is no room within `timeout`
         seconds; then `reply` is never settled.
         """
-        decode = self._decoder(command)
+        decode = self._decoder(command, timeout)
         self._session.submit(
             KEY_VALUE, encode_command(command), decode, timeout=FOREVER_SECONDS, room_timeout=timeout, is_awaited=True, reply=reply
         )
@@ -168,7 +192,7 @@ class KeyValueStore:
     def give_back(self, command: CompareAndSet | Delete, *, is_awaited: bool = False) -> "Future[KeyValueResult]":
         """Start a command that removes a key of this caller. It has no time limit, and this never waits for room."""
         return self._session.submit(
-            KEY_VALUE, encode_command(command), self._decoder(command), timeout=FOREVER_SECONDS, waits=False, is_awaited=is_awaited
+            KEY_VALUE, encode_command(command), self._decoder(command, 0.0), timeout=FOREVER_SECONDS, waits=False, is_awaited=is_awaited
         )
 
     def keep_alive(self, *, timeout: float) -> "Future[None]":
@@ -280,13 +304,19 @@ class KeyValueStore:
 
     def _call(self, command: KeyValueCommand, timeout: float) -> KeyValueResult:
         seconds = checked_seconds("timeout", timeout)
-        return self._session.call(KEY_VALUE, encode_command(command), self._decoder(command), timeout=seconds)
+        return self._session.call(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
 
-    def _decoder(self, command: KeyValueCommand) -> Callable[[bytes], KeyValueResult]:
-        """Return a function that reads the result. From now on the session is kept alive for the command's ephemeral keys."""
+    def _decoder(self, command: KeyValueCommand, timeout: float) -> Callable[[bytes], KeyValueResult]:
+        """Return a function that reads the result. From now on the session is kept alive for the command's ephemeral keys.
+
+        For a time to live, this waits up to `timeout` seconds until the cluster runs as a release that has one.
+        """
         commands = (*command.then, *command.otherwise) if isinstance(command, Transaction) else (command,)
         appends = False
-        for one in commands:
+        for operation in commands:
+            one = operation.write if type(operation) is Expiring else operation
+            if one is not operation:
+                self._session.require_release(TTL_RELEASE, "a time to live", timeout)
             if isinstance(one, (Put, CompareAndSet)) and one.ephemeral:
                 self._session.ephemerals.setdefault(one.key, 0)
             appends = appends or (isinstance(one, Append) and one.ephemeral)
@@ -295,13 +325,15 @@ class KeyValueStore:
     def _read_tracking_ephemerals(self, command: KeyValueCommand, body: bytes) -> KeyValueResult:
         """Read a result, and note which ephemeral keys exist now. Results may arrive in another order than their revisions."""
         result = decode_answer(body)
+        command = command.write if type(command) is Expiring else command
         ephemerals = self._session.ephemerals
         # A failed comparison has only the revision that it expected.
         revision = result.revision if isinstance(result, Written | Deleted | Branch) else getattr(command, "revision", 0)
         done: Sequence[object] = (command,)
         if isinstance(command, Transaction):
             done = command.then if isinstance(result, Branch) and result.succeeded else command.otherwise
-        for one in done:
+        for operation in done:
+            one = operation.write if type(operation) is Expiring else operation
             match one:
                 case CompareAndSet() if isinstance(result, Refused) and result.current is not None:
                     continue

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from redpaxos.client import Client, to_json
 from redpaxos.decisions import Decision
 from redpaxos.errors import IdUsedError, LockLostError, NotDoneError, RedpaxosError, RejectedError, UndecidedError
-from redpaxos.kv import CompareAndSet, Consistency, Delete, Deleted, Found, Get, KeyValueStore, Put, Range, Transaction, Written
+from redpaxos.kv import CompareAndSet, Consistency, Delete, Deleted, Expiring, Found, Get, KeyValueStore, Put, Range, Transaction, Written
 from redpaxos.locks import LOCKS, Lock
 from redpaxos.paxos.machines.kv.messages import Append, Changes, KeyValueCommand, KeyValueQuestion, KeyValueResult
 from redpaxos.paxos.values import Entry
@@ -331,6 +331,9 @@ def _operations(asked: KeyValueCommand | KeyValueQuestion) -> list[tuple[str, In
             return [(key, ("get",))]
         case Transaction(_, then, otherwise):
             return [write for one in (*then, *otherwise) if isinstance(one, Put | Delete) for write in _operations(one)]
+        case Expiring():
+            # The key changes without a request, so tests read it only by watches, or by a client that is not recorded.
+            return []
         case Range() | Changes() | Append():
             # What is appended has a key that nobody knows before; locks have histories of their own.
             return []

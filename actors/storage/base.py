@@ -120,7 +120,7 @@ class Storage(Protocol):
         ...
 
     def next_group(self, group: str) -> str:
-        """Return the next group by name in which the acceptor has promised or voted, or an empty string."""
+        """Return the next group by name that has a promise, a vote or a learned slot, or an empty string."""
         ...
 
     def votes(self, group: str, first_slot: int, last_slot: int, limit_bytes: int) -> list[Voted]:

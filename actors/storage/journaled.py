@@ -221,7 +221,7 @@ class JournalStorage(SqliteStorage):
         return dict(self._peers)
 
     def next_group(self, group: str) -> str:
-        """Return the next group in which the acceptor has promised or voted."""
+        """Return the next group that has a promise, a vote or a learned slot."""
         self._require_open()
         self._catch_up(is_needed=bool(self._waiting))
         return super().next_group(group)

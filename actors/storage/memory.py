@@ -193,9 +193,9 @@ class MemoryStorage:
         return AcceptorState(promised, chosen_through, votes)
 
     def next_group(self, group: str) -> str:
-        """Return the next group in which the acceptor has promised or voted."""
+        """Return the next group that has a promise, a vote or a learned slot."""
         self._require_open()
-        groups = self._promised.keys() | self._votes.keys()
+        groups = self._promised.keys() | self._votes.keys() | {name for name, learned in self._learned.items() if learned.by_slot}
         return min((other for other in groups if other.encode() > group.encode()), key=str.encode, default="")
 
     def votes(self, group: str, first_slot: int, last_slot: int, limit_bytes: int) -> list[Voted]:

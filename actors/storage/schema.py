@@ -89,6 +89,7 @@ READ_PROMISED = "SELECT * FROM promised WHERE group_name = ?"
 READ_NEXT_GROUP = {
     "promised": "SELECT * FROM promised WHERE group_name > ? ORDER BY group_name LIMIT 1",
     "voted": "SELECT * FROM voted WHERE group_name > ? ORDER BY group_name LIMIT 1",
+    "learned": "SELECT * FROM learned WHERE group_name > ? ORDER BY group_name LIMIT 1",
 }
 READ_VOTED = "SELECT * FROM voted WHERE group_name = ? AND slot BETWEEN ? AND ? ORDER BY slot"
 READ_KNOWN_CHOSEN = "SELECT * FROM known_chosen WHERE group_name = ?"

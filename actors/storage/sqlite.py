@@ -128,7 +128,7 @@ class SqliteStorage:
         return AcceptorState(max(ballots), chosen_through, votes)
 
     def next_group(self, group: str) -> str:
-        """Return the next group in which the acceptor has promised or voted."""
+        """Return the next group that has a promise, a vote or a learned slot."""
         self._require_open()
         try:
             groups = [

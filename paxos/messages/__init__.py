@@ -4,6 +4,7 @@ wire        the messages of Paxos and of clients, and the union of all that cros
 leadership  transfers of leadership
 log         pages of the log
 decrees     lists of decrees, and forgetting them
+backups     pages of a backup
 membership  stores and members
 reads       queries of state machines
 replicas    snapshots and state digests

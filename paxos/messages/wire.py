@@ -11,6 +11,7 @@ from enum import IntEnum
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot, Digest, NodeName, Priority, Revision, Slot
+from redpaxos.paxos.messages.backups import BackupMessage, LoadLog, ReadBackup, ReadDecrees
 from redpaxos.paxos.messages.decrees import DecreesMessage, ForgetDecrees, ListDecrees
 from redpaxos.paxos.messages.leadership import LeadershipMessage
 from redpaxos.paxos.messages.log import LogStart, Numbering, ReadSlots, SlotsPage, TrimLog
@@ -346,6 +347,7 @@ WireMessage = (
     | TrimLog
     | LogStart
     | DecreesMessage
+    | BackupMessage
     | Call
     | Results
     | CallDeclined
@@ -367,5 +369,5 @@ WireMessage = (
 
 CLIENT_MESSAGES = frozenset(
     (FindLeader, Submit, Query, ReadLog, ReadSlots, Call, Read, TransferLeadership, AskReport, TrimLog, ListDecrees, ForgetDecrees)
-)
+) | {ReadBackup, ReadDecrees, LoadLog}
 """The messages that clients may send. Nodes take all others only from senders that own a store."""

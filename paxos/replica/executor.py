@@ -16,12 +16,14 @@ from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.errors import ConfigurationError, MachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE
+from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import LeftoverMachine, Machine, SessionMachine, UpgradableMachine, batch_executor
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_COUNT, SESSION_COUNT, Session, Sessions, refused
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.storage.snapshot import split_into_parts
-from redpaxos.paxos.values import Batch, CloseSession, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations, Upgrade
+from redpaxos.paxos.values import Batch, CloseSession, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations, Tick, Upgrade
 
 # The majority's digest is in one of the next batches, or never comes.
 _DIGEST_COUNT = 100
@@ -125,6 +127,9 @@ class Executor:
         self._initial_digests = {name: machine.digest() for name, machine in machines.items()}
         self._session_machines = {name: machine for name, machine in machines.items() if isinstance(machine, SessionMachine)}
         self.leftover_machines = [machine for machine in machines.values() if isinstance(machine, LeftoverMachine)]
+        self.key_value = store if isinstance(store := machines.get(KEY_VALUE), KeyValue) else None
+        # The ticks that were executed since the start.
+        self.tick_count = 0
         self.sessions = Sessions(self._session_ended)
         # The highest ballot that proposed any batch so far. A batch of a lower ballot is from a deposed leader that did not know it: its
         # clock went on, but clients renewed their sessions at the new leader.
@@ -173,6 +178,9 @@ class Executor:
                     wants_digest = True
                 case MajorityDigest():
                     self._check_majority_digest(slot, action, is_replay=is_replay)
+                case Tick(revision) if is_current and self.key_value is not None:
+                    self.key_value.tick(revision, self.sessions.clock)
+                    self.change_count, self.tick_count = self.change_count + 1, self.tick_count + 1
                 case Upgrade(release) if release > self.release:
                     self.release = _turn(self.machines, release)
                 case _:

@@ -3,6 +3,8 @@
 commands          put values into the log
 decrees           decide named values, each once
 decree_lists      the names of decrees, from an acceptor
+key_expiry        ends keys that have a time to live
+backups           hands out pages of a backup, and loads its log
 retention         which proposed values the log forgets, on request or by the settings
 decree_fast_path  decides an uncontested decree in fewer steps
 operations        change the state machines, within a session

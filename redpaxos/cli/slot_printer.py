@@ -101,6 +101,8 @@ def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
 def _arguments(command: Any) -> str:
     """Return an operation as arguments of `redpaxos kv`."""
     match command:
+        case [*write, {"ttl": ttl}]:
+            return f"{_arguments(write)} --ttl {ttl}"
         case ["delete", key]:
             return f"del {_word(key)}"
         case ["delete-prefix", prefix]:
@@ -143,7 +145,7 @@ def _command(machine: str, body: bytes) -> Any:
 
 
 def _key_value_command(command: "KeyValueCommand") -> Any:
-    from redpaxos.paxos.machines.kv.messages import Append, CompareAndSet, Delete, Get, Put, Range, Transaction
+    from redpaxos.paxos.machines.kv.messages import Append, CompareAndSet, Delete, Expiring, Get, Put, Range, Restore, Transaction
 
     match command:
         case Put(key, value, _, ephemeral):
@@ -154,6 +156,10 @@ def _key_value_command(command: "KeyValueCommand") -> Any:
             return ["delete-prefix" if prefix else "delete", key]
         case CompareAndSet(key, revision, value, ephemeral):
             return ["cas-ephemeral" if ephemeral else "cas", key, revision, None if value is None else _text_or_base64(value)]
+        case Expiring(write, ttl):
+            return [*_key_value_command(write), {"ttl": int(ttl) if ttl.is_integer() else ttl}]
+        case Restore(backup, step, keys):
+            return ["restore", {"backup": backup, "step": step, "keys": len(keys)}]
         case Get(key):
             return ["get", key]
         case Range(first, end):

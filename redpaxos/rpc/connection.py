@@ -17,6 +17,7 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET, CLOSED, FORKED, NotDoneError,
 from redpaxos.paxos.effects import BROADCAST_TARGETS, PROPOSERS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.backups import BackupPage
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
 from redpaxos.paxos.messages.decrees import DecreesForgotten, DecreesPage
 from redpaxos.paxos.messages.log import LogStart, SlotsPage
@@ -295,7 +296,7 @@ def _key_of(letter: Letter) -> Key:
             return transfer_key(attempt)
         case LeaderInfo():
             return LOCATED
-        case LogStart(number=number) | DecreesPage(number=number) | DecreesForgotten(number=number):
+        case LogStart(number=number) | DecreesPage(number=number) | DecreesForgotten(number=number) | BackupPage(number=number):
             return page_key(letter.group, number)
         case Report():
             return REPORTS

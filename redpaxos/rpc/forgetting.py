@@ -47,8 +47,11 @@ def trim_log(connection: Connection, before: int, timeout: float, *, is_beginnin
     raise NotDoneError(f"no leader answered within {timeout} s: {connection.why_silent('is a quorum running')}")
 
 
-def list_decrees(connection: Connection, prefix: str, find: Callable[[str], object], timeout: float) -> Iterator[tuple[str, bool]]:
+def list_decrees(
+    connection: Connection, prefix: str, find: Callable[[str], object], timeout: float, release: int = TRIM_RELEASE
+) -> Iterator[tuple[str, bool]]:
     """Yield each decided name in order, and whether it is forgotten. `find` asks for a decree on which the acceptors differ."""
+    connection.require_release(release, "listing decrees", checked_seconds("timeout", timeout))
     after: str | None = ""
     while after is not None:
         pages = _pages(connection, ListDecrees(secrets.randbits(60), prefix, after), timeout)
@@ -98,7 +101,7 @@ def _shown(nodes: set[str]) -> str:
 def _pages(connection: Connection, request: ListDecrees, timeout: float) -> list[DecreesPage]:
     """Return the pages of a quorum of acceptors that count the same members."""
     by_members: dict[str, dict[str, DecreesPage]] = {}
-    for node, page in _answers(connection, ACCEPTORS, request, _deadline(connection, "listing decrees", timeout)):
+    for node, page in _answers(connection, ACCEPTORS, request, time.monotonic() + timeout):
         if isinstance(page, DecreesPage):
             pages = by_members.setdefault(page.members, {})
             pages[node] = page

@@ -8,8 +8,11 @@ from msgspec.structs import replace
 
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.machines.kv.messages import (
+    LONGEST_TTL_SECONDS,
     Append,
+    CompareAndSet,
     Condition,
+    Expiring,
     KeyValueCommand,
     KeyValueQuestion,
     KeyValueResult,
@@ -50,6 +53,13 @@ def checked_value(value: bytes | str) -> bytes:
     return encoded
 
 
+def with_ttl(write: Put | CompareAndSet, ttl: object) -> Expiring:
+    """Return the write with a time to live. Raises RejectedError if that is no number of seconds that a key can have."""
+    if isinstance(ttl, bool) or not isinstance(ttl, int | float) or not 0 < ttl <= LONGEST_TTL_SECONDS:
+        raise RejectedError(f"ttl is a number of seconds above 0, at most 100 years, found {reprlib.repr(ttl)}")
+    return Expiring(write, float(ttl))
+
+
 def encode_query(message: KeyValueCommand | KeyValueQuestion) -> bytes:
     """Return a command or query as bytes. Raises RejectedError if that is impossible."""
     try:
@@ -76,6 +86,8 @@ def _with_bytes(command: KeyValueCommand) -> KeyValueCommand:
     """Return the same command, with text values as UTF-8."""
     if isinstance(command, Put | Append):
         return replace(command, value=checked_value(command.value))
+    if isinstance(command, Expiring):
+        return replace(command, write=_with_bytes(command.write))
     if isinstance(command, Transaction):
         then, otherwise = (tuple(map(_with_bytes, operations)) for operations in (command.then, command.otherwise))
         return replace(command, conditions=tuple(map(_condition_with_bytes, command.conditions)), then=then, otherwise=otherwise)

@@ -41,6 +41,7 @@ from redpaxos.paxos.values import (
     MajorityDigest,
     OpenSession,
     Operations,
+    Tick,
     Trim,
     Upgrade,
 )
@@ -231,6 +232,8 @@ def _action(action: Action) -> str:
             return f"majority digest of slot {action.slot}"
         case Trim(first_revision):
             return f"trim before {first_revision}"
+        case Tick():
+            return "tick"
         case Upgrade(release):
             return f"release {release}"
         case _:

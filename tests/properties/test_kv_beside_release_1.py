@@ -31,6 +31,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 from tests.release_1.conftest import WHEEL
+from tests.unit.kv.test_lifetimes import NEW_COMMANDS
 
 
 @pytest.fixture(scope="module")
@@ -110,3 +111,9 @@ def test_the_history_is_as_if_each_deletion_had_been_noted(seed: int, count: int
         for key in removed:
             one_by_one.note(Change(revision, key, None))
         assert vars(together) == vars(one_by_one)
+
+
+def test_before_the_turn_new_commands_have_the_results_of_release_1(old_store: type[KeyValue]) -> None:
+    new, old, commands = KeyValue(), old_store(), list(map(encode, NEW_COMMANDS))
+    assert new.execute_some(commands) == old.execute_some(commands)
+    assert (new.digest(), list(new.snapshot())) == (old.digest(), list(old.snapshot()))

@@ -8,7 +8,7 @@ from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.storage.reader import AcceptorState
-from redpaxos.paxos.storage.records import KnownChosen, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
 from tests.storage.samples import PAGE, ballot, bare, contents, learned, some_of_each, vote
 
 GROUPS = ["", "log", "lo", "log2", "LOG", "decree/1", "Grüße 東京 🚀", "a\x00b", "a\x00", "'; DROP TABLE voted; --", "%", "x" * 1000]
@@ -240,6 +240,11 @@ def test_a_closed_store_refuses_everything_but_close(store: Storage) -> None:
         put(store, vote(1))
     with pytest.raises(StorageError, match="is closed"):
         contents(store)
+
+
+def test_a_group_that_is_only_learned_is_found(store: Storage) -> None:
+    put(store, Learned("decree:a", 0, ballot(1), b"v", 1, 1, ()))
+    assert (store.next_group(""), store.next_group("decree:a")) == ("decree:a", "")
 
 
 def test_groups_are_found_in_the_order_of_their_names(store: Storage) -> None:

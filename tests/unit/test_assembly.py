@@ -53,6 +53,7 @@ from redpaxos.paxos.messages.wire import (
     TransferLeadership,
 )
 from redpaxos.paxos.replica.replica import SAVE, Replica, ReplicaMessage
+from redpaxos.paxos.requests.backups import DecreeSource
 from redpaxos.paxos.requests.decree_lists import DecreeLister
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
@@ -150,7 +151,7 @@ def test_the_command_handler_takes_a_command_and_returns_its_outcome() -> None:
 
 def test_only_the_logs_acceptor_has_an_election_responder() -> None:
     role_group = assemble_acceptor(context("a1"), LOG, empty_store())
-    assert [type(role) for role in role_group.roles] == [Acceptor, ElectionResponder, StateSource, DecreeLister]
+    assert [type(role) for role in role_group.roles] == [Acceptor, ElectionResponder, StateSource, DecreeLister, DecreeSource]
     assert role_group.handle("p1", Heartbeat(FIRST, 0)).timers
     assert [type(role) for role in assemble_acceptor(context("a1"), DECREE, empty_store()).roles] == [Acceptor]
 

@@ -21,9 +21,11 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource
 from redpaxos.paxos.replica.truncation import Truncation
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
+from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decree_lists import DecreeLister
 from redpaxos.paxos.requests.decrees import DecreeHandler
+from redpaxos.paxos.requests.key_expiry import KeyExpiry
 from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import QueryHandler
@@ -123,7 +125,7 @@ def kinds(role_group: RoleGroup) -> list[type]:
 
 def test_only_the_log_has_roles_for_elections() -> None:
     learning = [Learner, Replica, LogPageHandler]
-    assert kinds(assemble_acceptor(context(), LOG, empty_store())) == [Acceptor, ElectionResponder, StateSource, DecreeLister]
+    assert kinds(assemble_acceptor(context(), LOG, empty_store())) == [Acceptor, ElectionResponder, StateSource, DecreeLister, DecreeSource]
     assert kinds(assemble_acceptor(context(), DECREE, empty_store())) == [Acceptor]
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
         *learning,
@@ -133,6 +135,8 @@ def test_only_the_log_has_roles_for_elections() -> None:
         Truncation,
         ClusterUpgrade,
         Purge,
+        BackupHandler,
+        DecreeSource,
         ConsistencyCheck,
     ]
     assert kinds(assemble_learner(context(), DECREE, empty_store())) == learning
@@ -148,7 +152,10 @@ def test_only_the_log_has_roles_for_elections() -> None:
         Truncation,
         ClusterUpgrade,
         Purge,
+        BackupHandler,
+        DecreeSource,
         Retention,
+        KeyExpiry,
         Transferee,
         LeadershipTransfer,
         ConsistencyCheck,

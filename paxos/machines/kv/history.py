@@ -27,8 +27,8 @@ class History:
 
     @property
     def revision(self) -> int:
-        """The revision of the last change, which is never dropped; 0 if there is none."""
-        return self.changes[-1].revision if self.changes else 0
+        """The revision of the last change, which is never dropped; without any, the one before `start`."""
+        return self.changes[-1].revision if self.changes else self.start - 1
 
     def restore(self, start: int, changes: Iterable[Item | Change]) -> None:
         """Replace the history by these changes, of which the first has at least the revision `start`."""

@@ -8,8 +8,9 @@ from collections import deque
 from collections.abc import Iterable
 
 from redpaxos.paxos.machines.kv.keys import Runs, SortedKeys
-from redpaxos.paxos.machines.kv.messages import Item
+from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Found, Get, Item, Range
 
+_ITEM_BYTES = 32
 _AT_ONCE_COUNT = 16
 """A removal of at most this many keys has no leftovers."""
 _PER_PUT_COUNT = 2
@@ -32,6 +33,22 @@ class Items:
     def find(self, key: str) -> Item | None:
         """Return the key's item, or None if the key does not exist."""
         return None if self._leftovers and key not in self.keys else self.by_key.get(key)
+
+    def read(self, question: Get | Range, revision: int) -> Found:
+        """Return the key or the page of keys that is asked for, of a store at this revision."""
+        if isinstance(question, Get):
+            item = self.find(question.key)
+            return Found((item,) if item else (), revision)
+        limit = max(0, min(question.limit, PAGE_COUNT))
+        items: list[Item] = []
+        size = 0
+        keys = self.keys.backwards if question.descending else self.keys.between
+        for key in keys(question.first, question.end, question.after):
+            if len(items) == limit or size >= PAGE_BYTES:
+                return Found(tuple(items), revision, more=True)
+            items.append(self.by_key[key])
+            size += item_bytes(items[-1])
+        return Found(tuple(items), revision)
 
     def put(self, item: Item) -> None:
         """Create the item's key, or replace its item."""
@@ -70,3 +87,8 @@ class Items:
         """Return all items, in the order in which their keys were created. This frees all leftovers first."""
         self.free_leftovers(self.leftover_count)
         return list(self.by_key.values())
+
+
+def item_bytes(item: Item) -> int:
+    """Return about how many bytes an item takes in a result."""
+    return len(item.key) + len(item.value) + _ITEM_BYTES

@@ -10,6 +10,8 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from redpaxos.paxos.ballot import Revision, Slot
+
 _KEY_LENGTH = 1024
 _NUMBER_LENGTH = 16
 Key = Annotated[str, Meta(max_length=_KEY_LENGTH)]
@@ -21,6 +23,9 @@ PAGE_BYTES = 256 * 1024
 """A page ends after this many items, or after about this many bytes."""
 OPERATION_COUNT = 128
 """A transaction has at most this many conditions, and this many operations in each of its two lists."""
+TTL_RELEASE = 2
+"""The release that brought Expiring and Restore. They have tags of their own, because release 1 would ignore a further field."""
+LONGEST_TTL_SECONDS = 100 * 365 * 24 * 60 * 60
 
 
 class Item(Struct, frozen=True, array_like=True, gc=False):
@@ -77,6 +82,13 @@ class CompareAndSet(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_
     ephemeral: bool = False
 
 
+class Expiring(Struct, frozen=True, array_like=True, tag=9, forbid_unknown_fields=True, gc=False):
+    """Carry out a write, and remove its key after `ttl` seconds unless it is written again. In a transaction it is a Put or an Append."""
+
+    write: Put | Append | CompareAndSet
+    ttl: Annotated[float, Meta(gt=0, le=LONGEST_TTL_SECONDS)]
+
+
 class Subject(IntEnum):
     """The property of a key that a condition compares."""
 
@@ -116,7 +128,7 @@ class Range(Struct, frozen=True, array_like=True, tag=5, forbid_unknown_fields=T
     descending: bool = False
 
 
-Operation = Put | Append | Delete | Get | Range
+Operation = Put | Append | Delete | Get | Range | Expiring
 """The operations that a transaction may have."""
 Operations = Annotated[tuple[Operation, ...], Meta(max_length=OPERATION_COUNT)]
 
@@ -138,7 +150,39 @@ class Changes(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields
     limit: int = PAGE_COUNT
 
 
-KeyValueCommand = Put | Append | Delete | CompareAndSet | Get | Range | Transaction
+class SavedKey(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+    """An item in a backup, with the time that it has left; 0 if it does not end."""
+
+    key: Key
+    value: bytes
+    revision: Revision
+    created: Revision
+    version: Slot
+    ttl_milliseconds: Slot
+
+
+class Restore(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_fields=True, gc=False):
+    """Carry out a step of restoring the backup with this checksum, unless it is done already.
+
+    Step 0 needs a store without keys, and raises it to `revision`. Until the last step, the store refuses other commands, and no key ends.
+    """
+
+    backup: Key
+    step: Slot
+    keys: tuple[SavedKey, ...] = ()
+    revision: Revision = 0
+    is_last: bool = False
+
+
+class Restoration(Struct, frozen=True, array_like=True, gc=False):
+    """How far a store has restored the backup with this checksum."""
+
+    backup: str
+    step_count: Slot = 0
+    is_done: bool = False
+
+
+KeyValueCommand = Put | Append | Delete | CompareAndSet | Get | Range | Transaction | Expiring | Restore
 KeyValueQuestion = Get | Range | Changes
 
 # ---- results --------------------------------------------------------------------------------------------------------------------

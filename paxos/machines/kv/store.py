@@ -2,35 +2,36 @@
 
 - Keys are text in code point order. Values are bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 … A key has the revision of its latest write.
-- An ephemeral key is removed when the session ends that wrote it last.
+- An ephemeral key is removed when the session ends that wrote it last, and a key with a time to live at a tick after that time.
 - A transaction checks its conditions, and then carries out one of two lists of operations as a whole.
 - Results are bounded. A result that would be larger is cut, and says so.
 """
 
-import operator
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
-from typing import Any, assert_never
+from math import ceil
+from typing import assert_never
 from zlib import crc32
 
 import msgspec
 
+from redpaxos.paxos.machines.kv.backup import FrozenKeys, load_keys
 from redpaxos.paxos.machines.kv.ephemeral_keys import SessionKeys
 from redpaxos.paxos.machines.kv.history import CHANGE_BYTES, History, change_bytes
-from redpaxos.paxos.machines.kv.items import Items
+from redpaxos.paxos.machines.kv.items import Items, item_bytes
 from redpaxos.paxos.machines.kv.keys import Runs
+from redpaxos.paxos.machines.kv.lifetimes import Lifetime, Lifetimes
 from redpaxos.paxos.machines.kv.messages import (
-    PAGE_BYTES,
-    PAGE_COUNT,
+    TTL_RELEASE,
     Append,
     Branch,
     Change,
     Changes,
     CompareAndSet,
-    Condition,
     Delete,
     Deleted,
+    Expiring,
     Found,
     Get,
     Item,
@@ -41,8 +42,8 @@ from redpaxos.paxos.machines.kv.messages import (
     Put,
     Range,
     Refused,
-    Relation,
-    Subject,
+    Restoration,
+    Restore,
     Transaction,
     Written,
     appended_key,
@@ -51,6 +52,7 @@ from redpaxos.paxos.machines.kv.messages import (
     question_decoder,
 )
 from redpaxos.paxos.machines.kv.snapshot import StoreState, as_change, from_parts, to_parts
+from redpaxos.paxos.machines.kv.transactions import NO_WRITE, holds, problem_of
 from redpaxos.paxos.machines.kv.watches import Watch, Watches
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
 
@@ -58,15 +60,14 @@ _HISTORY_COUNT = 100_000
 _HISTORY_BYTES = 64 * 1024 * 1024
 # A transaction's results have at most about this many bytes of items.
 _BRANCH_BYTES = 2 * 1024 * 1024
-_ITEM_BYTES = 32
-_RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
 # A digest covers this many of the latest changes. That takes no noticeable time, and in most clusters fewer come between two digests.
 _DIGESTED_COUNT = 4000
 _DIGESTED_BYTES = 4 * 1024 * 1024
 _DECODING_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 # Results must be the same on every replica and after every restart, so these texts never change.
-_ONE_KEY = "two appends of one transaction, with one prefix, would write the same key"
 _NO_COMMAND = "this is no command of the key-value store"
+_RESTORING = "a backup is being restored into this cluster: wait until redpaxos restore has finished, or run it again"
+_OTHER_DATA = "the cluster has other data than the earlier steps of this restore"
 
 
 class KeyValue:
@@ -83,6 +84,20 @@ class KeyValue:
         # The revision of the last command that changed anything, without and with the command that is executed now.
         self._revision = 0
         self._latest_revision = 0
+        self._release = 1
+        self.lifetimes = Lifetimes()
+        # The backup that was loaded into this store, and whether steps of it are missing.
+        self.restoration: Restoration | None = None
+        self.is_restoring = False
+
+    @property
+    def revision(self) -> int:
+        """The revision of the last change."""
+        return self._revision
+
+    def turn_to(self, release: int) -> None:
+        """Execute the commands of this release from now on."""
+        self._release = release
 
     def execute(self, command: bytes) -> bytes:
         """Execute one command and return its KeyValueResult."""
@@ -122,6 +137,16 @@ class KeyValue:
         self._note_removed()
         self._revision = self._latest_revision
 
+    def tick(self, revision: int, clock: int) -> None:
+        """Start the times to live of writes up to this revision. Remove keys whose time is over by the log's clock, at one revision."""
+        for key in () if self.is_restoring else self.lifetimes.tick(revision, clock):
+            self._delete(Delete(key))
+        self._revision = self._latest_revision
+
+    def freeze(self, clock: int) -> FrozenKeys:
+        """Return the keys as they are now, for a backup."""
+        return FrozenKeys(self._revision, clock, self._items.snapshot(), self.lifetimes.by_key.copy())
+
     def leftover_count(self) -> int:
         """Return how many items of removed keys are not freed yet."""
         return self._items.leftover_count
@@ -138,7 +163,7 @@ class KeyValue:
             return encode(Malformed(str(error)))
         match decoded:
             case Get() | Range():
-                return encode(self._read(decoded))
+                return encode(self._items.read(decoded, self._revision))
             case Changes():
                 return encode(self._history.page(decoded))
             case _:
@@ -161,11 +186,13 @@ class KeyValue:
         latest = self._history.changes[-_DIGESTED_COUNT:]
         sizes = accumulate(map(change_bytes, reversed(latest)))
         count = max(1, sum(size <= _DIGESTED_BYTES for size in sizes))
-        return crc32(encode((self._revision, self._history.start, len(self._items.keys), list(map(as_change, latest[-count:])))))
+        ends = (len(self.lifetimes.by_key), self.lifetimes.due_at()) if self.lifetimes.by_key else ()
+        return crc32(encode((self._revision, self._history.start, len(self._items.keys), list(map(as_change, latest[-count:])), *ends)))
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the whole store in parts. It includes the history, so a watch can continue after a restart of its node."""
-        return to_parts(StoreState(self._revision, self._history.start, self._items.snapshot(), self._history.changes.copy()))
+        more = list(self.lifetimes.by_key.values()), self.lifetimes.write_count, self.restoration
+        return to_parts(StoreState(self._revision, self._history.start, self._items.snapshot(), self._history.changes.copy(), *more))
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load the store from the parts of a snapshot."""
@@ -173,11 +200,14 @@ class KeyValue:
         self._revision = self._latest_revision = state.revision
         self._history.restore(state.history_start, state.changes)
         self._items = Items(state.items)
+        self.lifetimes = Lifetimes(state.lifetimes, state.write_count)
+        self.restoration, self.is_restoring = state.restoration, state.restoration is not None and not state.restoration.is_done
         for item in state.items:
             self._session_keys.add(item)
 
     def _carry_out(self, command: KeyValueCommand | None) -> bytes:
-        if command is None:
+        kinds = map(type, command.then + command.otherwise) if type(command) is Transaction else (type(command),)
+        if command is None or (self._release < TTL_RELEASE and not {Expiring, Restore}.isdisjoint(kinds)):
             # Not the decoder's own message, which may differ between replicas.
             return encode(Malformed(_NO_COMMAND))
         result = encode(self._execute(command))
@@ -187,6 +217,10 @@ class KeyValue:
 
     def _execute(self, command: KeyValueCommand) -> KeyValueResult:
         match command:
+            case Restore():
+                return self._load(command)
+            case _ if self.is_restoring:
+                return Malformed(_RESTORING)
             case Put():
                 return self._put(command)
             case Append() | Delete() | Get() | Range():
@@ -194,7 +228,9 @@ class KeyValue:
             case CompareAndSet():
                 return self._compare_and_set(command)
             case Transaction(_, then, otherwise):
-                return Malformed(_ONE_KEY) if _append_twice(then) or _append_twice(otherwise) else self._transact(command)
+                return Malformed(why) if (why := problem_of(then) or problem_of(otherwise)) else self._transact(command)
+            case Expiring(write):
+                return Malformed(NO_WRITE) if write.value is None else self._write_expiring(command)
             case _:
                 assert_never(command)
 
@@ -207,12 +243,35 @@ class KeyValue:
             case Delete():
                 return self._delete(operation)
             case Get() | Range():
-                return self._read(operation)
+                return self._items.read(operation, self._revision)
+            case Expiring():
+                self._write_expiring(operation)
+                return Written(self._latest_revision)
             case _:
                 assert_never(operation)
 
+    def _write_expiring(self, command: Expiring) -> KeyValueResult:
+        result = self._execute(write := command.write)
+        if isinstance(result, Written):
+            key = appended_key(write.prefix, result.revision) if isinstance(write, Append) else write.key
+            self.lifetimes.add(Lifetime(key, result.revision, ceil(command.ttl * 1000)))
+            self.lifetimes.write_count += 1
+        return result
+
+    def _load(self, command: Restore) -> Written | Malformed:
+        if self.restoration is None and command.step == 0 and not self._items.keys:
+            self._items, self.lifetimes, self.restoration = Items(), Lifetimes(), Restoration(command.backup)
+            self._latest_revision = max(self._revision, command.revision)
+            self._history.restore(self._latest_revision + 1, ())
+        if self.restoration is None or self.restoration.backup != command.backup or command.step > self.restoration.step_count:
+            return Malformed(_OTHER_DATA)
+        if command.step == self.restoration.step_count and not self.restoration.is_done:
+            load_keys(command.keys, self._items, self.lifetimes)
+            self.restoration, self.is_restoring = Restoration(command.backup, command.step + 1, command.is_last), not command.is_last
+        return Written(self._latest_revision)
+
     def _transact(self, command: Transaction) -> Branch:
-        succeeded = all(self._holds(condition) for condition in command.conditions)
+        succeeded = all(holds(condition, self._items.find(condition.key)) for condition in command.conditions)
         budget = _BRANCH_BYTES
         results: list[Written | Deleted | Found] = []
         for operation in command.then if succeeded else command.otherwise:
@@ -223,7 +282,7 @@ class KeyValue:
                 case Deleted(revision, count):
                     results.append(Deleted(revision, count))
                 case Found(items, revision):
-                    budget -= sum(map(_item_bytes, items))
+                    budget -= sum(map(item_bytes, items))
                     results.append(result if budget >= 0 else Found((), revision, more=True))
                 case _:
                     assert_never(result)
@@ -239,13 +298,15 @@ class KeyValue:
 
     def _put_all(self, puts: Sequence[Put]) -> list[bytes]:
         """Execute puts that are one command each. Every replica runs this for every put, so the loop calls as little as possible."""
-        if self._items.leftover_count:
+        if self._items.leftover_count or self.is_restoring:
             return list(map(self._carry_out, puts))
         items, keys, history, revision = self._items.by_key, self._items.keys, self._history, self._revision
-        changes, kept_bytes = history.changes, history.kept_bytes
+        changes, kept_bytes, expiring = history.changes, history.kept_bytes, self.lifetimes.by_key
         for put in puts:
             revision += 1
             key, value = put.key, put.value
+            if key in expiring:
+                self.lifetimes.remove(key)
             previous = items.get(key)
             if previous is None:
                 keys.add(key)
@@ -269,6 +330,8 @@ class KeyValue:
         previous, revision = self._items.find(command.key), self._revision + 1
         if previous is not None:
             self._session_keys.remove(previous)
+        if command.key in self.lifetimes.by_key:
+            self.lifetimes.remove(command.key)
         session = self._session if command.ephemeral else 0
         item = _next_item(previous, command.key, command.value, revision, session)
         self._items.put(item)
@@ -282,6 +345,8 @@ class KeyValue:
         item = self._items.find(command.key)
         if item is None:
             return Deleted(self._revision, 0)
+        if item.key in self.lifetimes.by_key:
+            self.lifetimes.remove(item.key)
         self._items.remove(item.key)
         self._session_keys.remove(item)
         self._note(Change(self._revision + 1, item.key, None))
@@ -299,35 +364,6 @@ class KeyValue:
             self._latest_revision = self._revision + 1
             self._unnoted.extend(removed)
             self._items.discard(removed)
-
-    def _read(self, question: Get | Range) -> Found:
-        if isinstance(question, Get):
-            item = self._items.find(question.key)
-            return Found((item,) if item else (), self._revision)
-        limit = max(0, min(question.limit, PAGE_COUNT))
-        items: list[Item] = []
-        size = 0
-        keys = self._items.keys.backwards if question.descending else self._items.keys.between
-        for key in keys(question.first, question.end, question.after):
-            if len(items) == limit or size >= PAGE_BYTES:
-                return Found(tuple(items), self._revision, more=True)
-            items.append(self._items.by_key[key])
-            size += _item_bytes(items[-1])
-        return Found(tuple(items), self._revision)
-
-    def _holds(self, condition: Condition) -> bool:
-        item = self._items.find(condition.key)
-        found: int | bytes
-        match condition.subject:
-            case Subject.VALUE:
-                found = item.value if item else b""
-            case Subject.REVISION:
-                found = item.revision if item else 0
-            case Subject.VERSION:
-                found = item.version if item else 0
-            case _:
-                assert_never(condition.subject)
-        return _compares(found, condition.relation, condition.operand)
 
     def _note(self, change: Item | Change) -> None:
         """Add a change of the present command to the history."""
@@ -350,23 +386,8 @@ def _decoded(command: bytes) -> KeyValueCommand | None:
         return None
 
 
-def _append_twice(operations: Sequence[Operation]) -> bool:
-    """Return whether two of these operations would write the same new key."""
-    prefixes = [operation.prefix for operation in operations if type(operation) is Append]
-    return len(prefixes) > len(set(prefixes))
-
-
 def _next_item(previous: Item | None, key: str, value: bytes, revision: int, session: int = 0) -> Item:
     """Return what the key has after this write."""
     if previous is None:
         return Item(key, value, revision, revision, 1, session)
     return Item(key, value, revision, previous.created, previous.version + 1, session)
-
-
-def _item_bytes(item: Item) -> int:
-    return len(item.key) + len(item.value) + _ITEM_BYTES
-
-
-def _compares(found: int | bytes, relation: Relation, operand: int | bytes) -> bool:
-    """Return whether the comparison holds. It never does if the types differ."""
-    return type(found) is type(operand) and _RELATIONS[relation](found, operand)

@@ -31,13 +31,20 @@ A condition compares a key's value (text), revision or version (the number of wr
 A key that does not exist has the value "", revision 0 and version 0.
 
 The operations are put KEY VALUE, append PREFIX VALUE (which writes to a new key made of PREFIX and the revision), get KEY, delete KEY,
-delete-prefix PREFIX and ls PREFIX. Each list has at most 128 entries. Exits with 3 if a condition did not hold.
+delete-prefix PREFIX and ls PREFIX. A put or append may end with a time to live in seconds: ["put", "cart/7", "42", {"ttl": 60}].
+Each list has at most 128 entries. Exits with 3 if a condition did not hold.
 """
 
 _node_option = click.option(
     "--node", type=Text(), default="", metavar="NAME", help="Read from this node.  [default: the leader if linearizable, or any node]"
 )
 _previous_option = click.option("--previous", is_flag=True, help="Also print the former value of the key.")
+_ttl_option = click.option(
+    "--ttl",
+    type=click.FloatRange(0, min_open=True),
+    metavar="SECONDS",
+    help="Delete KEY after so many seconds, unless it is written again.",
+)
 _consistency_option = click.option(
     "--consistency",
     type=click.Choice(["linearizable", "session", "stale"]),
@@ -92,18 +99,19 @@ def ls(*, prefix: str, node: str, consistency: "Consistency", cluster: Cluster, 
 @kv.command()
 @click.argument("key", type=Text())
 @click.argument("value")
+@_ttl_option
 @_previous_option
 @with_cluster
 @timeout_option(10.0)
 @output_option
-def put(*, key: str, value: str, previous: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
+def put(*, key: str, value: str, ttl: float | None, previous: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Write VALUE to KEY, and print the revision of the write.
 
     Use - to read VALUE from standard input. One line end is removed from the end of text, and `kv get` adds it; other data is unchanged.
     """
     content = _bytes_of(value)
     with cluster.connect() as client:
-        written = client.kv.put(key, content, previous=previous, timeout=timeout)
+        written = client.kv.put(key, content, previous=previous, ttl=ttl, timeout=timeout)
     _print_written({"revision": written.revision}, str(written.revision), written.previous, asked=previous, as_json=as_json)
 
 
@@ -112,16 +120,21 @@ def put(*, key: str, value: str, previous: bool, cluster: Cluster, timeout: floa
 @click.argument("value", required=False)
 @click.option("--revision", type=Revision(first=0), required=True, help="Revision that KEY must have; 0 if it must not exist.")
 @click.option("--delete", is_flag=True, help="Delete KEY instead of writing a VALUE.")
+@_ttl_option
 @with_cluster
 @timeout_option(10.0)
 @output_option
-def cas(*, key: str, value: str | None, revision: int, delete: bool, cluster: Cluster, timeout: float, as_json: bool) -> int:
+def cas(
+    *, key: str, value: str | None, revision: int, delete: bool, ttl: float | None, cluster: Cluster, timeout: float, as_json: bool
+) -> int:
     """Write VALUE to KEY if the key is still at --revision (compare and set). Exits with 3 if it is not."""
     if delete == (value is not None):
         raise click.UsageError("use either VALUE or --delete")
+    if delete and ttl is not None:
+        raise click.UsageError("--ttl goes with a VALUE, not with --delete")
     content = None if value is None else _bytes_of(value)
     with cluster.connect() as client:
-        swap = client.kv.cas(key, content, revision=revision, timeout=timeout)
+        swap = client.kv.cas(key, content, revision=revision, ttl=ttl, timeout=timeout)
     record = {"succeeded": swap.succeeded, "revision": swap.revision, "current": _record(swap.current)}
     if swap.succeeded or as_json:
         _print_result(record, str(swap.revision), as_json=as_json)
@@ -217,7 +230,7 @@ def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation
     try:
         if not text.strip():
             raise ValueError("it is empty: is a file or a variable missing?")
-        found = msgspec.json.decode(text, type=dict[str, list[list[str | int]]])
+        found = msgspec.json.decode(text, type=dict[str, list[list[str | int | dict[str, float]]]])
         if unknown := set(found) - {"if", "then", "else"}:
             raise ValueError(f"unknown key {', '.join(sorted(unknown))}: the keys are if, then and else")
         for name, entries in found.items():
@@ -229,7 +242,7 @@ def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation
         raise click.BadParameter(str(error).replace("`", "'"), param_hint="TRANSACTION") from error
 
 
-def _condition(*words: str | int) -> "Condition":
+def _condition(*words: Any) -> "Condition":
     from redpaxos.kv import Condition, Subject
 
     match words:
@@ -241,14 +254,16 @@ def _condition(*words: str | int) -> "Condition":
             raise ValueError(f"{list(words)} is not a condition, such as " + '["version", "key", ">", 0] or ["value", "key", "=", "text"]')
 
 
-def _operation(*words: str | int) -> "Operation":
-    from redpaxos.kv import Append, Delete, Get, Put, Range
+def _operation(*words: object) -> "Operation":
+    from redpaxos.kv import Append, Delete, Expiring, Get, Put, Range
 
     match words:
         case ["put", str(key), str(value)]:
             return Put(key, value.encode())
         case ["append", str(prefix), str(value)]:
             return Append(prefix, value.encode())
+        case ["put" | "append" as verb, str(key), str(value), {"ttl": float(ttl), **others}] if ttl > 0 and not others:
+            return Expiring((Put if verb == "put" else Append)(key, value.encode()), ttl)
         case ["get", str(key)]:
             return Get(key)
         case ["delete", str(key)]:
@@ -259,7 +274,7 @@ def _operation(*words: str | int) -> "Operation":
             return Range(prefix)
         case _:
             known = "put KEY VALUE, append PREFIX VALUE, get KEY, delete KEY, delete-prefix PREFIX, ls PREFIX"
-            raise ValueError(f"{list(words)} is not an operation; use {known}")
+            raise ValueError(f"{list(words)} is not an operation; use {known}; " + 'put and append may end with {"ttl": SECONDS above 0}')
 
 
 # ---- output ----------------------------------------------------------------------------------------------------------------------
@@ -310,15 +325,16 @@ def _print_branch(branch: "Branch", operations: "list[Operation]", *, as_json: b
 
 def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") -> None:
     """Print at least one line for each operation, so that people can match results and operations."""
-    from redpaxos.kv import Append, Delete, Deleted, Found, Range, appended_key
+    from redpaxos.kv import Append, Delete, Deleted, Expiring, Found, Range, appended_key
 
-    match operation:
+    plain = operation.write if isinstance(operation, Expiring) else operation
+    match plain:
         case Range(name):
             pass
         case Append(prefix):
             name = appended_key(prefix, result.revision)
         case _:
-            name = operation.key
+            name = plain.key
     key = _shown(name.encode())
     match operation, result:
         case Range(), Found(()):

@@ -14,8 +14,8 @@
 - one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same.
 - one state: After the same slot all replicas have the same digest, and the sessions that follow from the log.
 - releases: The log names a release only when every member has it, and no node speaks or executes as that release before.
-- ephemeral: An ephemeral key exists exactly as long as its session.
-- leases: A session that was reported alive lasts its whole time from when the client asked.
+- ephemeral: An ephemeral key exists exactly as long as its session, and a key with a time to live until the tick that ends it.
+- leases: A session that was reported alive, or a key with a time to live, lasts its whole time from when the client asked.
 - fencing: Each write to the key-value store has a higher revision than all before.
 - outcomes: DONE names an entry of the log, and NOT_DONE a command that never appears there. An operation has the result of its one
   execution. Only a session that has ended is reported as ended.
@@ -219,6 +219,8 @@ class Invariants:
         entries, operations = group.execute()
         if inconsistency := self.session_leases.check_expired():
             self.fail("leases", inconsistency)
+        if inconsistency := group.reference.ephemeral.wrong_release:
+            self.fail("releases", inconsistency)
         for entry in entries:
             self._executed(group, entry)
         for operation in operations:

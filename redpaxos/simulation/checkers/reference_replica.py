@@ -11,9 +11,11 @@ from operator import itemgetter
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE
+from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
 from redpaxos.paxos.replica.sessions import Session, Sessions
-from redpaxos.paxos.values import Batch, CloseSession, ExpireSession, OpenSession, Operations, Upgrade
+from redpaxos.paxos.values import Batch, CloseSession, ExpireSession, OpenSession, Operations, Tick, Upgrade
 from redpaxos.simulation.checkers.ephemeral_keys import EphemeralKeys
 
 Machines = Mapping[str, Callable[[], Machine]]
@@ -61,10 +63,10 @@ class ReferenceReplica:
         self._clock = 0
         # The highest ballot of a batch so far. Timestamps of later batches with a lower ballot do not count.
         self._highest_ballot = ZERO
-        self._ephemeral = EphemeralKeys()
+        self.ephemeral = EphemeralKeys()
         # The checksum of all sessions, and all ephemeral keys, before each slot.
         self._checksums = [self._checksum()]
-        self._ephemeral_names = [self._ephemeral.names]
+        self._ephemeral_names = [self.ephemeral.names]
 
     def execute(self, slot: int, batch: Batch) -> list[ExecutedOperation]:
         """Execute one slot, and return the operations that were executed now."""
@@ -91,6 +93,10 @@ class ReferenceReplica:
                     self._extend(action.session, is_late=is_late)
                     for number, command in enumerate(action.bodies, action.number):
                         executed += self._execute_operation(slot, action, number, command)
+                case Tick(revision) if not is_late and isinstance(store := self.machines.get(KEY_VALUE), KeyValue):
+                    self.has_changed = True
+                    self.ephemeral.tick(revision, self._clock)
+                    store.tick(revision, self._clock)
                 case Upgrade(release) if release > self.release:
                     self.release = release
                     for machine in self.machines.values():
@@ -99,7 +105,7 @@ class ReferenceReplica:
                 case _:
                     pass
         self._checksums.append(self._checksum())
-        self._ephemeral_names.append(self._ephemeral.names)
+        self._ephemeral_names.append(self.ephemeral.names)
         return executed
 
     def is_open(self, session: int) -> bool:
@@ -114,7 +120,7 @@ class ReferenceReplica:
         """End a session if it is open, and tell the state machines."""
         if self._sessions.pop(session, None) is not None:
             self.has_changed = True
-            self._ephemeral.end(session)
+            self.ephemeral.end(session)
             for machine in self.machines.values():
                 if isinstance(machine, SessionMachine):
                     machine.end_session(session)
@@ -143,7 +149,7 @@ class ReferenceReplica:
             machine.enter_session(run.session)
         body = machine.execute(command) if machine is not None else b""
         state.results[number] = body
-        self._ephemeral.note(run.session, run.machine, command, body)
+        self.ephemeral.note(run.session, run.machine, command, body, self.release)
         done = self.done[run.session, number] = ExecutedOperation(slot, run.machine, command, body)
         return (done,)
 

@@ -1,4 +1,4 @@
-"""Check that a session lasts as long as its client was told."""
+"""Check that a session, or a key with a time to live, lasts as long as its client was told."""
 
 from collections.abc import Callable
 
@@ -20,6 +20,8 @@ class SessionLeases:
         self._shortest_second = shortest_second
         # When each operation was first sent, by session and number.
         self._sent_at: dict[tuple[int, int], float] = {}
+        # When each command was first sent.
+        self._command_sent_at: dict[bytes, float] = {}
         # Until when each session must last, and when sessions expired.
         self._valid_until: dict[int, float] = {}
         self._expired_at: dict[int, float] = {}
@@ -28,7 +30,8 @@ class SessionLeases:
         """Record a call that a client is about to send."""
         for action in call.actions:
             if isinstance(action, Operations):
-                for number in range(action.number, action.end_number):
+                for number, command in enumerate(action.bodies, action.number):
+                    self._command_sent_at.setdefault(command, self._now())
                     self._sent_at.setdefault((action.session, number), self._now())
 
     def check_alive(self, result: Result) -> str:
@@ -45,7 +48,11 @@ class SessionLeases:
         return ""
 
     def check_expired(self) -> str:
-        """Return what is wrong with the sessions that have just expired, or an empty string."""
+        """Return what is wrong with the keys and sessions that have just expired, or an empty string."""
+        while self._reference.ephemeral.expired:
+            write = self._reference.ephemeral.expired.pop()
+            if (seconds := self._now() - self._command_sent_at[write.command]) < write.ttl * self._shortest_second:
+                return f"the key of revision {write.revision} had {write.ttl} s to live, but has ended after {seconds:.4f} s"
         expired, self._reference.expired = self._reference.expired, []
         self._expired_at.update(dict.fromkeys(expired, self._now()))
         for session in expired:

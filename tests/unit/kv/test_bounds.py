@@ -21,7 +21,7 @@ def of_equal_size() -> Store:
 
 @pytest.mark.parametrize(("page_bytes", "count"), [(2 * ITEM_BYTES, 2), (2 * ITEM_BYTES + 1, 3)])
 def test_a_page_ends_with_the_item_that_fills_it(page_bytes: int, count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.machines.kv.store.PAGE_BYTES", page_bytes)
+    monkeypatch.setattr("redpaxos.paxos.machines.kv.items.PAGE_BYTES", page_bytes)
     monkeypatch.setattr("redpaxos.paxos.machines.kv.history.PAGE_BYTES", page_bytes)
     store = of_equal_size()
     found = store.ask(Range(""))

@@ -1,0 +1,71 @@
+"""The times to live of keys. A time waits for a tick of the log to start it, and a later tick ends it (paxos/requests/key_expiry.py)."""
+
+from collections.abc import Iterable
+from itertools import islice
+
+from msgspec import Struct
+
+from redpaxos.paxos.machines.kv.keys import SortedKeys
+
+# Replicas must agree on this: a tick starts so many times and ends so many, and one more of each for every write since the last tick.
+_TICK_COUNT = 1000
+_NUMBER_LENGTH = 16
+
+
+class Lifetime(Struct, frozen=True, array_like=True, gc=False):
+    """The time that a write gave to a key. `ends_at` is by the log's clock, and 0 until the time has started."""
+
+    key: str
+    revision: int
+    milliseconds: int
+    ends_at: int = 0
+
+
+class Lifetimes:
+    """The lifetimes of a store. If keys are removed by prefix or session, theirs stay until they end or the key is written again."""
+
+    def __init__(self, lifetimes: Iterable[Lifetime] = (), write_count: int = 0) -> None:
+        self.by_key: dict[str, Lifetime] = {}
+        # The keys whose time has not started, each behind its revision, and the others, each behind its end.
+        self._waiting, self._running = SortedKeys(), SortedKeys()
+        # Writes with a time to live since the last tick.
+        self.write_count = write_count
+        # Whether the last tick did as much as it may. This only sets the leader's pace, and is in no snapshot.
+        self.is_behind = False
+        for lifetime in lifetimes:
+            self.add(lifetime)
+
+    def add(self, lifetime: Lifetime) -> None:
+        """Add the lifetime of a key that has none."""
+        self.by_key[lifetime.key] = lifetime
+        (self._running if lifetime.ends_at else self._waiting).add(_place(lifetime.ends_at or lifetime.revision, lifetime.key))
+
+    def remove(self, key: str) -> Lifetime:
+        """Remove the lifetime of a key that has one, and return it."""
+        lifetime = self.by_key.pop(key)
+        (self._running if lifetime.ends_at else self._waiting).remove(_place(lifetime.ends_at or lifetime.revision, key))
+        return lifetime
+
+    def due_at(self) -> int:
+        """Return when the next tick has something to do, by the log's clock. There has to be a lifetime."""
+        return 0 if self._waiting else int(next(self._running.between("", None))[:_NUMBER_LENGTH], 16)
+
+    def tick(self, revision: int, clock: int) -> list[str]:
+        """Start the times of writes up to this revision, and return keys whose time is over."""
+        count, self.write_count = _TICK_COUNT + self.write_count, 0
+        started, ended = _first(self._waiting, revision, count), _first(self._running, clock, count)
+        for lifetime in map(self.remove, started):
+            # One more, because the clock counts whole milliseconds.
+            self.add(Lifetime(lifetime.key, lifetime.revision, lifetime.milliseconds, clock + lifetime.milliseconds + 1))
+        for key in ended:
+            self.remove(key)
+        self.is_behind = count in (len(started), len(ended))
+        return ended
+
+
+def _place(number: int, key: str) -> str:
+    return f"{number:0{_NUMBER_LENGTH}x}{key}"
+
+
+def _first(places: SortedKeys, last_number: int, count: int) -> list[str]:
+    return [place[_NUMBER_LENGTH:] for place in islice(places.between("", _place(last_number + 1, "")), count)]

@@ -1,0 +1,82 @@
+"""Messages that read a backup from a node, and load its log into a new cluster. Nodes of release 1 do not answer them."""
+
+from enum import IntEnum
+
+from msgspec import Struct
+
+from redpaxos.paxos.ballot import Revision, Slot
+from redpaxos.paxos.machines.kv.messages import Restoration, SavedKey
+from redpaxos.paxos.messages.decrees import DecreeName
+from redpaxos.paxos.values import Command, Entry
+
+
+class Section(IntEnum):
+    """What a client reads. MOMENT makes the replica set its keys aside, for KEYS."""
+
+    MOMENT = 0
+    KEYS = 1
+    LOG = 2
+
+
+class ReadBackup(Struct, frozen=True, array_like=True, tag=70, gc=False):
+    """The client asks a replica for a page, from a place among the keys or from a revision on. `backup` is a number that it drew."""
+
+    number: Slot
+    backup: Slot
+    section: Section
+    position: Slot = 0
+
+
+class ReadDecrees(Struct, frozen=True, array_like=True, tag=71, gc=False):
+    """The client asks a learner for the next decrees that it has learned, or an acceptor for those that it has voted in."""
+
+    number: Slot
+    after: DecreeName
+
+
+class LoadLog(Struct, frozen=True, array_like=True, tag=72, gc=False):
+    """The client asks the leader to append one batch of these commands if the log ends before `first_revision`, and where it ends."""
+
+    number: Slot
+    first_revision: Revision
+    commands: tuple[Command, ...]
+
+
+class Moment(Struct, frozen=True, array_like=True, gc=False):
+    """A replica's state before one slot. `key_count` includes ephemeral keys, and `machines` are those of users."""
+
+    slot: Slot
+    key_revision: Revision
+    key_count: Slot
+    end_revision: Revision
+    machines: tuple[str, ...]
+    restoration: Restoration | None
+
+
+class SavedDecree(Struct, frozen=True, array_like=True, gc=False):
+    """A decree's value or vote; None if the decree is forgotten."""
+
+    name: DecreeName
+    command: Command | None
+
+
+class BackupPage(Struct, frozen=True, array_like=True, tag=73, gc=False):
+    """The node answers with the fields that were asked for, or with the `problem` why it cannot."""
+
+    number: Slot
+    problem: str = ""
+    moment: Moment | None = None
+    # Where the next page of keys begins, or the revision of the log's next entry.
+    position: Slot = 0
+    keys: tuple[SavedKey, ...] = ()
+    # With entries comes how far the log is trimmed by now, as in Trim.
+    entries: tuple[Entry, ...] = ()
+    first_revision: Revision = 1
+    first_id_revision: Revision = 1
+    # `after` asks for the next page of decrees. It is empty on the last one.
+    decrees: tuple[SavedDecree, ...] = ()
+    after: DecreeName = ""
+
+
+BackupMessage = ReadBackup | ReadDecrees | LoadLog | BackupPage
+"""Every message about backups."""

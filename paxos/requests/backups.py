@@ -1,0 +1,141 @@
+"""A node's part in backups (redpaxos/backup/): it hands out what it has in pages, with or without a quorum, and loads a log."""
+
+from itertools import accumulate
+from typing import assert_never, get_args
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.batch import action_size, decode_batch, entries_of, trimmed_value
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending, sending_local
+from redpaxos.paxos.groups import LOG, decree_group, decree_name
+from redpaxos.paxos.machines.kv.backup import FrozenKeys
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.messages.backups import BackupPage, LoadLog, Moment, ReadBackup, ReadDecrees, SavedDecree, Section
+from redpaxos.paxos.messages.decrees import NAME_COUNT
+from redpaxos.paxos.messages.local import Deposed, Elected, Expired, Propose
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.requests.commands import rejection_reason
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.values import Command
+
+BackupRequest = ReadBackup | LoadLog | Elected | Deposed | Expired
+
+ABANDON = "abandon backups"
+_ABANDON_TIMER = Effects(timers=(StartTimer(ABANDON, 60.0),))
+_BACKUP_COUNT = 4
+# Setting the keys aside frees all leftovers at once, so the client has to ask again while there are more than this.
+_LEFTOVER_COUNT = 20_000
+
+
+class BackupHandler:
+    """Reads keys and entries for backups on any replica, and proposes the entries of one on the leader."""
+
+    handles = get_args(BackupRequest)
+
+    def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica) -> None:
+        self._settings = context.settings
+        self._store_reader = store_reader
+        self._replica = replica
+        self._store = replica.executor.key_value or KeyValue()
+        # The backups whose keys are being read, by number, the oldest first.
+        self._backups: dict[int, tuple[Moment, FrozenKeys]] = {}
+        # The leader loads entries when every slot below is executed; END_SLOT while this node does not lead.
+        self._ready_slot = END_SLOT
+        # The first revision of the last batch that was loaded in this term.
+        self._loaded_revision = 0
+
+    def handle(self, source: str, message: BackupRequest) -> Effects:
+        """Answer a client, or drop the keys that no client reads any more."""
+        match message:
+            case Expired():
+                if message.timer == ABANDON:
+                    self._backups.clear()
+                return NOTHING
+            case ReadBackup(section=Section.MOMENT):
+                return NOTHING if self._store.leftover_count() > _LEFTOVER_COUNT else sending(source, self._begin(message)) + _ABANDON_TIMER
+            case ReadBackup():
+                return sending(source, self._keys(message) if message.section is Section.KEYS else self._entries(message)) + _ABANDON_TIMER
+            case LoadLog():
+                return self._load(source, message) if self._replica.next_slot >= self._ready_slot else NOTHING
+            case Elected() | Deposed():
+                self._ready_slot, self._loaded_revision = message.free_slot if isinstance(message, Elected) else END_SLOT, 0
+                return NOTHING
+            case _:
+                assert_never(message)
+
+    def _begin(self, message: ReadBackup) -> BackupPage:
+        if message.backup not in self._backups:
+            if len(self._backups) == _BACKUP_COUNT:
+                del self._backups[next(iter(self._backups))]
+            replica, keys = self._replica, self._store.freeze(self._replica.executor.sessions.clock)
+            machines = tuple(sorted(replica.executor.machines.keys() - {KEY_VALUE}))
+            moment = Moment(replica.next_slot, keys.revision, len(keys.items), replica.next_revision, machines, self._store.restoration)
+            self._backups[message.backup] = moment, keys
+        return BackupPage(message.number, moment=self._backups[message.backup][0])
+
+    def _keys(self, message: ReadBackup) -> BackupPage:
+        if message.backup not in self._backups:
+            return BackupPage(message.number, f"it has restarted, waited for a minute, or begun {_BACKUP_COUNT} later backups")
+        keys, position = self._backups[message.backup][1].page(message.position)
+        return BackupPage(message.number, position=position, keys=keys)
+
+    def _entries(self, message: ReadBackup) -> BackupPage:
+        """Return entries whose ids still count, with digests for trimmed values. The client has read the keys, so they are dropped."""
+        self._backups.pop(message.backup, None)
+        horizon = self._replica.horizon
+        first = max(message.position, horizon.first_id_revision)
+        at = self._store_reader.learned_at_revision(LOG, first)
+        slots = self._store_reader.learned(LOG, at.slot, self._settings.page_bytes) if at is not None else []
+        entries = tuple(
+            entry if entry.revision >= horizon.first_revision else replace(entry, value=trimmed_value(entry.value))
+            for slot in slots
+            if slot.command_count
+            for entry in entries_of(slot, self._store_reader)
+            if entry.revision >= first
+        )
+        return BackupPage(
+            message.number, entries=entries, first_revision=horizon.first_revision, first_id_revision=horizon.first_id_revision
+        )
+
+    def _load(self, source: str, message: LoadLog) -> Effects:
+        """Propose only what fits into one slot, so that a change of leader leaves no gap."""
+        end, restoration = self._replica.next_revision, self._store.restoration
+        answer = sending(source, BackupPage(message.number, position=end))
+        if not message.commands or message.first_revision != end or self._loaded_revision == end:
+            return answer
+        if restoration is None or restoration.is_done:
+            return sending(source, BackupPage(message.number, "no restore is under way"))
+        count = sum(size <= self._settings.batch_bytes for size in accumulate(map(action_size, message.commands)))
+        commands = message.commands[: max(1, count)]
+        if reason := max(rejection_reason(command, self._settings) for command in commands):
+            return sending(source, BackupPage(message.number, reason))
+        self._loaded_revision = end
+        return answer + sending_local(Propose(commands))
+
+
+class DecreeSource:
+    """Reads the decrees of one store: a learner's decisions, or an acceptor's votes."""
+
+    handles = (ReadDecrees,)
+
+    def __init__(self, context: NodeContext, store_reader: StoreReader) -> None:
+        self._page_bytes = context.settings.page_bytes
+        self._store_reader = store_reader
+
+    def handle(self, source: str, message: ReadDecrees) -> Effects:
+        """Send the next page."""
+        decrees: list[SavedDecree] = []
+        name, size = message.after, 0
+        for _ in range(NAME_COUNT):
+            if size >= self._page_bytes or not (name := decree_name(group := self._store_reader.next_group(decree_group(name)))):
+                break
+            if self._store_reader.truncated(group):
+                decrees.append(SavedDecree(name, None))
+                continue
+            for found in self._store_reader.learned(group, 0, 1) or self._store_reader.votes(group, 0, 0, 1):
+                decrees += [SavedDecree(name, action) for action in decode_batch(found.value).actions if isinstance(action, Command)]
+                size += len(found.value)
+        return sending(source, BackupPage(message.number, decrees=tuple(decrees), after=name))

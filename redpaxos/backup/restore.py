@@ -1,0 +1,195 @@
+"""Load a backup into a new cluster.
+
+The key-value store records which backup is being restored and how many steps are done, and the log shows its own progress. So a restore
+keeps nothing outside the cluster, and goes on from any host that has the file.
+"""
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from itertools import zip_longest
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from redpaxos.backup.file import BackupFile, DecreeRecord, EntryRecord, Header, KeyRecord
+from redpaxos.backup.source import ATTEMPT_SECONDS, Source, ask, connection_of
+from redpaxos.client import Client
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.paxos.batch import action_size, trimmed_value
+from redpaxos.paxos.groups import decree_group
+from redpaxos.paxos.machines.kv.messages import TTL_RELEASE, Restoration, Restore, SavedKey
+from redpaxos.paxos.messages.backups import LoadLog
+from redpaxos.paxos.values import Command
+from redpaxos.rpc.forgetting import forget_decrees
+from redpaxos.rpc.queries import find_proposer
+
+T = TypeVar("T")
+
+# These three divide the keys into steps. A restore that goes on counts steps, so they belong to the file's format.
+_STEP_BYTES = 60_000
+_PIECE_BYTES = 48_000
+_KEY_BYTES = 48
+_DECREE_THREAD_COUNT = 32
+_POLL_SECONDS = 0.003
+_REVISION_GAP = 10**9
+
+
+def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0) -> bool:
+    """Restore and verify a backup, or go on with that. Return False if the cluster had finished it before.
+
+    Raises RejectedError if the cluster has other data, NotDoneError if this call wrote nothing, and OutcomeUnknownError if the cluster may
+    have a part of the backup: then call it again.
+    """
+    connection_of(client).require_release(TTL_RELEASE, "a restore", timeout)
+    progress = _progress(Source(client, timeout), backup)
+    if progress.is_done:
+        return False
+    try:
+        _Loader(client, backup, timeout).load(progress.step_count)
+    except (NotDoneError, OutcomeUnknownError) as error:
+        why = error if isinstance(error, NotDoneError) else f"no answer within {timeout} s"
+        raise OutcomeUnknownError(f"the restore has stopped, and goes on if you run it again: {why}", "") from error
+    return True
+
+
+def revision_after(header: Header, now_seconds: float) -> int:
+    """Return a revision above all that the former cluster, or an earlier restore, can have given out since the backup.
+
+    No cluster gives out one a microsecond. The gap covers a wrong clock.
+    """
+    elapsed_seconds = max(0.0, now_seconds - header.taken_at.timestamp())
+    return max(int(now_seconds * 1e6), header.key_revision + _REVISION_GAP + int(elapsed_seconds * 1e6))
+
+
+def _progress(cluster: Source, backup: BackupFile) -> Restoration:
+    """Return how far this backup is restored. Raises RejectedError if the cluster has other data."""
+    moment = cluster.moment
+    if moment.restoration is not None and moment.restoration.backup == backup.checksum:
+        return moment.restoration
+    found = {
+        "another backup": moment.restoration,
+        "keys": moment.key_count,
+        "log entries": moment.end_revision - 1,
+        "decrees": next(cluster.decrees(), None),
+    }
+    if kinds := [kind for kind, some in found.items() if some]:
+        raise RejectedError(f"the cluster has other data ({', '.join(kinds)}): restore into a new one, with a new name and new directories")
+    return Restoration(backup.checksum)
+
+
+class _Loader:
+    """Writes one backup to one cluster. Each of its writes may be repeated."""
+
+    def __init__(self, client: Client, backup: BackupFile, timeout: float) -> None:
+        self._client, self._backup, self._timeout = client, backup, timeout
+        self._leader = ""
+
+    def load(self, done_count: int) -> None:
+        """Load all but the first `done_count` steps of keys, verify everything, and open the store to clients."""
+        checksum, step = self._backup.checksum, 0
+        self._execute(Restore(checksum, step, revision=revision_after(self._backup.header, time.time())))
+        pieces = (piece for key in self._backup.records(KeyRecord) for piece in _pieces(key))
+        for step, keys in enumerate(_steps(pieces, lambda key: len(key.key.encode()) + len(key.value) + _KEY_BYTES), 1):
+            if step >= done_count:
+                self._execute(Restore(checksum, step, keys))
+        self._load_log()
+        self._load_decrees()
+        _verify(Source(self._client, self._timeout), self._backup)
+        self._execute(Restore(checksum, step + 1, is_last=True))
+
+    def _execute(self, step: Restore) -> None:
+        self._client.kv.submit(step, timeout=self._timeout).result()
+
+    def _load_log(self) -> None:
+        summary = self._backup.summary
+        self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
+        end = begin = self._append(0, ())
+        entries = (entry for entry in self._backup.records(EntryRecord) if entry.revision >= begin)
+        first = begin
+        for commands in _steps((Command(entry.id, entry.json.encode()) for entry in entries), action_size):
+            while end < first + len(commands):
+                end = self._append(end, commands[end - first :])
+            first += len(commands)
+        self._client.trim(summary.first_revision, timeout=self._timeout)
+
+    def _append(self, first: int, commands: tuple[Command, ...]) -> int:
+        """Offer the leader the entries from a revision on. Return where the log ends, once that is later."""
+        connection, deadline, offers_at = connection_of(self._client), time.monotonic() + self._timeout, 0.0
+        while (now := time.monotonic()) < deadline:
+            if not self._leader:
+                found = find_proposer(connection, deadline, leading=True)
+                self._leader = found.node if found else ""
+                continue
+            offered, offers_at = (commands, now + ATTEMPT_SECONDS) if now >= offers_at else ((), offers_at)
+            try:
+                page = ask(self._client, self._leader, LoadLog(0, first, offered), ATTEMPT_SECONDS)
+            except NotDoneError:
+                self._leader = ""
+                continue
+            if page.problem:
+                raise RejectedError(f"the cluster refuses the entries from revision {first} on: {page.problem}")
+            if page.position > first:
+                return page.position
+            connection.pause(_POLL_SECONDS)
+        raise NotDoneError(f"no leader appended to the log within {self._timeout} s")
+
+    def _load_decrees(self) -> None:
+        decided = (decree for decree in self._backup.records(DecreeRecord) if decree.json is not None)
+        with ThreadPoolExecutor(_DECREE_THREAD_COUNT, "redpaxos-restore") as threads:
+            for decrees in _steps(decided, lambda decree: len(decree.json or "") + _KEY_BYTES):
+                list(threads.map(self._decide, decrees))
+        if names := [decree.name for decree in self._backup.records(DecreeRecord) if decree.json is None]:
+            forget_decrees(connection_of(self._client), names, self._client.status(timeout=self._timeout), self._timeout)
+
+    def _decide(self, decree: DecreeRecord) -> None:
+        self._client.carry_out(decree_group(decree.name), decree.id, Command(decree.id, (decree.json or "").encode()), self._timeout)
+
+
+def _pieces(key: KeyRecord) -> Iterator[SavedKey]:
+    """Split a key's value, since the largest that a cluster allows would not fit into a command together with its revisions."""
+    for begin in range(0, len(key.value) or 1, _PIECE_BYTES):
+        yield SavedKey(key.key, key.value[begin : begin + _PIECE_BYTES], key.revision, key.created, key.version, key.ttl_milliseconds)
+
+
+def _steps(things: Iterable[T], size_of: Callable[[T], int]) -> Iterator[tuple[T, ...]]:
+    """Yield the things in groups that fit into a batch. A larger thing is a group of its own."""
+    step: list[T] = []
+    size = 0
+    for thing in things:
+        size += (own := size_of(thing))
+        if step and size > _STEP_BYTES:
+            yield tuple(step)
+            step, size = [], own
+        step.append(thing)
+    if step:
+        yield tuple(step)
+
+
+def _verify(cluster: Source, backup: BackupFile) -> None:
+    """Read everything back. Raises RejectedError at the first difference."""
+    for found_key, key in zip_longest(cluster.saved_keys(), backup.records(KeyRecord)):
+        if found_key != key:
+            raise _differs(f"key {(key or found_key).key!r}")
+    _verify_log(cluster, backup)
+    decrees = (replace(decree, is_unconfirmed=False) for decree in backup.records(DecreeRecord))
+    for found, decree in zip_longest(cluster.decrees(), decrees):
+        if found != decree:
+            raise _differs(f"decree {min(one.name for one in (found, decree) if one)!r}")
+
+
+def _verify_log(cluster: Source, backup: BackupFile) -> None:
+    """Compare the entries. The settings of the new cluster may have trimmed more of them."""
+    saved = backup.records(EntryRecord)
+    for found in cluster.entries():
+        entry = next((entry for entry in saved if entry.revision == found.revision), None)
+        if entry is not None and entry.revision < cluster.summary.first_revision:
+            entry = replace(entry, json=trimmed_value(entry.json.encode()).decode())
+        if found != entry:
+            raise _differs(f"revision {found.revision} of the log")
+    if cluster.moment.end_revision != backup.header.log_revision + 1:
+        raise _differs("the end of the log")
+
+
+def _differs(where: str) -> RejectedError:
+    return RejectedError(f"the cluster differs from the backup at {where}: stop its clients, and restore into a new cluster")

@@ -1,0 +1,157 @@
+"""`redpaxos backup` and `restore`, and `--ttl`, with nodes as processes."""
+
+import json
+from contextlib import ExitStack
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from redpaxos import ForgottenError, IdUsedError, NotDoneError, RejectedError
+from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.backup import restore
+from redpaxos.backup.file import BackupFile, Summary, write_file
+from redpaxos.backup.source import Source
+from redpaxos.node import Node, NodeConfig
+from redpaxos.paxos.context import STANDARD_MACHINES
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.storage.records import Learned, Voted
+from redpaxos.transport.open import open_transport
+from tests.cli.conftest import lines_of, said
+from tests.integration.cluster import Cluster, eventually
+from tests.stores import admitted
+from tests.unit.node_context import BLUE, FIRST, RED, RIVAL, batch
+
+pytestmark = [pytest.mark.server, pytest.mark.processes]
+
+# Every later release has to restore this file.
+FORMAT_1 = Path(__file__).with_name("format-1.backup")
+
+
+@pytest.fixture
+def start(redis_server, tmp_path, redpaxos):
+    """Return a function that starts a cluster, and returns it, a client, and its command line."""
+    with ExitStack() as stack:
+
+        def start(name, members=("n1",)):
+            nodes = stack.enter_context(Cluster(redis_server, tmp_path / name, members, name))
+            nodes.start()
+            client = stack.enter_context(nodes.client())
+            nodes.leader(client)
+            return nodes, client, lambda *words: redpaxos(*map(str, words), "--cluster", name, "--redis", redis_server.unix_url)
+
+        yield start
+
+
+def data_in(file):
+    return [line for line in file.read_text().splitlines()[1:-2] if "ttl_milliseconds" not in line]
+
+
+def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, tmp_path):
+    """Starts two clusters, and waits in vain for a quorum."""
+    nodes, client, run = start("first", ("n1", "n2", "n3"))
+    with patch.object(restore, "_verify", side_effect=NotDoneError("no answer")):
+        assert run("restore", FORMAT_1).exit_code == 5
+    with pytest.raises(RejectedError, match="being restored"):
+        client.kv.put("early", "")
+    assert "not finished" in said(run("backup", tmp_path / "part"))
+    assert run("restore", FORMAT_1).stdout == "restored and verified: keys 2, log entries 2, decrees 2, forgotten decrees 1\n"
+    assert run("restore", FORMAT_1).stdout.startswith("already restored")
+    assert run("backup", tmp_path / "same").exit_code == 0
+    assert data_in(tmp_path / "same") == data_in(FORMAT_1)
+
+    large = client.kv.put("large", bytes(1024 * 1024 - 20))
+    client.kv.put("mine", "", ephemeral=True)
+    source = Source(client, 10)
+    last = client.kv.put("later", "").revision
+    assert [key.key for key in source.saved_keys()] == ["colour", "offer", "large"]
+    client.kv.get("later", node="n1")
+    nodes.kill("n2", "n3")
+    assert run("backup", tmp_path / "alone", "--timeout", 0.2, "--require-quorum").exit_code == 4
+    eventually(lambda: f"keys after revision {last}," in run("backup", tmp_path / "alone", "--timeout", 0.5).stderr)
+
+    _, client, run = start("second")
+    assert "ephemeral" in run("restore", tmp_path / "alone").stderr
+    assert (client.kv.get("large").revision, client.kv.get("mine")) == (large.revision, None)
+    assert (client.first_revision(), client.propose(1, id="trimmed").revision, client.propose("next").revision) == (6, 5, 8)
+    assert client.decide("primary", "other").value == "db-7"
+    with pytest.raises(IdUsedError):
+        client.propose(2, id="trimmed")
+    with pytest.raises(ForgottenError):
+        client.decide("gone", 1)
+    with client.lock("lock") as lock:
+        assert lock.token > last + 10**9
+    assert "other data (another backup, keys, log entries, decrees)" in said(run("restore", FORMAT_1))
+
+
+def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_machines(redpaxos, redis_server, tmp_path):
+    stores = {store: admitted(MemoryStorage("alone", "n1")) for store in ("acceptor", "log")}
+    stores["acceptor"].write([Voted(f"decree:{name}", 0, FIRST, batch(RED)) for name in "ab"], sync=True)
+    stores["log"].write([Learned(f"decree:{name}", 0, RIVAL, batch(BLUE), 1, 1, ()) for name in "bc"], sync=True)
+    machines = (*STANDARD_MACHINES, ("mine", KeyValue))
+    node = Node(NodeConfig("n1", "alone", ("n1", "n2", "n3")), open_transport(redis_server.unix_url), stores.get, machines=machines)
+    words = ("backup", str(tmp_path / "file"), "--timeout", "0.3", "--cluster", "alone", "--redis", redis_server.unix_url)
+    node.start()
+    try:
+        eventually(lambda: "(is_unconfirmed): 1\nredpaxos: your own state machines are not in the backup: mine" in redpaxos(*words).stderr)
+    finally:
+        node.stop()
+    decrees = [(line["id"], "is_unconfirmed" in line) for line in map(json.loads, data_in(tmp_path / "file"))]
+    assert decrees == [(RED.id, True), (BLUE.id, False), (BLUE.id, False)]
+
+
+def test_the_comparison_finds_what_a_client_decided_meanwhile(start):
+    _, client, run = start("meddled")
+    with patch("redpaxos.backup.restore._Loader._load_log", side_effect=NotDoneError("no answer")):
+        run("restore", FORMAT_1)
+    client.decide("primary", "other")
+    assert "differs from the backup at decree 'primary'" in said(run("restore", FORMAT_1))
+
+
+def test_keys_end_that_were_written_with_a_ttl(start):
+    _, client, run = start("ttl")
+    run("kv", "put", "a", "1", "--ttl", 0.05)
+    run("kv", "cas", "b", "1", "--revision", 0, "--ttl", 0.05)
+    assert "written: c" in run("kv", "txn", json.dumps({"then": [["put", "c", "1", {"ttl": 0.05}]]})).stdout
+    ends = (change.key for change in client.kv.watch("", 1, timeout=20) if change.value is None)
+    assert {next(ends) for _ in range(3)} == set("abc")
+    assert "put a 1 --ttl 0.05" in run("log", "slots").stdout
+    assert ["put", "a", "1", {"ttl": 0.05}] in [line.get("command") for line in lines_of(run("log", "slots", "-o", "json"))]
+    for ttl in (0, -1, True, "1", float("nan"), 1e99):
+        with pytest.raises(RejectedError, match="ttl is a number"):
+            client.kv.put("a", "1", ttl=ttl)
+
+
+@pytest.mark.parametrize(
+    ("spoil", "text"),
+    [
+        (lambda whole: b"", "is not a backup"),
+        (lambda whole: whole[:-20], "cannot be read"),
+        (lambda whole: whole[: whole.rindex(b"{")], "without a checksum"),
+        (lambda whole: whole.replace(b"db-7", b"db-8"), "checksum does not match"),
+        (lambda whole: whole * 2, "checksum does not match"),
+        (lambda whole: whole.replace(b'"format":1,"release":2', b'"format":2,"release":7'), "written by release 7"),
+    ],
+)
+def test_a_bad_file_is_refused_before_any_node_is_asked(redpaxos, redis_server, tmp_path, spoil, text):
+    (tmp_path / "bad").write_bytes(spoil(FORMAT_1.read_bytes()))
+    result = redpaxos("restore", str(tmp_path / "bad"), "--cluster", "none", "--redis", redis_server.unix_url)
+    assert (result.exit_code, text in said(result)) == (3, True)
+
+
+def test_a_backup_that_fails_leaves_the_former_file(tmp_path):
+    def records():
+        yield Summary()
+        raise OSError(28, "No space left on device")
+
+    (tmp_path / "file").write_text("former")
+    with pytest.raises(NotDoneError, match="No space"):
+        write_file(tmp_path / "file", records())
+    assert [file.read_text() for file in tmp_path.iterdir()] == ["former"]
+
+
+def test_a_later_restore_of_one_file_has_higher_tokens():
+    with FORMAT_1.open("rb") as file:
+        header = BackupFile(file).header
+    wrong_date, first, second = (restore.revision_after(header, at) for at in (0, 2e9, 2e9 + 1))
+    assert header.key_revision + 10**9 == wrong_date < first == second - 10**6 < 2**53

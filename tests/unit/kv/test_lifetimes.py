@@ -1,0 +1,119 @@
+"""Keys with a time to live, and the steps of a restore, in the store."""
+
+from redpaxos.paxos.machines.kv.messages import (
+    Append,
+    Change,
+    Changes,
+    CompareAndSet,
+    Delete,
+    Expiring,
+    Get,
+    Item,
+    Malformed,
+    Put,
+    Range,
+    Refused,
+    Restore,
+    SavedKey,
+    Transaction,
+    Written,
+    decode_result,
+    encode,
+)
+from redpaxos.paxos.machines.kv.store import KeyValue
+
+BRIEF = Expiring(Put("a", b"1"), 1)
+NEW_COMMANDS = (BRIEF, Transaction((), (Put("b", b""),), (BRIEF,)), Expiring(CompareAndSet("a", 0, None), 1), Restore("x", 0))
+
+
+def do(store, *commands):
+    return [decode_result(result) for result in store.execute_some(list(map(encode, commands)))][-1]
+
+
+def ask(store, question):
+    return decode_result(store.query(encode(question)))
+
+
+def turned(*commands):
+    store = KeyValue()
+    store.turn_to(2)
+    for command in commands:
+        do(store, command)
+    return store
+
+
+def restarted(store):
+    copy = turned()
+    copy.restore(store.snapshot())
+    assert (copy.digest(), list(copy.snapshot())) == (store.digest(), list(store.snapshot()))
+    return copy
+
+
+def keys_at(store, clock):
+    store.tick(store.revision, clock)
+    return "".join(item.key[0] for item in ask(store, Range("")).items)
+
+
+def test_new_commands_mean_nothing_before_the_turn():
+    store = KeyValue()
+    assert {store.execute(encode(command)) for command in NEW_COMMANDS} == {store.execute(b"?")}
+    assert list(store.snapshot()) == list(KeyValue().snapshot())
+
+
+def test_a_time_runs_from_the_tick_that_names_its_write():
+    store = turned(BRIEF, Expiring(CompareAndSet("b", 0, b""), 1), Transaction((), (Expiring(Append("c", b""), 2),), ()))
+    store.tick(1, 5000)
+    assert [keys_at(store, clock) for clock in (6000, 6001, 7000, 7001, 8001)] == ["abc", "bc", "bc", "c", ""]
+    assert ask(store, Changes("a", 2)).changes == (Change(4, "a", None),)
+
+
+def test_the_last_write_decides_whether_a_key_ends():
+    plain = Put("a", b"2")
+    for later in ([plain], [plain, plain], [Delete("a"), plain], [Delete("", prefix=True), plain], [Expiring(plain, 9)]):
+        store = turned(BRIEF)
+        keys_at(store, 0)
+        do(store, *later)
+        assert keys_at(store, 2000) == keys_at(store, 4000) == "a"
+
+
+def test_a_write_that_is_refused_leaves_the_time_as_it_is():
+    store = turned(BRIEF)
+    swap, append = Expiring(CompareAndSet("a", 7, b""), 9), Append("q", b"")
+    assert isinstance(do(store, swap), Refused)
+    for command in (NEW_COMMANDS[2], Transaction((), (swap,), ()), Transaction((), (append, Expiring(append, 1)), ())):
+        assert isinstance(do(store, command), Malformed)
+    for ttl in (0, -1, float("nan"), float("inf")):
+        assert isinstance(do(store, Expiring(append, ttl)), Malformed)
+    assert (keys_at(store, 0), keys_at(store, 1001)) == ("a", "")
+
+
+def test_a_snapshot_has_the_times():
+    store = turned(BRIEF, Expiring(Put("b", b""), 1))
+    store.tick(1, 0)
+    store = restarted(store)
+    assert [keys_at(store, clock) for clock in (1000, 1001, 2001)] == ["ab", "b", ""]
+
+
+def test_a_backup_has_the_keys_of_its_moment_with_the_time_that_is_left():
+    store = turned(BRIEF, Expiring(Put("b", bytes(300_000)), 2), Put("c", b""))
+    store.enter_session(1)
+    do(store, Put("lock", b"", ephemeral=True))
+    store.tick(1, 0)
+    frozen = store.freeze(400)
+    do(store, Delete("a"), Put("c", b"later"))
+    keys, position = frozen.page(0)
+    assert [key.ttl_milliseconds for key in keys] == [600, 2000]
+    assert frozen.page(position) == ((SavedKey("c", b"", 3, 3, 1, 0),), 4)
+
+
+def test_a_restore_takes_each_step_once_and_nothing_else_until_its_last():
+    first = Restore("x", 1, (SavedKey("a", b"1", 7, 3, 2, 50), SavedKey("b", b"2", 8, 8, 1, 0), SavedKey("b", b"3", 8, 8, 1, 0)))
+    store = restarted(turned(Restore("x", 0, revision=100), first, Restore("x", 0, revision=200), first))
+    for others in ([Put("c", b"")] * 2, [Restore("y", 0)], [Restore("x", 3)]):
+        assert isinstance(do(store, *others), Malformed)
+    assert keys_at(store, 0) == keys_at(store, 900) == "ab"
+    assert do(store, Restore("x", 2, is_last=True), Put("c", b"")) == Written(101)
+    assert ask(store, Get("b")).items == (Item("b", b"23", 8, 8, 1),)
+    assert ask(store, Changes("", 9)).lost
+    assert (keys_at(store, 1000), keys_at(store, 1051)) == ("abc", "bc")
+    assert isinstance(do(turned(BRIEF), Restore("x", 0)), Malformed)
