@@ -101,6 +101,7 @@ def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_mach
 
 
 def test_the_comparison_finds_what_a_client_decided_meanwhile(start):
+    """Starts a node as a process, and waits until its cluster has turned."""
     _, client, run = start("meddled")
     with patch("redpaxos.backup.restore._Loader._load_log", side_effect=NotDoneError("no answer")):
         run("restore", FORMAT_1)
@@ -109,6 +110,7 @@ def test_the_comparison_finds_what_a_client_decided_meanwhile(start):
 
 
 def test_keys_end_that_were_written_with_a_ttl(start):
+    """Starts a node as a process, and waits until its cluster has turned."""
     _, client, run = start("ttl")
     run("kv", "put", "a", "1", "--ttl", 0.05)
     run("kv", "cas", "b", "1", "--revision", 0, "--ttl", 0.05)

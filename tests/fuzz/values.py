@@ -37,6 +37,8 @@ def draw(annotation: Any, chance: Random) -> Any:
 
 
 def _of_class(kind: Any, chance: Random) -> Any:
+    if kind is types.NoneType:
+        return None
     if kind is bytes:
         return chance.randbytes(chance.choice((0, 1, 8, 300)))
     if kind is str:
