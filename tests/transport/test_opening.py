@@ -73,6 +73,6 @@ def test_failed_connections_leave_no_buffers_for_the_garbage_collector():
             with pytest.raises(TransportDownError):
                 connect(address)
         # Some releases of redis-py leave the empty parsers themselves behind.
-        assert [vars(parser) for parser in parsers() if all(parser is not other for other in others) and vars(parser)] == []
+        assert [vars(parser) for parser in parsers() if all(parser is not other for other in others) and any(vars(parser).values())] == []
     finally:
         gc.enable()
