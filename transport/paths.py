@@ -32,6 +32,9 @@ _KEPT_COUNT = 64
 # Larger payloads are not sent again, so that those of a channel stay below the 32 MB at which Redis cuts a subscriber off.
 _KEPT_BYTES = 300_000
 _UNHEARD_SECONDS = 0.25
+# A probe that is due waits this long for a small payload. Under heavy load payloads are few and large, and their copies cost most.
+_LARGE_DELAY_SECONDS = 0.12
+_SMALL_BYTES = 4096
 # Limits each table, since anyone may publish under any name. What is forgotten is in doubt, or is delivered twice.
 _TABLE_COUNT = 8192
 _ARRIVAL_COUNT = 2048
@@ -99,7 +102,8 @@ class Paths:
         route = self._routes.get(channel) or self._add_route(channel)
         if route is None:
             return self.relays.announcing
-        servers = self._probe(route, now) if now >= route.probe_at else route.servers
+        is_probe = now >= route.probe_at and (len(payload) <= _SMALL_BYTES or now >= route.probe_at + _LARGE_DELAY_SECONDS)
+        servers = self._probe(route, now) if is_probe else route.servers
         if len(servers) == 1 < len(self._up) and len(payload) <= _KEPT_BYTES:
             route.kept.append((now, servers[0], payload))
             self._keeping[channel] = route

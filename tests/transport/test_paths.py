@@ -51,6 +51,14 @@ def test_now_and_then_a_payload_probes_the_other_servers(paths):
     assert [paths.servers_for(TO_N2, b"", share * PROBE_SECONDS) for share in (0, 0.9, 1, 1.1)] == [BOTH, (A,), BOTH, (A,)]
 
 
+def test_large_payloads_are_probes_less_often(paths):
+    used = []
+    for number in range(4):
+        hear(paths, "n2", BOTH, number * PROBE_SECONDS)
+        used.append(paths.servers_for(TO_N2, bytes(10_000), number * PROBE_SECONDS))
+    assert used == [BOTH, (A,), (A,), BOTH]
+
+
 def test_an_audience_gets_a_server_that_all_its_nodes_share_or_else_all(paths):
     hear(paths, "n2", BOTH)
     hear(paths, "n3", (B,))
