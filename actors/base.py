@@ -343,6 +343,7 @@ class RoleActor(pykka.ThreadingActor):
             "refused_members": self._peers.refused_members,
             "release": RELEASE,
             "highest_release": self._wiring.context.settings.highest_release,
+            "offers": self._wiring.context.releases.offered,
             "cluster_release": self._wiring.context.releases.cluster,
             "duplicates": self._duplicate_filter.duplicate_count,
             "gaps": self._duplicate_filter.gap_count,

@@ -99,11 +99,12 @@ TRIM_RELEASE = 2
 class Trim(Struct, frozen=True, array_like=True, tag=9, gc=False):
     """After this slot, entries below `first_revision` have no values, and the ids of those below `first_id_revision` may be used again.
 
-    It does nothing if the log has not reached `first_revision`, except that a log without any entry begins at `first_id_revision`.
+    It does nothing if the log has not reached `first_revision`. With `is_beginning` it does nothing unless the log never had an entry.
     """
 
     first_revision: Revision
     first_id_revision: Revision
+    is_beginning: bool = False
 
 
 class Tick(Struct, frozen=True, array_like=True, tag=10, gc=False):

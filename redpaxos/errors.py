@@ -70,7 +70,7 @@ class TrimmedError(HistoryLostError):
 
 
 class ForgottenError(RejectedError):
-    """The decree was decided, and then forgotten on purpose. Its name is never decided again."""
+    """The decree was decided, and then forgotten on purpose. Its name is never decided again, and it is unknown whose value won."""
 
 
 class AddressError(RejectedError, ConfigurationError):

@@ -101,6 +101,8 @@ class Replica:
         self._is_reused = False
         # Neither the snapshot nor the log has the state, so nothing is executed until the node restarts with one.
         self.is_without_state = False
+        # The store has skipped slots that this replica has not executed. So it executes nothing more, and the node restarts.
+        self._is_outdated = False
         # Why the snapshot was not used; empty if it was, or there is none.
         self.problem = ""
         # Why a machine could not be restored, so that the whole log was executed instead; empty if nothing failed.
@@ -111,6 +113,8 @@ class Replica:
     def handle(self, source: str, message: ReplicaMessage) -> Effects:
         """Execute the next slot, or defer it if it takes long; or save the next part of a snapshot, or free leftovers."""
         match message:
+            case Chosen() if self._is_outdated:
+                return NOTHING
             case Chosen():
                 if not self.backlog and (len(message.value) <= SLOW_VALUE_BYTES or not self.executor.machines):
                     # Without machines this is quick, and a client that asks for a decree in the same cycle needs the result.
@@ -143,6 +147,7 @@ class Replica:
         if self.backlog:
             # The learner will report the range again. If it were written now, a restart would take the deferred slots for learned.
             return NOTHING
+        self._is_outdated = True
         horizons = () if message.horizon is None else (message.horizon,)
         return Effects(persist=(Truncated(self.group, message.end_slot), *horizons), send_local=(NeedsSnapshot(message.end_slot),))
 
@@ -190,7 +195,7 @@ class Replica:
         """Carry out the trims of the slot that was just executed, whose entries end before this revision."""
         horizon = self.horizon
         for trim in batch.actions:
-            if isinstance(trim, Trim) and (trim.first_revision <= end_revision or end_revision == 1):
+            if isinstance(trim, Trim) and (end_revision == 1 if trim.is_beginning else trim.first_revision <= end_revision):
                 end_slot = self.next_slot if trim.first_id_revision > horizon.first_id_revision else 0
                 horizon = horizon.raised(Horizon(self.group, end_slot, trim.first_revision, trim.first_id_revision))
         return self._raise_horizon(horizon) + sending_local(Trimmed(horizon))
@@ -281,7 +286,8 @@ class Replica:
         parts = self._store_reader.snapshot_file.saved()
         verdict = Verdict(problem=self.restore_error) if self.restore_error else check_snapshot(parts, self.next_slot, self._origin())
         self.problem = verdict.problem
-        if verdict.slot < truncated:
+        # A horizon ahead of the log came from another node. This one lacks ids that count in the slots up to it.
+        if verdict.slot < truncated or self.next_slot < self.horizon.end_slot:
             if self.restore_error or verdict.lacks_machines:
                 # Another replica's snapshot would fail in the same way.
                 raise RestoreFailedError(f"{self.problem}, and the log is truncated below slot {truncated}")

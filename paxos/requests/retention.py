@@ -7,6 +7,7 @@ without a leader. paxos/replica/purge.py frees the room; docs/adr/0019 has the a
 
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Iterable
 from typing import assert_never, get_args
 
 from redpaxos.paxos.ballot import END_SLOT
@@ -15,17 +16,17 @@ from redpaxos.paxos.consensus.proposer import Proposer
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, sending, sending_local
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Expired, Propose
+from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Executed, Expired, Propose
 from redpaxos.paxos.messages.log import LogStart, TrimLog
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.values import TRIM_RELEASE, Trim
+from redpaxos.paxos.values import TRIM_RELEASE, Entry, Trim
 
-RetentionMessage = TrimLog | Elected | Deposed | Expired
+RetentionMessage = TrimLog | Elected | Deposed | Expired | Executed
 
 _DAY_MILLISECONDS = 24 * 60 * 60 * 1000
 _CHECK_HEARTBEATS = 10
-# With `kept_entry_bytes`, the leader measures this much of the log with each heartbeat, and remembers the sizes of so many stretches.
+# With `kept_entry_bytes`, the leader measures this much of the old log with each heartbeat. Sizes are kept for so many stretches.
 _MEASURED_BYTES = 512 * 1024
 _STRETCH_COUNT = 1000
 
@@ -33,9 +34,8 @@ _STRETCH_COUNT = 1000
 class Retention:
     """Proposes trims while this node leads."""
 
-    handles = get_args(RetentionMessage)
-
     def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica, proposer: Proposer) -> None:
+        self.handles = tuple(kind for kind in get_args(RetentionMessage) if kind is not Executed or context.settings.kept_entry_bytes)
         self._settings = context.settings
         self._store_reader = store_reader
         self._replica = replica
@@ -45,9 +45,12 @@ class Retention:
         # The last trim that was proposed in this term.
         self._proposed = Trim(1, 1)
         self._heartbeat_count = 0
-        # Consecutive stretches of entries up to `_measured_end`: the first revision of each, and the bytes of its values.
-        self._stretches: deque[tuple[int, int]] = deque()
-        self._measured_end = self._measured_bytes = 0
+        # The entries from before this node's start, as far as they are measured, and those since. Each stretch of them has its first
+        # revision and the bytes of its values.
+        self._old: deque[tuple[int, int]] = deque()
+        self._new: deque[tuple[int, int]] = deque()
+        self._old_end, self._measured_end, self._measured_bytes = replica.next_revision, 0, 0
+        self._first_kept = 1
 
     def handle(self, source: str, message: RetentionMessage) -> Effects:
         """Answer a client, or look at the settings with a heartbeat."""
@@ -55,6 +58,9 @@ class Retention:
         match message:
             case Elected() | Deposed():
                 self._ready_slot, self._proposed = message.free_slot if isinstance(message, Elected) else END_SLOT, Trim(1, 1)
+                return NOTHING
+            case Executed():
+                self._count(self._new, message.entries)
                 return NOTHING
             case TrimLog():
                 return self._asked(source, message) if is_ready else NOTHING
@@ -68,7 +74,7 @@ class Retention:
         end = self._replica.next_revision
         answer = sending(source, LogStart(message.number, self._replica.horizon.first_revision, end))
         if message.is_beginning:
-            return answer + self._propose(Trim(message.before, message.before)) if end == 1 else answer
+            return answer + self._propose(Trim(message.before, message.before, True)) if end == 1 else answer
         return answer + self._propose(Trim(message.before, 1)) if message.before <= end else answer
 
     def _heartbeat(self) -> Effects:
@@ -102,16 +108,22 @@ class Retention:
         return first if not days or first == end or is_young(first) else first + bisect_left(range(first, end), True, key=is_young)
 
     def _first_by_bytes(self) -> int:
-        """Measure the next entries. Return the last revision from which on the measured values have `kept_entry_bytes`, or else 1."""
-        limit, stretches = self._settings.kept_entry_bytes, self._stretches
-        begin = max(self._measured_end, self._replica.horizon.first_revision)
-        at = self._store_reader.learned_at_revision(LOG, begin) if begin < self._replica.next_revision else None
-        page = self._store_reader.learned(LOG, at.slot, _MEASURED_BYTES) if at is not None else []
-        for entry in (entry for slot in page if slot.command_count for entry in entries_of(slot, self._store_reader)):
-            if entry.revision >= begin:
-                first, size = stretches.pop() if stretches and stretches[-1][1] < limit / _STRETCH_COUNT else (entry.revision, 0)
-                stretches.append((first, size + len(entry.value)))
-                self._measured_end, self._measured_bytes = entry.revision + 1, self._measured_bytes + len(entry.value)
-        while stretches and self._measured_bytes - stretches[0][1] >= limit:
-            self._measured_bytes -= stretches.popleft()[1]
-        return stretches[0][0] if stretches else 1
+        """Measure the next old entries. Return the first revision that `kept_entry_bytes` keeps, as far as sizes are known."""
+        begin = max(self._measured_end, self._replica.horizon.first_revision, self._first_kept)
+        at = self._store_reader.learned_at_revision(LOG, begin) if begin < self._old_end else None
+        for slot in self._store_reader.learned(LOG, at.slot, _MEASURED_BYTES) if at is not None else ():
+            self._count(self._old, (entry for entry in entries_of(slot, self._store_reader) if begin <= entry.revision < self._old_end))
+            self._measured_end = slot.first_revision + slot.command_count
+        return self._first_kept
+
+    def _count(self, stretches: deque[tuple[int, int]], entries: Iterable[Entry]) -> None:
+        """Add entries to these stretches, and drop the oldest stretches without which enough is kept."""
+        limit = self._settings.kept_entry_bytes
+        for entry in entries:
+            first, size = stretches.pop() if stretches and stretches[-1][1] < limit / _STRETCH_COUNT else (entry.revision, 0)
+            stretches.append((first, size + len(entry.value)))
+            self._measured_bytes += len(entry.value)
+        while (oldest := self._old or self._new) and self._measured_bytes - oldest[0][1] >= limit:
+            self._measured_bytes -= oldest.popleft()[1]
+        if self._measured_bytes >= limit:
+            self._first_kept = oldest[0][0]

@@ -69,11 +69,15 @@ def release_line(reports: list[Report]) -> str:
     if all(report.get("release", 1) == release for report in reports):
         return line
     needs = {member: "is up" for report in reports for member in report["members"]}
+    # The leader also knows of nodes that are no members, whose reports may have come too late.
+    leaders = [report for report in reports if report.get("phase") == "leading"]
+    offers: dict[str, int] = leaders[0].get("offers", {}) if leaders else {}
+    needs |= {node: "is upgraded" for node, offer in offers.items() if offer <= release}
     for report in reports:
         is_old, is_held = (report.get(key, 1) <= release for key in ("release", "highest_release"))
         needs[report["node"]] = "is upgraded" if is_old else "has a higher highest_release" if is_held else ""
     conditions = " and ".join(f"{node} {need}" for node, need in sorted(needs.items()) if need)
-    return f"{line}, and turns to {release + 1} {f'when {conditions}' if conditions else 'with its next writes'}"
+    return f"{line}, and turns to {release + 1} {f'when {conditions}' if conditions else 'in a moment'}"
 
 
 def refusal_of(node: str, reports: list[Report]) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 
 from redpaxos.errors import ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
 from redpaxos.paxos.ballot import END_SLOT, FORGOTTEN, ZERO
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, PROPOSERS
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.decrees import NAME_COUNT, DecreesForgotten, DecreesPage, ForgetDecrees, ListDecrees, ListedDecree
 from redpaxos.paxos.messages.log import LogStart, TrimLog
@@ -16,7 +16,6 @@ from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.values import TRIM_RELEASE
 from redpaxos.rpc.connection import PAUSE_SECONDS, Connection, page_key
 from redpaxos.rpc.futures import checked_seconds
-from redpaxos.rpc.queries import find_proposer
 from redpaxos.transport.base import TransportError
 
 _ATTEMPT_SECONDS = 1.0
@@ -27,24 +26,26 @@ def trim_log(connection: Connection, before: int, timeout: float, *, is_beginnin
     if type(before) is not int or not 1 <= before < END_SLOT // 2:
         raise RejectedError(f"a revision is a whole number from 1 on, found {before!r}")
     deadline = _deadline(connection, "trimming the log", timeout)
-    sent_count = 0
-    # NotDoneError says that the client was closed.
-    with suppress(NotDoneError):
-        while time.monotonic() < deadline:
-            if (leader := find_proposer(connection, deadline, leading=True)) is None:
-                continue
-            sent_count += 1
-            request = TrimLog(secrets.randbits(60), before, is_beginning)
-            _, start = next(_answers(connection, leader.node, request, min(deadline, time.monotonic() + _ATTEMPT_SECONDS)), ("", None))
-            if isinstance(start, LogStart):
-                if start.first_revision >= before:
-                    return start.first_revision
-                if sent_count == 1 and (start.end_revision > 1 if is_beginning else before > start.end_revision):
-                    raise RejectedError(f"the log cannot begin at revision {before}: its next entry will have {start.end_revision}")
-                connection.pause(PAUSE_SECONDS)
-    if sent_count:
-        raise OutcomeUnknownError(f"no answer within {timeout} s: the log may be trimmed, now or later; ask again", "")
-    raise NotDoneError(f"no leader answered within {timeout} s: {connection.why_silent('is a quorum running')}")
+    # The first question changes nothing. So a revision that was mistyped is rejected, even if the log is about to reach it.
+    start = _log_start(connection, TrimLog(secrets.randbits(60), 1, False), deadline)
+    is_done = start.first_revision == start.end_revision == before if is_beginning else start.first_revision >= before
+    if not is_done and (start.end_revision > 1 if is_beginning else before > start.end_revision):
+        raise RejectedError(f"the log cannot begin at revision {before}: its next entry will have {start.end_revision}")
+    try:
+        while start.first_revision < before:
+            start = _log_start(connection, TrimLog(secrets.randbits(60), before, is_beginning), deadline)
+            connection.pause(PAUSE_SECONDS)
+    except NotDoneError as error:
+        raise OutcomeUnknownError(f"the log did not begin at revision {before} within {timeout} s, and may yet; ask again", "") from error
+    return start.first_revision
+
+
+def _log_start(connection: Connection, request: TrimLog, deadline: float) -> LogStart:
+    """Return the leader's answer; no other node gives one."""
+    for _, answer in _answers(connection, PROPOSERS, request, deadline):
+        if isinstance(answer, LogStart):
+            return answer
+    raise NotDoneError(f"no leader answered in time: {connection.why_silent('is a quorum running')}")
 
 
 def list_decrees(

@@ -8,8 +8,8 @@ from redpaxos.paxos.effects import EVERYONE, NOTHING, merge_effects, sending, se
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Expired, Piggyback, Propose, Upgraded
-from redpaxos.paxos.messages.wire import AskReport, Decided, FindLeader
+from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, Propose, Upgraded
+from redpaxos.paxos.messages.wire import AskReport, Decided
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.settings import Settings
@@ -24,10 +24,10 @@ PROPOSES = sending_local(Propose((Upgrade(2),)))
 
 
 class Leader:
-    def __init__(self, free_slot=5, **settings):
+    def __init__(self, **settings):
         self.context = context(settings=Settings(**settings))
         self.role = ClusterUpgrade(self.context)
-        self.role.handle("p1", Elected(FIRST, free_slot))
+        self.role.handle("p1", Elected(FIRST, 5))
 
     def beats(self, count, offers):
         """Return the effects of so many heartbeats, before each of which nodes make these offers."""
@@ -67,15 +67,6 @@ def test_a_setting_keeps_the_cluster_back():
     assert Leader(highest_release=1).beats(50, ALL_NEW) == NOTHING
     with pytest.raises(ConfigurationError, match="at most 2"):
         Settings(highest_release=3).checked()
-
-
-def test_a_new_cluster_turns_with_its_next_batch_or_when_a_client_waits():
-    leader = Leader(free_slot=0)
-    assert leader.beats(50, ALL_NEW) == ASKS + sending_local(Piggyback(Upgrade(2)))
-    assert leader.role.handle("c", FindLeader()) == NOTHING
-    assert leader.role.handle("c", FindLeader(2)) == PROPOSES
-    leader.role.handle("p1", Deposed(FIRST))
-    assert leader.role.handle("c", FindLeader(2)) == NOTHING
 
 
 def test_the_release_is_written_with_its_slot_and_hidden_from_readers_of_slots():

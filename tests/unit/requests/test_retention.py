@@ -5,6 +5,7 @@ import pytest
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.batch import encode_batch, trimmed_value
+from redpaxos.paxos.consensus.proposer import Proposer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Expired, Propose, StartCampaign, StepDown
 from redpaxos.paxos.messages.log import LogStart, TrimLog
@@ -12,7 +13,7 @@ from redpaxos.paxos.messages.wire import Accept, Accepted, AskChosen, ChosenPage
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.records import Truncated
+from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.unit.node_context import FIRST, context, empty_store, end_cycle, started
 
@@ -41,7 +42,7 @@ class Node:
         said = [send.message for send in effects.send]
         for accept in [one for one in said if isinstance(one, Accept)]:
             for acceptor in ("a1", "a2"):
-                said += self.hear(Accepted(FIRST, accept.slot, accept.slot), acceptor)
+                said += self.hear(Accepted(accept.ballot, accept.slot, accept.slot), acceptor)
         return said + self.hear(Expired(PURGE)) if PURGE in started(effects) else said
 
     def propose(self, *commands):
@@ -52,7 +53,7 @@ class Node:
         for _ in range(10):
             self.hear(Expired(HEARTBEAT))
             for acceptor in ("a1", "a2"):
-                self.hear(Echo(FIRST), acceptor)
+                self.hear(Echo(self.roles.role(Proposer).phase.ballot), acceptor)
 
     def read(self, revision):
         (page,) = self.hear(ReadLog(7, revision), "c")
@@ -91,7 +92,7 @@ def test_trimmed_values_leave_the_store_and_a_late_reader_is_told_where_the_log_
 def test_nothing_is_trimmed_beyond_the_end_or_by_a_node_that_does_not_lead():
     leader = leading("a")
     assert leader.hear(TrimLog(7, 3, False), "c") == leader.hear(TrimLog(7, 2, True), "c") == [LogStart(7, 1, 2)]
-    leader.hear(Propose((Trim(9, 9),)))
+    leader.hear(Propose((Trim(9, 9), Trim(2, 2, is_beginning=True))))
     leader.hear(StepDown())
     assert leader.hear(TrimLog(7, 2, False), "c") == []
     assert leader.read(1) == [(1, "a")]
@@ -155,6 +156,9 @@ def test_a_replica_that_skips_expired_ids_takes_the_revisions_from_the_others():
     leader.hear(Propose((Trim(3, 2),)))
     assert [leader.store.revision_of(LOG, name) for name in "ab"] == [None, 2]
     late.learn_from(leader)
+    late.learn_from(leader)
+    late.hear(Decided(FIRST, 0, encode_batch(FIRST, (Upgrade(2),))))
+    assert late.replica.next_slot == 0, "its store has moved on, so it executes nothing before it restarts"
     late.restart()
     assert late.replica.is_without_state
     for _ in range(2):
@@ -166,3 +170,21 @@ def test_a_replica_that_skips_expired_ids_takes_the_revisions_from_the_others():
         late.learn_from(leader)
     late.hear(Decided(FIRST, 6, encode_batch(FIRST, (command("b"), command("a")))))
     assert late.read(3) == [(3, "c"), (4, "d"), (5, "a")]
+
+
+def test_a_replica_whose_horizon_is_ahead_of_its_log_starts_without_state():
+    late = Node()
+    late.store.write([Horizon(LOG, 7, 5, 5)], sync=True)
+    late.restart()
+    assert late.replica.is_without_state
+
+
+def test_the_bytes_from_before_a_restart_count_too():
+    leader = leading("ab", "c", "d", kept_entry_bytes=30)
+    leader.restart()
+    leader.hear(StartCampaign(FIRST))
+    for acceptor in ("a1", "a2"):
+        leader.hear(Promise(FIRST.above("p1"), 0, END_SLOT, ()), acceptor)
+    leader.propose(command("e"))
+    leader.wait()
+    assert leader.read(1) == LogStart(7, 3, 6)
