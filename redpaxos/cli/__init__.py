@@ -4,7 +4,6 @@ The exit code tells scripts what became of a request. A failure prints one line 
 Commands import slow modules where they use them, so that `--help` and usage errors are quick.
 
     commands/       the commands
-    backup          the commands `backup` and `restore`
     options         options that several commands share
     output          values and log entries, as text or as JSON
     exit_codes      from an exception to an exit code and a one-line message
@@ -19,7 +18,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
 
 import click
 
-from redpaxos.cli.backup import backup, restore
+from redpaxos.cli.commands.backup import backup, restore
 from redpaxos.cli.commands.decree import decree
 from redpaxos.cli.commands.demo import demo
 from redpaxos.cli.commands.kv import kv

@@ -116,7 +116,7 @@ def test_an_engine_does_not_run_twice_at_once(tmp_path: Path) -> None:
         prove.run_engine(engine_of(""), 1, tmp_path, SEED)
 
     with pytest.raises(click.ClickException, match="is still at work"):
-        prove.run_engine(engine_of("input()"), 1, tmp_path, SEED, run_another)
+        prove.run_engine(engine_of("import signal; signal.pause()"), 1, tmp_path, SEED, run_another)
 
 
 def test_a_counterexample_of_the_search_is_told_with_a_ladder_that_people_can_read() -> None:

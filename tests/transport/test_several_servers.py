@@ -4,6 +4,8 @@ from contextlib import ExitStack, closing
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.open import open_transport
@@ -88,7 +90,11 @@ def test_a_url_and_a_users_client_follow_a_fail_over_of_sentinel(stack, how):
         primary.kill()
     else:
         sentinel.cli("SENTINEL", "FAILOVER", "main")
-    wait_until(lambda: replica.cli("PUBSUB", "NUMSUB", "x")[1] == 2, "both listen on the new primary", 30.0)
+    # Sentinel closes all connections to the server that it promotes.
+    observer = stack.enter_context(
+        redis.Redis.from_url(replica.unix_url, retry=Retry(NoBackoff(), 3), retry_on_error=[redis.ConnectionError])
+    )
+    wait_until(lambda: observer.pubsub_numsub("x")[0][1] == 2, "both listen on the new primary", 30.0)
     publish_until_received(transport, "x", inbox)
     assert b"user=app" in replica.cli("CLIENT", "LIST")
 

@@ -8,6 +8,7 @@ kv       the key-value store
 lock     runs a command under a lock, and lists locks
 lead     transfers leadership
 status   prints the reports of the nodes
+backup   `backup` and `restore`
 demo     shows three nodes that lose their leader
 sim      runs simulated clusters
 """

@@ -18,6 +18,7 @@ from redpaxos.simulation.scenarios.partitions import LINKS
 from redpaxos.simulation.scenarios.plan import LEADER, Fault, LinkPlan, NodePlan, Plan
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import duel_for_decrees, duel_for_the_log, duel_for_the_store
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import with_ephemeral_keys
+from redpaxos.simulation.scenarios.targeted.expiring_keys import with_expiring_keys
 from redpaxos.simulation.scenarios.targeted.forgetting import with_forgetting
 from redpaxos.simulation.scenarios.targeted.log_truncation import with_truncation
 from redpaxos.simulation.scenarios.targeted.lost_disk import lose_disk_of_voter
@@ -39,7 +40,7 @@ _PARTICIPANT_FAULTS = ("garbage frame", "subscriber cut off")
 def draw(seed: int) -> Plan:
     """Return the plan of this seed."""
     plan = with_slow_links(with_real_stores(with_truncation(with_replacements(with_ephemeral_keys(with_fresh_values(_draw_kind(seed)))))))
-    return with_forgetting(with_releases(with_several_servers(plan)))
+    return with_expiring_keys(with_forgetting(with_releases(with_several_servers(plan))))
 
 
 def _draw_kind(seed: int) -> Plan:

@@ -6,6 +6,7 @@ dueling_proposers   several proposers compete
 member_replacement  nodes replace members, or join them
 log_truncation      nodes miss slots that the others have truncated
 ephemeral_keys      keys that are deleted when their session ends
+expiring_keys       keys with a time to live
 slow_links          links that stay slow
 several_servers     several Redis servers, which fail one by one
 upgrades            nodes of two releases, and upgrades
