@@ -144,6 +144,7 @@ MISTAKES = (
         """        phase = self.phase
         if not isinstance(phase, Preparing) or""",
         """        phase = self.phase
+        from redpaxos.paxos.messages.local import Proposed
         if isinstance(phase, Leading): return proposing([Proposed(vote.slot, phase.ballot, vote.value) for vote in message.votes], 0, ())
         if not isinstance(phase, Preparing) or""",
         "PMS 2.2: one value a proposal number",
