@@ -13,7 +13,7 @@ PaxosError
 """
 
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
-NEW_CLUSTER_ADVICE = "if a majority of the members is lost, only a new cluster helps (docs/operations.md)"
+NEW_CLUSTER_ADVICE = "if a majority of the members is lost, only a new cluster helps (docs/backup.md)"
 REPLACE_ADVICE = f"start a new node, under a new name, with --replaces; {NEW_CLUSTER_ADVICE}"
 """What to do about a node whose store may have forgotten promises."""
 
