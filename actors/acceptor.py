@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from redpaxos.actors.base import RoleActor
-from redpaxos.actors.wiring import Wiring
+from redpaxos.actors.wiring import LogLine, Wiring
 from redpaxos.paxos.assembly import assemble_acceptor
 from redpaxos.paxos.consensus.acceptor import Acceptor, first_vote
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, Effects
@@ -52,7 +52,9 @@ class AcceptorActor(RoleActor):
         super()._begin()
         if not self._admission.is_admitted:
             others = ",".join(sorted(self._wiring.context.quorum.members - {self._node}))
-            self._wiring.trace(f"{self._node} acceptor waits to be admitted by {self._admission.needed_count} of {others}")
+            self._wiring.trace(
+                LogLine(f"{self._node} acceptor waits to be admitted by {self._admission.needed_count} of {others}", "awaiting_admission")
+            )
 
     def report(self) -> dict[str, Any]:
         """Return the log's promise and the store's admission, together with what every actor reports."""

@@ -10,6 +10,7 @@ Two things come after the sending:
 The same class runs under Pykka's thread and in the simulator, which calls on_start() and on_receive() itself.
 """
 
+import copy
 import json
 from collections.abc import Iterable
 from typing import Any, assert_never
@@ -20,7 +21,7 @@ import pykka
 from redpaxos.actors.active_groups import ActiveGroups
 from redpaxos.actors.incoming.inbox import Inbox
 from redpaxos.actors.incoming.loopback_check import LoopbackCheck
-from redpaxos.actors.incoming.mailbox import Item, LocalDelivery, TimerExpiry
+from redpaxos.actors.incoming.mailbox import Inspection, Item, LocalDelivery, TimerExpiry
 from redpaxos.actors.incoming.peers import EnvelopeRejectedError, MembershipChangedError, Peers, StoreCopiedError
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter, SequenceCounter
@@ -202,6 +203,8 @@ class RoleActor(pykka.ThreadingActor):
                         self._dispatch(item.group, self._node, Expired(item.timer))
                 case LocalDelivery():
                     self._dispatch(item.group, self._node, item.message)
+                case Inspection():
+                    item.answer(copy.deepcopy(self.report()))
                 case _:
                     assert_never(item)
 
@@ -348,4 +351,5 @@ class RoleActor(pykka.ThreadingActor):
             "duplicates": self._duplicate_filter.duplicate_count,
             "gaps": self._duplicate_filter.gap_count,
             "dropped": self._wiring.mailbox.dropped_count,
+            **self._wiring.vitals(),
         }

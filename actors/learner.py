@@ -7,6 +7,7 @@ from typing import Any
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.channels import LEARNER_SUFFIX
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.actors.wiring import LogLine
 from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.consensus.learner import Learner
 from redpaxos.paxos.context import STANDARD_MACHINES
@@ -73,6 +74,7 @@ class LearnerActor(RoleActor):
             "known_end": learner.known_end,
             "revision": replica.next_revision - 1,
             "first_revision": replica.horizon.first_revision,
+            **self._node_events.report(),
             "sessions": len(replica.executor.sessions),
             "snapshot": replica.saved_slot,
             "has_state": not replica.is_without_state,
@@ -95,7 +97,9 @@ class LearnerActor(RoleActor):
             if machines:
                 verify_snapshot((part.content for part in parts if not part.digest), machines)
         except Exception as error:
-            self._wiring.warn(f"{self._node} keeps its whole log, because its snapshot cannot be restored: {error}")
+            self._wiring.warn(
+                LogLine(f"{self._node} keeps its whole log, because its snapshot cannot be restored: {error}", "snapshot_unusable")
+            )
             return False
         return True
 

@@ -1,9 +1,11 @@
 """Collect what an actor's roles report about the whole node: which node leads, and whether this one has to stop."""
 
+from collections import deque
 from collections.abc import Iterable
+from typing import Any
 
 from redpaxos.actors.incoming.rejections import Rejections
-from redpaxos.actors.wiring import Wiring
+from redpaxos.actors.wiring import LogLine, Wiring
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.messages.local import (
     Admitted,
@@ -25,22 +27,24 @@ from redpaxos.paxos.messages.local import (
 )
 
 _RESTART_CAUSES = (StateTransferred, NeedsSnapshot, Restored)
-_TRANSITIONS = frozenset(
-    (
-        Elected,
-        Deposed,
-        Following,
-        Admitted,
-        TakeLeadership,
-        PauseProposing,
-        ResumeProposing,
-        ReplicaStarted,
-        MissingState,
-        Upgraded,
-        *_RESTART_CAUSES,
-    )
-)
-NODE_EVENTS = _TRANSITIONS | {ReadyToStop, ConflictingVotes}
+# The name of each transition in the log. These never change.
+_TRANSITIONS: dict[type, str] = {
+    Elected: "elected",
+    Deposed: "deposed",
+    Following: "following",
+    Admitted: "admitted",
+    TakeLeadership: "taking_over",
+    PauseProposing: "handing_over",
+    ResumeProposing: "handover_failed",
+    ReplicaStarted: "replica_started",
+    MissingState: "state_missing",
+    Upgraded: "upgraded",
+    StateTransferred: "votes_received",
+    NeedsSnapshot: "snapshot_needed",
+    Restored: "snapshot_received",
+}
+_CHANGE_COUNT = 10
+NODE_EVENTS = frozenset((*_TRANSITIONS, ReadyToStop, ConflictingVotes))
 """The types of the local messages that concern the node."""
 
 
@@ -54,6 +58,12 @@ class NodeEvents:
         self._has_retired = self._will_restart = False
         # Whether notify_node() may have anything to tell.
         self.has_news = False
+        # The latest terms of leadership: when each began, its leader, and why. Then how many there were.
+        self._changes: deque[tuple[int, str, str]] = deque(maxlen=_CHANGE_COUNT)
+        self._change_count = 0
+        # Since when this node has known no leader, if it knows none, and whether it takes part in a transfer of leadership.
+        self._leaderless_since: int | None = None
+        self._is_transfer = False
 
     def collect(self, group: str, messages: Iterable[LocalMessage]) -> None:
         """Log the transitions at once, and remember what the node has to know."""
@@ -64,7 +74,8 @@ class NodeEvents:
             elif isinstance(message, ConflictingVotes):
                 self._rejections.refuse("contradicted", message.ballot.node, f"{group!r}: {message}")
             elif type(message) in _TRANSITIONS and not is_decree(group):
-                self._wiring.trace(f"{self._actor_name} {group}: {message}")
+                self._wiring.trace(LogLine(f"{self._actor_name} {group}: {message}", _TRANSITIONS[type(message)]))
+                self._note_leadership(message)
                 self._will_restart = self._will_restart or isinstance(message, _RESTART_CAUSES)
 
     def notify_node(self) -> None:
@@ -77,3 +88,30 @@ class NodeEvents:
             # The roles in memory are outdated. The next incarnation begins with what is on disk.
             self._will_restart = False
             self._wiring.restart_with(self._wiring.context.membership)
+
+    def report(self) -> dict[str, Any]:
+        """Return the changes of leader that this incarnation has seen."""
+        now = self._wiring.clock()
+        changes = [{"seconds_ago": (now - at) / 1000, "leader": leader, "cause": cause} for at, leader, cause in self._changes]
+        return {"leader_change_count": self._change_count, "leader_changes": changes}
+
+    def _note_leadership(self, message: LocalMessage) -> None:
+        now = self._wiring.clock()
+        if isinstance(message, TakeLeadership | PauseProposing | ResumeProposing):
+            self._is_transfer = not isinstance(message, ResumeProposing)
+        elif isinstance(message, Following) and message.leader:
+            self._changes.append((now, message.leader, self._cause(now)))
+            self._change_count, self._leaderless_since, self._is_transfer = self._change_count + 1, None, False
+        elif isinstance(message, Following) and self._leaderless_since is None:
+            self._leaderless_since = now
+
+    def _cause(self, now: int) -> str:
+        """Say why a term begins, as far as this node can tell."""
+        if not self._changes:
+            return "the first leader after this node's start"
+        former = self._changes[-1][1]
+        if self._is_transfer:
+            return f"{former} handed over: it was stopping, was asked to, or has a lower priority"
+        if self._leaderless_since is None:
+            return f"{former} handed over or fell silent, and was replaced before this node missed it"
+        return f"{former} fell silent or lost its quorum; the election took {(now - self._leaderless_since) / 1000:.2f} s"

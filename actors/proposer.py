@@ -24,6 +24,7 @@ from redpaxos.paxos.messages.local import JsonRequest, Message
 from redpaxos.paxos.messages.wire import OVERLOADED, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decrees import DecreeBudget, answered_at_once, request_ids
+from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.transport.base import Deliver
 
@@ -82,7 +83,13 @@ class ProposerActor(LearnerActor):
         """Return the phase, the leader and the round, together with what a learner reports."""
         proposer = self._log.role(Proposer)
         phase = type(proposer.phase).__name__.lower()
-        return super().report() | {"phase": phase, "leader": self._log.role(CommandHandler).leader, "round": proposer.round_used}
+        waiting = self._log.role(CommandHandler).waiting_count + self._log.role(OperationHandler).waiting_count
+        return super().report() | {
+            "phase": phase,
+            "leader": self._log.role(CommandHandler).leader,
+            "round": proposer.round_used,
+            "waiting": waiting,
+        }
 
     def on_receive(self, message: Any) -> None:
         """Run one cycle, which also has proposals of the JSON channel and postponed requests, as far as there is room."""

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from random import Random
+from typing import Any, Self
 
 from msgspec import Struct
 
@@ -18,6 +19,17 @@ from redpaxos.transport.base import ServerStats, Transport
 
 WAKE = "wake"
 """The message that tells an actor to look into its mailbox."""
+
+
+class LogLine(str):
+    """A line for the log, with the name of its event. Programs rely on the name, and people read the line."""
+
+    event: str
+
+    def __new__(cls, text: str, event: str = "other") -> Self:
+        line = super().__new__(cls, text)
+        line.event = event
+        return line
 
 
 def _do_nothing() -> None:
@@ -64,6 +76,8 @@ class Wiring(Struct):
     actors: tuple[str, ...] = ()
     # Returns the state of the transport's servers, which reports pass on.
     servers: Callable[[], tuple[ServerStats, ...]] = tuple
+    # Returns what reports say about the host.
+    vitals: Callable[[], dict[str, Any]] = dict
     # Called first, on the actor's thread, to attach timers and a transport to its inbox.
     attach_inbox: Callable[[Inbox], None] = _attach_nothing
     # Called once when the actor has subscribed to its channels.

@@ -20,6 +20,7 @@ Inside
     config         the configuration file
     task_notes     remembers when Celery's tasks were sent
     redis_server   starts a Redis server for the demo and the tests
+    monitoring/    a node's metrics, probes, page and early warnings
     cli/           the command line
     demo/          shows how three nodes survive the loss of their leader
 

@@ -39,6 +39,8 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     secret_file: str | UnsetType = UNSET
     timeout: float | UnsetType = UNSET
     output: str | UnsetType = UNSET
+    http: str | UnsetType = UNSET
+    log_format: str | UnsetType = UNSET
     settings: Settings = Settings()
 
     def options(self) -> dict[str, Any]:

@@ -8,11 +8,12 @@ import logging
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Protocol, cast, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, cast, runtime_checkable
 
 import pykka
 from msgspec import Struct
@@ -21,7 +22,7 @@ from redpaxos.actors.acceptor import AcceptorActor
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.channels import Channels, check_name
 from redpaxos.actors.incoming.inbox import Inbox
-from redpaxos.actors.incoming.mailbox import LocalDelivery, Mailbox
+from redpaxos.actors.incoming.mailbox import Inspection, LocalDelivery, Mailbox
 from redpaxos.actors.incoming.peers import LOST_STORE_ADVICE, StoreCopiedError
 from redpaxos.actors.learner import LearnerActor
 from redpaxos.actors.membership import check_members, latest_members
@@ -32,6 +33,7 @@ from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.actors.timers import HeapTimers
 from redpaxos.actors.wiring import WAKE, Wiring
 from redpaxos.errors import NodeFailedError
+from redpaxos.monitoring.vitals import Vitals
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines, NodeContext
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
@@ -140,6 +142,7 @@ class Node:
         self._make_storage = make_storage
         self._random = random or Random()
         self._actors: list[pykka.ActorRef[RoleActor]] = []
+        self._mailboxes: list[Mailbox] = []
         self._actors_ended: list[threading.Event] = []
         self._polled: list[PolledTransport] = []  # The transports of the actors, each polled by its actor's thread.
         self._subscribed: list[str] = []  # The kinds of the actors that have subscribed to their channels.
@@ -173,6 +176,14 @@ class Node:
         """Return whether every actor has subscribed to its channels, and its own transport, if it has one, is connected."""
         has_subscribed = len(self._subscribed) == len(actor_kinds(self.config.roles))
         return has_subscribed and all(polled.stats().connected for polled in self._polled)
+
+    def reports(self, timeout_seconds: float) -> list[dict[str, Any]]:
+        """Return what `status` would get from each actor, without Redis; nothing while they start. Raises TimeoutError if one hangs."""
+        answers: list[Future[dict[str, Any]]] = []
+        for mailbox in self._mailboxes if len(self._subscribed) == len(self._mailboxes) else ():
+            answers.append(Future())
+            mailbox.put_local(Inspection(answers[-1].set_result))
+        return [answer.result(timeout_seconds) for answer in answers]
 
     def wait(self, timeout_seconds: float | None = None) -> bool:
         """Wait until the node has stopped. Returns False if the time is over, and raises NodeFailedError if the node has failed."""
@@ -215,7 +226,7 @@ class Node:
             transport.release()
         for actor in self._actors:
             cast(Inbox, actor.actor_inbox).close()
-        self._polled, self._actors, self._proposer_mailbox = [], [], None
+        self._polled, self._actors, self._mailboxes, self._proposer_mailbox = [], [], [], None
 
     def _start_actor(self, kind: type[RoleActor], storage: Storage, former: Replica | None) -> None:
         mailbox = Mailbox()
@@ -242,6 +253,7 @@ class Node:
             actors=tuple(each.kind for each in actor_kinds(self.config.roles)),
             attach_inbox=lambda inbox: inbox.attach(timers, polled),
             servers=lambda: polled.stats().servers if polled else (),
+            vitals=Vitals(storage, polled.stats if polled else None),
             ended=ended.set,
             begun=lambda: self._subscribed.append(kind.kind),
             retired=self._retired.set,
@@ -252,6 +264,7 @@ class Node:
         )
         ref = kind.start(wiring)
         self._actors.append(ref)
+        self._mailboxes.append(mailbox)
         self._actors_ended.append(ended)
         mailbox.attach(partial(cast(Inbox, ref.actor_inbox).put, _TOLD_TO_WAKE))
 
@@ -269,14 +282,14 @@ class Node:
         is_first = self.next_membership is None
         self.next_membership = max(self.next_membership or membership, membership, key=lambda members: members.number)
         if is_first:
-            log.info("node %s restarts with members %s", self.config.name, membership.shown)
+            log.info("node %s restarts with members %s", self.config.name, membership.shown, extra={"event": "restarting"})
             threading.Thread(target=self.stop, name="redpaxos-stop", daemon=True).start()
 
     def _fail(self, kind: type[RoleActor], reason: BaseException) -> None:
         """Stop the whole node, because an actor has failed. If only the acceptor's disk has, leadership is transferred first."""
         if self._failure is None:
             self._failure = reason
-            log.error(STOPS, self.config.name, reason)
+            log.error(STOPS, self.config.name, reason, extra={"event": "failed"})
         if kind is ProposerActor:
             self._retired.set()
         end = self.leave if kind is AcceptorActor and isinstance(reason, StorageError) else self.stop

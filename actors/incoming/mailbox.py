@@ -6,6 +6,7 @@ Any thread may add items. The actor is woken once, however many arrive, and take
 import threading
 from collections import deque
 from collections.abc import Callable
+from typing import Any
 
 from msgspec import Struct
 
@@ -31,7 +32,13 @@ class LocalDelivery(Struct, frozen=True, gc=False):
     message: LocalMessage
 
 
-Item = tuple[str, bytes] | TimerExpiry | LocalDelivery
+class Inspection(Struct, frozen=True):
+    """The node itself asks for the actor's report, which works without Redis."""
+
+    answer: Callable[[dict[str, Any]], None]
+
+
+Item = tuple[str, bytes] | TimerExpiry | LocalDelivery | Inspection
 """A channel with the payload that arrived on it, or an item of the actor itself."""
 
 
@@ -74,7 +81,7 @@ class Mailbox:
             self._woken = True
         self._wake()
 
-    def put_local(self, item: TimerExpiry | LocalDelivery) -> None:
+    def put_local(self, item: TimerExpiry | LocalDelivery | Inspection) -> None:
         """Add an item of the actor itself, which is never dropped. It comes last, because an earlier item may cancel it."""
         with self._lock:
             self._items.append(item)

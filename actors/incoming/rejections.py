@@ -3,6 +3,8 @@
 from collections import Counter, defaultdict
 from collections.abc import Callable
 
+from redpaxos.actors.wiring import LogLine
+
 _SENDER_COUNT = 1000
 _LENGTH = 2000
 """The longest warning, and the longest sender to remember. A publisher may name a channel with megabytes."""
@@ -32,4 +34,4 @@ class Rejections:
             senders.add(sender)
             line = f"{self._actor_name} {warning[:_LENGTH]}{'…' if len(warning) > _LENGTH else ''}"
             # A warning may quote a client's text, which must not forge lines of the log.
-            self._warn("".join(character if character.isprintable() else repr(character)[1:-1] for character in line))
+            self._warn(LogLine("".join(character if character.isprintable() else repr(character)[1:-1] for character in line), "refused"))

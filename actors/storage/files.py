@@ -1,12 +1,48 @@
-"""Create, sync and rename files so that they survive a power failure."""
+"""Create, sync and rename files so that they survive a power failure, and measure how long syncs take."""
 
 import contextlib
 import fcntl
 import os
+import time
+from bisect import bisect_left
+from collections import deque
 from pathlib import Path
+from typing import Any
 
 # On macOS fsync() leaves the data in the drive's cache, and only this command flushes it. Other systems have no such command.
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
+
+SYNC_BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
+_RECENT_SECONDS = 60.0
+_RECENT_COUNT = 256
+
+
+class SyncTimes:
+    """How long the synced writes of one store took."""
+
+    def __init__(self) -> None:
+        # How many took at most as long as each bucket says, and not as little as the one before; then how many took longer.
+        self._counts = [0] * (len(SYNC_BUCKETS) + 1)
+        self._sum_seconds = 0.0
+        # When each of the latest ones ended, and how long it took. The same for the latest one in each bucket.
+        self._recent: deque[tuple[float, float]] = deque(maxlen=_RECENT_COUNT)
+        self._latest: dict[int, tuple[float, float]] = {}
+
+    def note(self, began: float) -> None:
+        """Count a sync that began then, by the monotonic clock, and has just ended."""
+        now = time.monotonic()
+        bucket = bisect_left(SYNC_BUCKETS, now - began)
+        self._counts[bucket] += 1
+        self._sum_seconds += now - began
+        self._latest[bucket] = now, now - began
+        self._recent.append(self._latest[bucket])
+
+    def report(self) -> dict[str, Any]:
+        """Return the counts, and about the median and the longest time of the last minute; these are 0 if there was no sync."""
+        since = time.monotonic() - _RECENT_SECONDS
+        recent, latest = (sorted(seconds for at, seconds in some if at > since) or [0.0] for some in (self._recent, self._latest.values()))
+        times = {"median_seconds": recent[(len(recent) - 1) // 2], "longest_seconds": max(recent[-1], latest[-1])}
+        return {"counts": self._counts.copy(), "sum_seconds": self._sum_seconds} | times
 
 
 def sync_descriptor(descriptor: int) -> None:

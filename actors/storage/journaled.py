@@ -10,6 +10,7 @@ Opening finds the same damage as without a journal (actors/storage/sqlite.py), i
 
 import contextlib
 import sqlite3
+import time
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
@@ -118,10 +119,12 @@ class JournalStorage(SqliteStorage):
             self._journal.close()
 
     def _append(self, payload: bytes, *, sync: bool) -> None:
+        began = time.monotonic()
         self._journal.append(self._number + 1, payload)
         if sync:
             self._journal.sync()
             self._guard.write(Mark(self.identity.store_id, self._number + 1))
+            self.sync_times.note(began)
 
     def _add_waiting(self, records: Sequence[Record], size: int) -> None:
         """Keep records in memory until they are moved to the database, and count them."""

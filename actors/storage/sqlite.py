@@ -13,6 +13,7 @@ It also does for a write-ahead log that ends before what the database has from i
 
 import secrets
 import sqlite3
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NoReturn, Self
@@ -21,6 +22,7 @@ from redpaxos.actors.storage import schema
 from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreIdentity, first_page
 from redpaxos.actors.storage.database import CheckResult, Database
 from redpaxos.actors.storage.error_messages import as_storage_error, damaged
+from redpaxos.actors.storage.files import SyncTimes
 from redpaxos.actors.storage.guard import Guard, Mark
 from redpaxos.actors.storage.opening import open_database
 from redpaxos.actors.storage.schema import Row
@@ -38,7 +40,8 @@ class SqliteStorage:
 
     def __init__(self, database: Database, guard: Guard) -> None:
         self._database = database
-        self._path = database.path
+        self.path = database.path
+        self.sync_times = SyncTimes()
         self._guard = guard
         # The first error, or that the store is closed. Once it is set, nothing is read or written.
         self._first_error: StorageError | None = None
@@ -85,7 +88,7 @@ class SqliteStorage:
         except (sqlite3.Error, OSError, StoreDamagedError) as error:
             self._fail(error)
         finally:
-            self._first_error = self._first_error or StorageError(f"{self._path} is closed")
+            self._first_error = self._first_error or StorageError(f"{self.path} is closed")
             self._database.close()
             self._guard.close()
 
@@ -103,9 +106,11 @@ class SqliteStorage:
     def _commit(self, records: Sequence[Record], write_count: int, *, sync: bool) -> None:
         """Write records in one transaction, which raises the database's count of writes to `write_count`."""
         owner = self._database.owner._replace(write_count=write_count)
+        began = time.monotonic()
         self._database.commit(records, owner, sync=sync)
         if sync:
             self._guard.write(Mark(owner.store_id, write_count))
+            self.sync_times.note(began)
 
     def _checkpoint(self) -> None:
         """Move everything into the database and sync it, then the guard."""
@@ -157,7 +162,7 @@ class SqliteStorage:
         place = self._read_one("revision", schema.READ_REVISION, group, revision)
         row = self._read_one("learned", schema.READ_LEARNED_AT, group, place[2] if place else 0)
         if place is not None and row is None:
-            self._fail(damaged(self._path, f"revision {place[1]} of {group} without its slot", f"slot {place[2]}"))
+            self._fail(damaged(self.path, f"revision {place[1]} of {group} without its slot", f"slot {place[2]}"))
         slot = _learned(row) if row is not None else None
         return slot if slot is not None and slot.command_count and slot.first_revision <= revision else None
 
@@ -217,7 +222,7 @@ class SqliteStorage:
 
     def _fail(self, error: sqlite3.Error | OSError | StorageError) -> NoReturn:
         """Stop for good. After an error SQLite may have dropped the data, so a successful retry would prove nothing."""
-        self._first_error = error if isinstance(error, StorageError) else as_storage_error(self._path, error)
+        self._first_error = error if isinstance(error, StorageError) else as_storage_error(self.path, error)
         raise type(self._first_error)(str(self._first_error)) from error
 
 

@@ -55,6 +55,11 @@ class OperationHandler:
         # The results of this cycle, by client.
         self._results: dict[str, list[Result]] = {}
 
+    @property
+    def waiting_count(self) -> int:
+        """Return how many operations this leader has taken and not executed."""
+        return sum(map(len, self._in_flight.values())) if self._ballot != ZERO else 0
+
     def handle(self, source: str, message: OperationMessage) -> Effects:
         """Accept operations, and collect the results to send."""
         if self._last is not None and isinstance(message, Call) and self._extend_last(source, message, *self._last):

@@ -8,6 +8,9 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET
 
 Report = dict[str, Any]
 
+# A server with less than this share of what the busiest one gets is on standby: heartbeats and probes go everywhere.
+_CARRYING_SHARE = 0.5
+
 
 class Health(NamedTuple):
     """The state of a cluster, as its nodes report it."""
@@ -116,6 +119,17 @@ def awaiting_admission(reports: list[Report]) -> str:
     clauses = [f"{', '.join(nodes)} {'wait' if len(nodes) > 1 else 'waits'} for {awaited}" for awaited, nodes in waiting.items()]
     label = "new member" if any(report["membership"]["number"] for report in reports) else "first start"
     return f"{label}: {', and '.join(clauses)}; if one of these has stopped, its last line says what to do" if clauses else ""
+
+
+def servers_of(reports: list[Report]) -> list[dict[str, str]]:
+    """Return the state of each server of one node, from the reports of its actors. A node of release 1 reports none."""
+    sent: Counter[str] = Counter()
+    problems: dict[str, str] = {}
+    for server in (server for report in reports for server in report.get("servers", ())):
+        sent[server["address"]] += server["sent"]
+        problems[server["address"]] = problems.get(server["address"]) or server["problem"]
+    states = {address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby" for address, count in sent.items()}
+    return [{"address": address, "state": "unreachable" if why else states[address], "problem": why} for address, why in problems.items()]
 
 
 def _is_waiting(report: Report) -> bool:

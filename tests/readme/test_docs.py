@@ -22,6 +22,7 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 DOCS = ROOT / "docs"
 PROTOCOL = (DOCS / "protocol.md").read_text(encoding="utf-8")
 OPERATIONS = (DOCS / "operations.md").read_text(encoding="utf-8")
+MONITORING = (DOCS / "monitoring.md").read_text(encoding="utf-8")
 SOURCE = "".join(
     path.read_text(encoding="utf-8") for package in ("paxos", "actors", "redpaxos") for path in sorted((ROOT / package).rglob("*.py"))
 )
@@ -118,7 +119,7 @@ def test_the_configuration_example_is_taken(tmp_path: Path) -> None:
 
 def table_after(header: str) -> list[str]:
     """The first cells of the rows below this header."""
-    rows = OPERATIONS.partition(header)[2].partition("\n\n")[0].splitlines()
+    rows = (OPERATIONS + MONITORING).partition(header)[2].partition("\n\n")[0].splitlines()
     return [row.split("|")[1] for row in rows[2:]]
 
 

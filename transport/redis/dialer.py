@@ -62,9 +62,13 @@ class Dialer:
         """Note that the session has begun to carry payloads."""
         self.problem = ""
         self.ready_count += 1
-        _log.info("%s: connected", self.name)
+        _log.info("%s: connected", self.name, extra={"event": "redis_connected"})
         if session.link.is_replica:
-            _user_log.warning("%s is a read-only replica, so those on its primary hear nothing from here; use the primary", self.name)
+            _user_log.warning(
+                "%s is a read-only replica, so those on its primary hear nothing from here; use the primary",
+                self.name,
+                extra={"event": "redis_replica"},
+            )
 
     def end_session(self, reason: str) -> None:
         """Close the session's link, and connect again."""
@@ -159,4 +163,4 @@ class Dialer:
         """Log why there is no connection, unless the last reason was the same."""
         if not self._is_closed and reason != self.problem:
             self.problem = reason
-            _log.warning("%s: %s; trying again", self.name, reason, exc_info=with_traceback)
+            _log.warning("%s: %s; trying again", self.name, reason, exc_info=with_traceback, extra={"event": "redis_unreachable"})

@@ -90,7 +90,13 @@ class Subscriptions:
     def _note_oversize(self, channel: str, payload: bytes) -> None:
         self.oversize += 1
         if self.oversize == 1:
-            _log.warning("dropped a payload of %d bytes on %r: the limit is %d", len(payload), channel, self._max_payload_bytes)
+            _log.warning(
+                "dropped a payload of %d bytes on %r: the limit is %d",
+                len(payload),
+                channel,
+                self._max_payload_bytes,
+                extra={"event": "payload_dropped"},
+            )
 
     def _note_failure(self, subscription: Subscription) -> None:
         """Log the first error of each subscription. A deliver function that raises is a bug of the subscriber."""

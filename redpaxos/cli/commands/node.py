@@ -21,6 +21,7 @@ from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
 
 if TYPE_CHECKING:
+    from redpaxos.monitoring.monitor import Monitor
     from redpaxos.node import MakeStorage, Node, NodeConfig
     from redpaxos.paxos.context import Machines
     from redpaxos.paxos.membership import Membership
@@ -30,7 +31,6 @@ if TYPE_CHECKING:
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 # These ask other programs to open their files again, which a node never has to do.
 _OTHER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
-_LINE = "%(asctime)s %(levelname)s %(message)s"
 _POLL_SECONDS = 0.05
 # Python handles a signal that comes just before a wait, or that another thread got, only after that wait. So none may be long.
 _SIGNAL_SECONDS = 0.5
@@ -114,6 +114,23 @@ def node() -> None:
     help="Take the place of this member, whose disk is lost.",
 )
 @click.option("--joins", is_flag=True, envvar="REDPAXOS_JOINS", show_envvar=True, help="Join as an additional member.")
+@click.option(
+    "--http",
+    default="",
+    envvar="REDPAXOS_HTTP",
+    show_envvar=True,
+    metavar="HOST:PORT",
+    help="Serve a page, /metrics, /live and /ready here, read-only and without a password.",
+)
+@click.option(
+    "--log-format",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    show_default=True,
+    envvar="REDPAXOS_LOG_FORMAT",
+    show_envvar=True,
+    help="Log sentences, or one JSON object per line.",
+)
 @with_cluster
 @output_option
 @click.pass_context
@@ -129,6 +146,8 @@ def run(
     priority: int,
     replaces: str,
     joins: bool,
+    http: str,
+    log_format: str,
     cluster: Cluster,
     as_json: bool,
 ) -> int:
@@ -137,13 +156,15 @@ def run(
     The node prints one line when it is up, and logs state changes to standard error. If a node has lost its disk, do not start it again:
     start a node with a new name and --replaces.
     """
+    from redpaxos.monitoring.logs import FoldingHandler, JsonLines
     from redpaxos.node import STOPS, NodeConfig, disk_stores
 
     write_in_background()
-    logging.basicConfig(stream=sys.stderr, level=logging.INFO, format=_LINE)
+    formatter = JsonLines(node_name, cluster.name) if log_format == "json" else None
+    logging.basicConfig(level=logging.INFO, handlers=[FoldingHandler(sys.stderr, formatter)])
     logging.getLogger("pykka").addFilter(_is_unexplained)
     log = logging.getLogger("redpaxos")
-    log.addFilter(lambda record: record.msg != STOPS)  # The last line of the output says the same.
+    log.addFilter(lambda record: record.msg != STOPS or log_format == "json")  # The last line of the output says the same.
     if replaces and joins:
         raise click.UsageError("use either --replaces or --joins: a new node takes the place of a member, or is an additional one")
     path = Path(data_dir if data_dir is not None else f"redpaxos-data/{node_name}")
@@ -155,23 +176,54 @@ def run(
     ).checked()
     if data_dir is not None and not data_dir.strip():
         raise click.BadParameter("must not be empty; leave it out to use redpaxos-data/NAME", param_hint="--data-dir")
+    monitor = _start_monitor(node_name, cluster, http)
     directory = _make_directory(path)
     _ignore_other_signals()
     _on_stop_signals(_leave)
-    log.info("node %s of cluster %s has the roles %s and keeps its data in %s", node_name, cluster.name, ",".join(roles), directory)
+    log.info(
+        "node %s of cluster %s has the roles %s and keeps its data in %s",
+        node_name,
+        cluster.name,
+        ",".join(roles),
+        directory,
+        extra={"event": "starting"},
+    )
     stores = disk_stores(directory, config)
     membership = _join(config, cluster, stores, replaces) if replaces or joins else None
     stop_requested = threading.Event()
     running = _start_node(config, cluster, stores, membership, stop_requested, machines=machines)
+    monitor.node = running.node
     _say_up(running, as_json=as_json)
     while (membership := _await_end(running)) is not None and not stop_requested.is_set():
         running = _start_node(config, cluster, stores, membership, stop_requested, machines=machines, former=running.node.replica)
+        monitor.node = running.node
         # Free the objects of the former incarnation.
         gc.unfreeze()
         gc.collect()
         gc.freeze()
-    log.info("node %s has stopped", node_name)
+    log.info("node %s has stopped", node_name, extra={"event": "stopped"})
     return ExitCode.DONE
+
+
+def _start_monitor(name: str, cluster: Cluster, http: str) -> "Monitor":
+    """Watch the node for early warnings, and serve what there is to see at the address `http`, unless that is empty."""
+    from redpaxos.monitoring.monitor import Monitor
+
+    monitor = Monitor(name, cluster.name, cluster.connect)
+    if http:
+        from redpaxos.monitoring.server import MonitorServer
+
+        host, _, port = http.rpartition(":")
+        if not host or not port.isdecimal():
+            raise click.BadParameter(f"{http!r} is not HOST:PORT, such as 127.0.0.1:9400 or 0.0.0.0:9400", param_hint="--http")
+        try:
+            server = MonitorServer(host.strip("[]"), int(port), monitor)
+        except (OSError, OverflowError, TypeError) as error:
+            raise click.BadParameter(f"cannot listen on {http}: {error}", param_hint="--http") from error
+        server.start()
+        logging.getLogger("redpaxos").info("node %s serves http://%s:%d/", name, host, server.server_address[1], extra={"event": "serving"})
+    monitor.start()
+    return monitor
 
 
 def _join(config: "NodeConfig", cluster: Cluster, stores: "MakeStorage", lost: str) -> "Membership":
@@ -190,7 +242,9 @@ def _join(config: "NodeConfig", cluster: Cluster, stores: "MakeStorage", lost: s
             with cluster.connect() as client:
                 seat = join(client, config.name, store_id, lost=lost)
         except (NotDoneError, OutcomeUnknownError) as error:
-            logging.getLogger("redpaxos").warning("node %s is not a member yet, and asks again: %s", config.name, error)
+            logging.getLogger("redpaxos").warning(
+                "node %s is not a member yet, and asks again: %s", config.name, error, extra={"event": "joining"}
+            )
             time.sleep(_JOIN_SECONDS)
     return seat
 
@@ -313,7 +367,9 @@ def _on_stop_signals(handler: Any) -> None:
 
 
 def _stop(node: "Node", number: int) -> None:
-    logging.getLogger("redpaxos").info("node %s stops, because it got %s", node.config.name, signal.Signals(number).name)
+    logging.getLogger("redpaxos").info(
+        "node %s stops, because it got %s", node.config.name, signal.Signals(number).name, extra={"event": "stopping"}
+    )
     node.leave()
 
 

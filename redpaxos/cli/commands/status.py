@@ -15,20 +15,20 @@ from redpaxos.cli.cluster_health import (
     nodes_missing_state,
     refusal_of,
     release_line,
+    servers_of,
     unheard_leader,
 )
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Text, output_option, timeout_option, with_cluster
 from redpaxos.cli.output import ballot_text, print_json
 from redpaxos.errors import CHECK_NAME_AND_SECRET
+from redpaxos.monitoring.troubles import troubles_in
 
 if TYPE_CHECKING:
     from redpaxos.client import Client
 
 _CHECK_SECONDS = 3.0
 _OTHERS_SECONDS = 0.5
-# A server with less than this share of what the busiest one gets is on standby: heartbeats and probes go everywhere.
-_CARRYING_SHARE = 0.5
 _NO_ANSWER = "no answer"
 # Keys of a report that are about the node, and not about one of its actors.
 _OF_NODE = ("node", "kind", "actors", "members")
@@ -49,15 +49,23 @@ _STYLES: dict[str, dict[str, Any]] = {cell: {"fg": colour} for cell, colour in _
     metavar="NAME",
     help="Node for --check, unless --node names one.",
 )
+@click.option("--watch", is_flag=True, help="Show the cluster as it lives, with changes of leader and locks, until Ctrl-C.")
 @with_cluster
 @timeout_option(1.0)
 @output_option
-def status(*, node: str, check: bool, node_name: str | None, cluster: Cluster, timeout: float, as_json: bool) -> int:
+def status(*, node: str, check: bool, watch: bool, node_name: str | None, cluster: Cluster, timeout: float, as_json: bool) -> int:
     """Show the state of every node, and whether the cluster works.
 
     Exits with 4 if no node answers, no node leads, the acceptors that answer are not a quorum, or nodes have different members.
     With --check, exits with 4 if the node does not answer, is refused by the others, is not admitted yet, or is still fetching its state.
     """
+    if watch and (check or node):
+        raise click.UsageError("--watch shows the whole cluster: leave out --check and --node")
+    if watch:
+        from redpaxos.monitoring.terminal import watch_cluster
+
+        with cluster.connect() as client:
+            watch_cluster(client, cluster.name, timeout, as_json=as_json)
     checked = node or node_name
     if check and not checked:
         raise click.UsageError("--check needs the node's name: add --node NAME or set REDPAXOS_NAME")
@@ -77,6 +85,7 @@ def status(*, node: str, check: bool, node_name: str | None, cluster: Cluster, t
                 **health._asdict(),
                 "members": sorted(members),
                 "silent": silent,
+                "warnings": [trouble._asdict() for trouble in troubles_in(reports)],
                 "release": cluster_release(reports) if reports else None,
                 "nodes": by_node(reports),
             }
@@ -152,7 +161,7 @@ def by_node(reports: list[Report]) -> list[dict[str, Any]]:
         empty = {"node": report["node"], "members": report["members"], "actors": dict.fromkeys(report["actors"])}
         node = nodes.setdefault(report["node"], empty)
         node["actors"][report["kind"]] = {key: value for key, value in report.items() if key not in _OF_NODE}
-    return [nodes[name] | {"servers": _servers_of([report for report in reports if report["node"] == name])} for name in sorted(nodes)]
+    return [nodes[name] | {"servers": servers_of([report for report in reports if report["node"] == name])} for name in sorted(nodes)]
 
 
 def _print_table(reports: list[Report], expected: set[str]) -> None:
@@ -168,23 +177,14 @@ def _print_table(reports: list[Report], expected: set[str]) -> None:
     for node in nodes:
         if refused := sum((Counter(report["refused"]) for report in reports if report["node"] == node), Counter[str]()):
             click.echo(f"{node} refused: {', '.join(f'{kind} {count}' for kind, count in sorted(refused.items()))}")
-    servers = {node: _servers_of([report for report in reports if report["node"] == node]) for node in nodes}
+    for trouble in troubles_in(reports):
+        click.secho(f"warning: {trouble.node}: {trouble.text}", fg="yellow", err=True)
+    servers = {node: servers_of([report for report in reports if report["node"] == node]) for node in nodes}
     if any(len(some) > 1 for some in servers.values()):
         for node, some in servers.items():
             for server in some:
                 line = f"{node} redis {server['address']}: {server['state']}"
                 click.echo(click.style(f"{line}: {server['problem']}", fg="yellow") if server["problem"] else line)
-
-
-def _servers_of(reports: list[Report]) -> list[dict[str, str]]:
-    """Return the state of each server of one node, from the reports of its actors. A node of release 1 reports none."""
-    sent: Counter[str] = Counter()
-    problems: dict[str, str] = {}
-    for server in (server for report in reports for server in report.get("servers", ())):
-        sent[server["address"]] += server["sent"]
-        problems[server["address"]] = problems.get(server["address"]) or server["problem"]
-    states = {address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby" for address, count in sent.items()}
-    return [{"address": address, "state": "unreachable" if why else states[address], "problem": why} for address, why in problems.items()]
 
 
 def _row(node: str, reports: list[Report]) -> tuple[str, ...]:

@@ -518,3 +518,12 @@ def test_an_operation_after_the_end_of_its_session_is_expired() -> None:
     stage.execute(1, CloseSession(1))
     stage.call(operation(2))
     assert stage.handler.flush().send == (Send("c1", Results((Result(1, 2, ResultKind.EXPIRED, (b"",)),), 2)),)
+
+
+def test_operations_count_as_waiting_until_they_are_executed() -> None:
+    stage, run = Stage(), Operations(1, 1, 1, "void", (b"a", b"b"))
+    stage.open()
+    stage.cycle(run)
+    assert stage.handler.waiting_count == 2
+    stage.execute(1, run)
+    assert stage.handler.waiting_count == 0

@@ -1,0 +1,38 @@
+# Alert rules to start from. They expect one job, "redpaxos", whose targets are the --http addresses of a cluster's nodes.
+groups:
+  - name: redpaxos
+    rules:
+      - alert: RedpaxosNoLeader
+        expr: max by (job) (redpaxos_is_leader) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "No node leads, so nothing is written. `redpaxos status` says who is missing."}
+      - alert: RedpaxosNodeDown
+        expr: up{job="redpaxos"} == 0 or redpaxos_has_leader == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} is down, or hears no leader."}
+      - alert: RedpaxosLeaderKeepsChanging
+        expr: max by (job) (increase(redpaxos_leader_changes_total[15m])) > 5
+        labels: {severity: warning}
+        annotations: {summary: "The leader keeps changing. Look for a slow disk or a busy host."}
+      - alert: RedpaxosNodeBehind
+        expr: redpaxos_slots_behind > 1000 or redpaxos_has_state == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} does not catch up."}
+      - alert: RedpaxosRedisUnreachable
+        expr: redpaxos_redis_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} does not reach {{ $labels.server }}."}
+      - alert: RedpaxosEarlyWarning
+        expr: redpaxos_warning == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} warns of {{ $labels.kind }}. Its log says what to do."}
+      - alert: RedpaxosMessagesRefused
+        expr: increase(redpaxos_refused_total{reason=~"signature|forged|stranger|other members"}[5m]) > 0 or redpaxos_refused_total{reason="contradicted"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} refuses messages: {{ $labels.reason }}."}

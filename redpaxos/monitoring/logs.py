@@ -1,0 +1,69 @@
+"""Write a node's log as text or as JSON lines, and fold a burst of the same trouble into one line with a count."""
+
+import json
+import logging
+import threading
+from datetime import UTC, datetime
+from typing import TextIO
+
+_LINE = "%(asctime)s %(levelname)s %(message)s"
+_BURST_SECONDS = 10.0
+# So many different troubles are counted at a time. Others are written each time.
+_TROUBLE_COUNT = 100
+
+
+class JsonLines(logging.Formatter):
+    """Formats a record as one JSON object. Its `event` is a name that stays the same from release to release."""
+
+    def __init__(self, node: str, cluster: str) -> None:
+        super().__init__()
+        self._origin = {"cluster": cluster, "node": node}
+
+    def format(self, record: logging.LogRecord) -> str:
+        line = {
+            "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
+            "level": record.levelname.lower(),
+            "event": getattr(record, "event", None) or getattr(record.msg, "event", "other"),
+            **self._origin,
+            "logger": record.name,
+            "message": record.getMessage(),
+            "count": getattr(record, "count", 1),
+        }
+        return json.dumps(line | ({"traceback": self.formatException(record.exc_info)} if record.exc_info else {}))
+
+
+class _TextLines(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return super().format(record) + (f" (repeated: {record.count})" if hasattr(record, "count") else "")
+
+
+class FoldingHandler(logging.StreamHandler[TextIO]):
+    """Writes a warning at once. It only counts the same warning for the next seconds, and then writes it once more, with the count."""
+
+    def __init__(self, stream: TextIO, formatter: logging.Formatter | None = None) -> None:
+        super().__init__(stream)
+        self.setFormatter(formatter or _TextLines(_LINE))
+        # The last record of each recent warning, and how many were not written.
+        self._bursts: dict[str, tuple[logging.LogRecord, int]] = {}
+
+    def emit(self, record: logging.LogRecord) -> None:
+        text = record.getMessage()
+        if text in self._bursts:
+            self._bursts[text] = record, self._bursts[text][1] + 1
+            return
+        super().emit(record)
+        if record.levelno >= logging.WARNING and len(self._bursts) < _TROUBLE_COUNT:
+            if not self._bursts:
+                timer = threading.Timer(_BURST_SECONDS, self.end_bursts)
+                timer.daemon = True
+                timer.start()
+            self._bursts[text] = record, 0
+
+    def end_bursts(self) -> None:
+        """Write each warning that was repeated, with its count."""
+        assert self.lock is not None
+        with self.lock:
+            bursts, self._bursts = self._bursts, {}
+            for record, count in bursts.values():
+                if count:
+                    super().emit(logging.makeLogRecord(vars(record) | {"count": count}))

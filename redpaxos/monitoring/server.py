@@ -1,0 +1,104 @@
+"""Serve a node's metrics, probes and page over HTTP. No request changes anything, and none needs a password."""
+
+import json
+import socket
+import socketserver
+import threading
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler
+from importlib.resources import files
+from typing import Any
+
+from prometheus_client import CollectorRegistry, generate_latest
+
+from redpaxos.errors import RedpaxosError
+from redpaxos.monitoring.metrics import NodeMetrics
+from redpaxos.monitoring.monitor import Monitor
+
+_FILES = {"/": ("index.html", "text/html"), "/page.css": ("page.css", "text/css"), "/page.js": ("page.js", "text/javascript")}
+_HEADERS = {
+    "Cache-Control": "no-store",
+    "Content-Security-Policy": "default-src 'self'; img-src data:; base-uri 'none'",
+    "X-Content-Type-Options": "nosniff",
+}
+_CONNECTION_COUNT = 32
+"""Further connections are closed at once, so that the node keeps threads and files for its own work."""
+
+
+class MonitorServer(socketserver.ThreadingTCPServer):
+    """Listens from the moment it is made, and answers after start(). Raises OSError if it cannot listen."""
+
+    allow_reuse_address = daemon_threads = True
+    request_queue_size = _CONNECTION_COUNT
+
+    def __init__(self, host: str, port: int, monitor: Monitor) -> None:
+        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        super().__init__((host, port), _Handler)
+        self._monitor = monitor
+        self._registry = CollectorRegistry()
+        self._registry.register(NodeMetrics(monitor))
+        self._room = threading.Semaphore(_CONNECTION_COUNT)
+
+    def start(self) -> None:
+        """Answer requests on other threads, as long as the process runs."""
+        threading.Thread(target=self.serve_forever, name="redpaxos-http", daemon=True).start()
+
+    def verify_request(self, request: Any, client_address: Any) -> bool:
+        return self._room.acquire(blocking=False)
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        try:
+            super().finish_request(request, client_address)
+        except ConnectionError:
+            # The browser has gone.
+            return
+        finally:
+            self._room.release()
+
+    def answer(self, path: str) -> tuple[HTTPStatus, str, bytes]:
+        """Return the status, the type and the content for a path."""
+        try:
+            match path:
+                case "/metrics":
+                    return HTTPStatus.OK, "text/plain; version=0.0.4", generate_latest(self._registry)
+                case "/live":
+                    self._monitor.reports()
+                    return _verdict("")
+                case "/ready":
+                    return _verdict(self._monitor.why_not_ready())
+                case "/overview":
+                    return HTTPStatus.OK, "application/json", json.dumps(self._monitor.overview()).encode()
+                case _ if path in _FILES:
+                    name, kind = _FILES[path]
+                    return HTTPStatus.OK, kind, (files("redpaxos.monitoring") / "page" / name).read_bytes()
+                case _:
+                    return HTTPStatus.NOT_FOUND, "text/plain", b"there are /, /metrics, /live and /ready\n"
+        except TimeoutError:
+            return _verdict("an actor does not answer")
+        except RedpaxosError as error:
+            return _verdict(str(error))
+
+
+def _verdict(problem: str) -> tuple[HTTPStatus, str, bytes]:
+    return HTTPStatus.SERVICE_UNAVAILABLE if problem else HTTPStatus.OK, "text/plain", f"{problem or 'ok'}\n".encode()
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: MonitorServer
+    server_version, sys_version = "redpaxos", ""
+    timeout = 5.0
+
+    def do_GET(self) -> None:
+        status, kind, content = self.server.answer(self.path.partition("?")[0])
+        self.send_response(status)
+        for name, value in (_HEADERS | {"Content-Type": f"{kind}; charset=utf-8", "Content-Length": str(len(content))}).items():
+            self.send_header(name, value)
+        self.end_headers()
+        if self.command == "GET":
+            self.wfile.write(content)
+
+    def do_HEAD(self) -> None:
+        self.do_GET()
+
+    def log_message(self, format: str, *args: Any) -> None:
+        """Log no requests: probes come every few seconds."""

@@ -1,0 +1,44 @@
+"""Measure what an actor's report says about its host. The simulator has no host, and its reports lack these keys."""
+
+import contextlib
+import math
+import mmap
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from redpaxos.actors.storage.base import Storage
+from redpaxos.actors.storage.sqlite import SqliteStorage
+from redpaxos.transport.base import TransportStats
+
+_RECENT_SECONDS = 300.0
+
+
+class Vitals:
+    """The vitals of one actor, which only its thread reads."""
+
+    def __init__(self, storage: Storage, stats: Callable[[], TransportStats] | None) -> None:
+        self._storage = storage
+        self._stats = stats
+        # How often the actor has connected again, and when a report first had that number.
+        self._reconnect_count = 0
+        self._reconnected_at = -math.inf
+
+    def __call__(self) -> dict[str, Any]:
+        """Return the keys for a report. What the system does not tell is left out."""
+        if self._stats is not None and (count := self._stats().reconnects) > self._reconnect_count:
+            self._reconnect_count, self._reconnected_at = count, time.monotonic()
+        is_recent = time.monotonic() - self._reconnected_at < _RECENT_SECONDS
+        found: dict[str, Any] = {"time": time.time(), "reconnects": self._reconnect_count, "reconnected_lately": is_recent}
+        with contextlib.suppress(OSError):
+            found["memory_bytes"] = int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
+        if isinstance(self._storage, SqliteStorage):
+            found["syncs"], path = self._storage.sync_times.report(), self._storage.path
+            with contextlib.suppress(OSError):
+                usage = shutil.disk_usage(path)
+                found |= {"disk_bytes": usage.used + usage.free, "disk_free_bytes": usage.free}
+                sizes = {file.name.removeprefix(path.name): file.stat().st_size for file in path.parent.glob(f"{path.name}*")}
+                found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}
+        return found

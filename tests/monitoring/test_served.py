@@ -1,0 +1,102 @@
+"""Real nodes with `--http` and `--log-format json`."""
+
+import json
+import re
+import subprocess
+import sys
+from contextlib import closing
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from tests.integration.cluster import MEMBERS, Cluster, eventually
+
+pytestmark = [pytest.mark.server, pytest.mark.processes]
+
+ROOT = Path(__file__).parents[2]
+MANUAL = (ROOT / "docs/monitoring.md").read_text()
+
+
+def logged(cluster, node):
+    return [json.loads(line) for line in cluster.log(node).read_text().split("\n")[:-1] if line.startswith("{")]
+
+
+def ask(cluster, node, path, method="GET"):
+    found = re.search(r"serves http://([\d.:]+)/", cluster.log(node).read_text())
+    assert found
+    with closing(HTTPConnection(found[1], timeout=20)) as connection:
+        connection.request(method, path)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+
+
+def metrics(cluster, node):
+    families = text_string_to_metric_families(ask(cluster, node, "/metrics")[1])
+    return {sample.name: sample.value for family in families for sample in family.samples if sample.labels.get("actor") != "proposer"}
+
+
+@pytest.fixture(scope="module")
+def served(redis_server, tmp_path_factory):
+    """Start each node only when the one before is ready, as a StatefulSet does."""
+    with Cluster(redis_server, tmp_path_factory.mktemp("nodes"), name="served") as cluster, cluster.client() as client:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("REDPAXOS_HTTP", "127.0.0.1:0")
+            patch.setenv("REDPAXOS_LOG_FORMAT", "json")
+            for node in MEMBERS:
+                cluster.start(node)
+                eventually(lambda node=node: ask(cluster, node, "/ready") == (200, "ok\n"))
+        cluster.settle(client)
+        yield cluster, client
+
+
+def test_metrics_follow_the_cluster(served):
+    cluster, client = served
+    follower = min(set(MEMBERS) - {cluster.leader(client)})
+    before = metrics(cluster, follower)
+    eventually(lambda: client.transfer_lead(follower))
+    client.kv.put("key", "value", timeout=20)
+    for name in ("redpaxos_leader_changes_total", "redpaxos_slots_total", "redpaxos_sync_seconds_count"):
+        eventually(lambda name=name: metrics(cluster, follower)[name] > before[name])
+    eventually(lambda: sum(metrics(cluster, node)["redpaxos_is_leader"] for node in MEMBERS) == 1)
+
+
+def test_the_manual_has_each_metric_and_event_and_the_alerts_use_only_these(served):
+    cluster, _ = served
+    names = set(re.findall(r"# TYPE redpaxos_(\w+)", ask(cluster, "n1", "/metrics")[1]))
+    events = {line["event"] for node in MEMBERS for line in logged(cluster, node)}
+    assert {"starting", "elected", "following"} <= events
+    assert [name for name in names | events if f"`{name}`" not in MANUAL] == []
+    assert set(re.findall(r"redpaxos_(\w+)", (ROOT / "docs/deploy/alerts.yml").read_text())) <= names
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "status"),
+    [("GET", "/", 200), ("HEAD", "/page.js", 200), ("GET", "/live?x", 200), ("GET", "/../server.py", 404), ("POST", "/", 501)],
+)
+def test_only_known_paths_are_read(served, method, path, status):
+    assert ask(served[0], "n1", path, method)[0] == status
+
+
+def test_page_and_terminal_show_a_lock_by_its_very_name(served):
+    """Starts `status --watch` as a program."""
+    cluster, client = served
+    name = "[red]<b>"
+    command = [sys.executable, "-m", "redpaxos", "status", "--watch", "--cluster", cluster.name, "--redis", cluster.url]
+    with client.lock(name), subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch:
+        try:
+            eventually(lambda: [row[0] for row in json.loads(ask(cluster, "n2", "/overview")[1])["tables"][-1]["rows"]] == [name])
+            assert any(line.startswith(name) for line in watch.stdout)
+        finally:
+            watch.kill()
+
+
+@pytest.mark.parametrize(("address", "told"), [("9400", "is not HOST:PORT"), ("127.0.0.1:99999", "cannot listen")])
+def test_a_wrong_address_is_refused_before_anything_is_stored(redis_server, tmp_path, monkeypatch, address, told):
+    monkeypatch.setenv("REDPAXOS_HTTP", address)
+    with Cluster(redis_server, tmp_path, name="wrong") as cluster:
+        cluster.start("n1")
+        assert cluster.exit_code("n1") == 2
+        assert told in cluster.log("n1").read_text()
+        assert not (tmp_path / "n1").exists()
