@@ -56,10 +56,12 @@ def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0)
 def revision_after(header: Header, now_seconds: float) -> int:
     """Return a revision above all that the former cluster, or an earlier restore, can have given out since the backup.
 
-    No cluster gives out one a microsecond. The gap covers a wrong clock.
+    No cluster gives out one a microsecond. Only a clock that is visibly behind gets a gap, which puts this restore ahead of later ones.
     """
-    elapsed_seconds = max(0.0, now_seconds - header.taken_at.timestamp())
-    return max(int(now_seconds * 1e6), header.key_revision + _REVISION_GAP + int(elapsed_seconds * 1e6))
+    now, taken_at = int(now_seconds * 1e6), int(header.taken_at.timestamp() * 1e6)
+    if now > max(taken_at, header.key_revision):
+        return now
+    return max(now, header.key_revision + _REVISION_GAP + max(0, now - taken_at))
 
 
 def _progress(cluster: Source, backup: BackupFile) -> Restoration:
@@ -103,7 +105,8 @@ class _Loader:
 
     def _load_log(self) -> None:
         summary = self._backup.summary
-        self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
+        if self._append(0, ()) == 1:
+            self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
         end = begin = self._append(0, ())
         entries = (entry for entry in self._backup.records(EntryRecord) if entry.revision >= begin)
         first = begin

@@ -7,13 +7,15 @@ from pathlib import Path
 from redpaxos.backup.file import FORMAT, Header, Summary, write_file
 from redpaxos.backup.source import Source
 from redpaxos.client import Client
-from redpaxos.errors import RejectedError
+from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.storage.releases import RELEASE
 
 
 def take_backup(client: Client, cluster: str, path: Path, *, needs_quorum: bool = False, timeout: float = 10.0) -> tuple[Header, Summary]:
     """Write a backup, and return what it has. Raises NotDoneError if a step takes over `timeout` seconds; then the file is as before."""
     source = Source(client, timeout, needs_quorum=needs_quorum)
+    if not source.has_quorum and path.is_file() and path.stat().st_size:
+        raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: name a new file")
     moment = source.moment
     if moment.restoration is not None and not moment.restoration.is_done:
         raise RejectedError("the cluster has only a part of its data, because a restore is not finished: run redpaxos restore again")

@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from redpaxos import ForgottenError, IdUsedError, NotDoneError, RejectedError
 from redpaxos.actors.storage.memory import MemoryStorage
@@ -43,6 +44,11 @@ def start(redis_server, tmp_path, redpaxos):
         yield start
 
 
+def unused(file):
+    file.unlink(missing_ok=True)
+    return str(file)
+
+
 def data_in(file):
     return [line for line in file.read_text().splitlines()[1:-2] if "ttl_milliseconds" not in line]
 
@@ -68,7 +74,9 @@ def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, t
     client.kv.get("later", node="n1")
     nodes.kill("n2", "n3")
     assert run("backup", tmp_path / "alone", "--timeout", 0.2, "--require-quorum").exit_code == 4
-    eventually(lambda: f"keys after revision {last}," in run("backup", tmp_path / "alone", "--timeout", 0.5).stderr)
+    eventually(lambda: f"keys after revision {last}," in run("backup", unused(tmp_path / "alone"), "--timeout", 0.5).stderr)
+    eventually(lambda: "name a new file" in said(run("backup", tmp_path / "same", "--timeout", 0.3)))
+    assert data_in(tmp_path / "same") == data_in(FORMAT_1)
 
     _, client, run = start("second")
     assert "ephemeral" in run("restore", tmp_path / "alone").stderr
@@ -80,7 +88,7 @@ def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, t
     with pytest.raises(ForgottenError):
         client.decide("gone", 1)
     with client.lock("lock") as lock:
-        assert lock.token > last + 10**9
+        assert lock.token > last
     assert "other data (another backup, keys, log entries, decrees)" in said(run("restore", FORMAT_1))
 
 
@@ -90,10 +98,11 @@ def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_mach
     stores["log"].write([Learned(f"decree:{name}", 0, RIVAL, batch(BLUE), 1, 1, ()) for name in "bc"], sync=True)
     machines = (*STANDARD_MACHINES, ("mine", KeyValue))
     node = Node(NodeConfig("n1", "alone", ("n1", "n2", "n3")), open_transport(redis_server.unix_url), stores.get, machines=machines)
-    words = ("backup", str(tmp_path / "file"), "--timeout", "0.3", "--cluster", "alone", "--redis", redis_server.unix_url)
+    told = "(is_unconfirmed): 1\nredpaxos: your own state machines are not in the backup: mine"
+    words = ("--timeout", "0.3", "--cluster", "alone", "--redis", redis_server.unix_url)
     node.start()
     try:
-        eventually(lambda: "(is_unconfirmed): 1\nredpaxos: your own state machines are not in the backup: mine" in redpaxos(*words).stderr)
+        eventually(lambda: told in redpaxos("backup", unused(tmp_path / "file"), *words).stderr)
     finally:
         node.stop()
     decrees = [(line["id"], "is_unconfirmed" in line) for line in map(json.loads, data_in(tmp_path / "file"))]
@@ -152,8 +161,9 @@ def test_a_backup_that_fails_leaves_the_former_file(tmp_path):
     assert [file.read_text() for file in tmp_path.iterdir()] == ["former"]
 
 
-def test_a_later_restore_of_one_file_has_higher_tokens():
+def test_a_later_restore_of_any_file_has_higher_tokens():
     with FORMAT_1.open("rb") as file:
         header = BackupFile(file).header
     wrong_date, first, second = (restore.revision_after(header, at) for at in (0, 2e9, 2e9 + 1))
     assert header.key_revision + 10**9 == wrong_date < first == second - 10**6 < 2**53
+    assert first + 5 < restore.revision_after(replace(header, key_revision=first + 5), 2e9 + 0.5) < second

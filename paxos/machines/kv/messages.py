@@ -170,7 +170,8 @@ class Restore(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_field
     backup: Key
     step: Slot
     keys: tuple[SavedKey, ...] = ()
-    revision: Revision = 0
+    # Half of the highest revision, so that the store can go on counting.
+    revision: Annotated[int, Meta(ge=0, lt=2**61)] = 0
     is_last: bool = False
 
 
