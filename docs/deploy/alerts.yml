@@ -3,7 +3,7 @@ groups:
   - name: redpaxos
     rules:
       - alert: RedpaxosNoLeader
-        expr: max by (job) (redpaxos_is_leader) == 0
+        expr: max by (job) (redpaxos_is_leader) == 0 or absent(redpaxos_is_leader)
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "No node leads, so nothing is written. `redpaxos status` says who is missing."}

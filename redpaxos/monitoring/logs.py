@@ -47,6 +47,12 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
         self._bursts: dict[str, tuple[logging.LogRecord, int]] = {}
 
     def emit(self, record: logging.LogRecord) -> None:
+        try:
+            self._write_or_count(record)
+        except Exception:
+            self.handleError(record)
+
+    def _write_or_count(self, record: logging.LogRecord) -> None:
         text = record.getMessage()
         if text in self._bursts:
             self._bursts[text] = record, self._bursts[text][1] + 1

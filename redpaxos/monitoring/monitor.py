@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from redpaxos.client import Client
-from redpaxos.errors import RedpaxosError
+from redpaxos.errors import NotDoneError, RedpaxosError
 from redpaxos.monitoring.overview import overview_of
 from redpaxos.monitoring.troubles import Trouble, troubles_in
 from redpaxos.node import Node
@@ -70,11 +70,15 @@ class Monitor:
 
     def overview(self) -> dict[str, Any]:
         """Return the state of the whole cluster. Raises NotDoneError if there is no connection to Redis."""
-        with self._lock:
+        if not self._lock.acquire(timeout=_ANSWER_SECONDS):
+            raise NotDoneError("the cluster has not answered the last question yet")
+        try:
             if time.monotonic() - self._overview_at > _OVERVIEW_SECONDS:
                 self._overview = overview_of(self._connected(), self._cluster) | {"served_by": self.name}
                 self._overview_at = time.monotonic()
             return self._overview
+        finally:
+            self._lock.release()
 
     def log_troubles(self) -> None:
         """Log each warning when it begins, and when it ends."""
@@ -90,7 +94,7 @@ class Monitor:
     def compare_clocks(self) -> None:
         """Ask all nodes for their time."""
         with self._lock:
-            found = troubles_in(self._connected().status())
+            found = troubles_in(list(self._connected().reports()))
         self._clock_troubles = [trouble for trouble in found if (trouble.node, trouble.kind) == (self.name, "clock_apart")]
 
     def _connected(self) -> Client:
@@ -109,3 +113,5 @@ class Monitor:
             except (TimeoutError, RedpaxosError):
                 # The node is busy or cut off. The next look tries again.
                 continue
+            except Exception:
+                _log.exception("node %s could not look for early warnings, and tries again", self.name)

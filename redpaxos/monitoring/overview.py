@@ -9,15 +9,17 @@ from redpaxos.errors import RedpaxosError
 from redpaxos.locks import locks_of
 from redpaxos.monitoring.troubles import troubles_in
 
+_READ_SECONDS = 2.0
 _LOCK_COUNT = 2000
 _WAITER_COUNT = 5
 _CHANGE_COUNT = 8
 _NODE_COLUMNS = ("node", "state", "slots", "behind", "waiting", "sync", "disk free", "memory", "release", "Redis")
 
 
-def overview_of(client: Client, cluster: str, timeout: float = 1.0) -> dict[str, Any]:
+def overview_of(client: Client, cluster: str, timeout: float = 0.5) -> dict[str, Any]:
     """Return a verdict, warnings, and tables of nodes, changes of leader and locks. Raises NotDoneError without a connection to Redis."""
-    reports = client.status(timeout=timeout)
+    # `client.status()` would not wait for nodes that are no members.
+    reports = sorted(client.reports(timeout=timeout), key=lambda report: (report["node"], report["kind"]))
     health = assess(reports)
     answering = {report["node"] for report in reports}
     silent = sorted({member for report in reports for member in report["members"]} - answering)
@@ -28,7 +30,11 @@ def overview_of(client: Client, cluster: str, timeout: float = 1.0) -> dict[str,
     rows = [
         _node_row(node, [one for one in reports if one["node"] == node], health.leader, end_slot) for node in sorted({*answering, *silent})
     ]
-    read_time, locks = _locks(client, timeout) if health.well else ("", _table("Locks", "They cannot be read without a leader.", (), []))
+    read_time, locks = (
+        _locks(client, max(timeout, _READ_SECONDS))
+        if health.well
+        else ("", _table("Locks", "They cannot be read without a leader.", (), []))
+    )
     explanation = (
         "Slots are the steps of the log. Waiting: requests without an outcome. Sync: median and longest of the last minute's votes."
     )
@@ -51,7 +57,7 @@ def _node_row(node: str, reports: list[Report], leader: str, end_slot: int) -> l
         return [node, "no answer", *[""] * (len(_NODE_COLUMNS) - 2)]
     # The acceptor's report comes first and counts, because clients wait for its syncs.
     merged = {key: value for report in reversed(reports) for key, value in report.items()}
-    state = "leads" if node == leader else "no leader" if merged.get("leader") == "" else "follows"
+    state = "leads" if node == leader else "no leader" if merged.get("leader", leader) == "" else "follows"
     syncs = merged.get("syncs", {})
     return [
         node,

@@ -58,6 +58,11 @@ def test_a_node_is_ready_unless_it_has_to_catch_up(report, is_ready):
     assert (monitor_of(report).why_not_ready() == "") == is_ready
 
 
+def test_a_malformed_log_call_does_not_raise_in_its_caller(capsys):
+    FoldingHandler(io.StringIO()).handle(logging.LogRecord("mine", logging.WARNING, "", 0, "%d", ("text",), None))
+    assert "TypeError" in capsys.readouterr().err
+
+
 def test_a_burst_is_its_first_line_and_one_with_the_count():
     stream = io.StringIO()
     handler = FoldingHandler(stream, JsonLines("n1", "test"))

@@ -160,8 +160,9 @@ def run(
     from redpaxos.node import STOPS, NodeConfig, disk_stores
 
     write_in_background()
-    formatter = JsonLines(node_name, cluster.name) if log_format == "json" else None
-    logging.basicConfig(level=logging.INFO, handlers=[FoldingHandler(sys.stderr, formatter)])
+    handler = FoldingHandler(sys.stderr, JsonLines(node_name, cluster.name) if log_format == "json" else None)
+    context.call_on_close(handler.end_bursts)
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
     logging.getLogger("pykka").addFilter(_is_unexplained)
     log = logging.getLogger("redpaxos")
     log.addFilter(lambda record: record.msg != STOPS or log_format == "json")  # The last line of the output says the same.
@@ -193,7 +194,7 @@ def run(
     stop_requested = threading.Event()
     running = _start_node(config, cluster, stores, membership, stop_requested, machines=machines)
     monitor.node = running.node
-    _say_up(running, as_json=as_json)
+    _say_up(running, as_json=as_json or log_format == "json")
     while (membership := _await_end(running)) is not None and not stop_requested.is_set():
         running = _start_node(config, cluster, stores, membership, stop_requested, machines=machines, former=running.node.replica)
         monitor.node = running.node
