@@ -39,10 +39,15 @@ class Monitor:
         self._overview_at = -math.inf
         self._clock_troubles: list[Trouble] = []
         self._logged_kinds: set[str] = set()
+        self._stopped = threading.Event()
 
     def start(self) -> None:
-        """Look for troubles from now on, as long as the process runs."""
+        """Look for troubles from now on."""
         threading.Thread(target=self._watch, name="redpaxos-monitor", daemon=True).start()
+
+    def stop(self) -> None:
+        """Stop looking, without waiting for a look that is under way."""
+        self._stopped.set()
 
     def reports(self) -> list[dict[str, Any]]:
         """Return the reports of this node's actors, without Redis; none while it starts. Raises TimeoutError if an actor hangs."""
@@ -103,8 +108,7 @@ class Monitor:
 
     def _watch(self) -> None:
         compared_at = time.monotonic()
-        while True:
-            time.sleep(_LOOK_SECONDS)
+        while not self._stopped.wait(_LOOK_SECONDS):
             try:
                 self.log_troubles()
                 if time.monotonic() - compared_at > _CLOCK_SECONDS:

@@ -178,6 +178,7 @@ def run(
     if data_dir is not None and not data_dir.strip():
         raise click.BadParameter("must not be empty; leave it out to use redpaxos-data/NAME", param_hint="--data-dir")
     monitor = _start_monitor(node_name, cluster, http)
+    context.call_on_close(monitor.stop)
     directory = _make_directory(path)
     _ignore_other_signals()
     _on_stop_signals(_leave)
