@@ -22,7 +22,7 @@ demo: $(VENV)/.ready-user ## See three nodes agree, lose one, and go on
 	@$(BIN)/redpaxos demo
 
 # `make test TESTS=tests/unit` runs a part, without the coverage that is asked of the whole.
-test: $(VENV)/.ready-dev ## Run the tests; the protocol has to be covered branch by branch
+test: $(VENV)/.ready-dev ## Before each commit, 4 minutes: all tests; TESTS=tests/unit runs a part, in seconds
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
@@ -30,7 +30,7 @@ else
 	@$(BIN)/python -m pytest --quiet -n $(WORKERS) --dist loadfile $(COVERING:%=--ignore=%)
 endif
 
-check: lint test oldest ## What CI runs, and nothing else
+check: lint test oldest ## Before you submit, 5 minutes: what CI runs, with the linter and the types
 
 lint: $(VENV)/.ready-dev
 	@$(BIN)/ruff format --check --quiet . || { echo "Not formatted: run $(BIN)/ruff format ."; exit 1; }
@@ -42,16 +42,16 @@ lint: $(VENV)/.ready-dev
 oldest: $(VENV)-oldest/.ready ## Run the transports' tests with the oldest redis-py that is promised
 	@$(VENV)-oldest/bin/python -m pytest --quiet -n $(WORKERS) --dist loadfile tests/transport
 
-prove: $(VENV)/.ready-dev ## Everything that looks for faults, for hours; stopped, it goes on where it was
+prove: $(VENV)/.ready-dev ## Before a release, hours: everything that looks for faults; stopped, it goes on where it was
 	@$(BIN)/python -m tests.prove
 
 # `make mutate MUTANTS='paxos.consensus.acceptor*'` changes a part; it goes on where it was stopped.
-mutate: $(VENV)/.ready-dev ## Change the protocol, operator by operator, and see what tests notice
+mutate: $(VENV)/.ready-dev ## When tests have changed, hours: change the protocol, and see what tests notice
 	@$(PIP) 'mutmut>=3.8,<4'
 	@$(BIN)/python -m mutmut run $(MUTANTS)
 	@$(BIN)/python -m mutmut results
 
-bench: $(VENV)/.ready-dev ## Measure latency and throughput on this machine
+bench: $(VENV)/.ready-dev ## Measure latency and throughput on this machine, in minutes
 	@$(BIN)/python -m benchmarks
 
 bench-peers: $(VENV)/.ready-dev ## The same beside etcd, ZooKeeper and others; installs them (Debian, root)

@@ -141,6 +141,7 @@ def await_line(process: subprocess.Popen[bytes], pattern: str) -> None:
 
 
 def test_nothing_of_the_application_is_overwritten(environment: Environment) -> None:
+    """The first test waits while the wheel is built and installed."""
     assert {name: (environment.packages / name).read_text() for name in APPLICATION} == APPLICATION
     installed = {path.name for path in environment.packages.iterdir() if path.name.startswith("redpaxos")}
     assert {name.split("-")[0] for name in installed} == {"redpaxos"}

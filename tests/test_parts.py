@@ -27,6 +27,7 @@ def break_off() -> Ended:
 
 @pytest.mark.parametrize("side_by_side", [True, False])
 def test_what_ended_well_is_not_done_again_and_what_went_wrong_is(tmp_path: Path, side_by_side: bool) -> None:
+    """Each run starts its worker processes."""
     parts: dict[str, Part] = {"sound": partial(note, "sound", str(tmp_path)), "ill": partial(note, "ill", str(tmp_path), 1)}
     wrong = [work_off(parts, tmp_path / "kept.json", side_by_side=side_by_side) for _ in range(3)]
     assert wrong == [1, 0, 0]

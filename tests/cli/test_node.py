@@ -67,6 +67,7 @@ def test_a_node_reports_as_json_that_it_is_up(start_node: StartNode) -> None:
 def test_one_node_of_three_is_no_quorum_and_the_proposal_is_not_done(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
+    """A real node starts, and the proposal has to time out."""
     here = ("--cluster", CLUSTER, "--redis", redis_server.unix_url)
     file = tmp_path / "redpaxos.toml"
     file.write_text("[settings]\npatience_seconds = 0.4\n")
@@ -162,9 +163,17 @@ def test_a_node_that_was_down_for_long_or_lost_its_snapshot_gets_the_state_from_
             for number in range(40):
                 client.kv.put(f"key{number % 7}", f"{value} {number}" + 50 * "x")
 
+    def write_until_truncated() -> None:
+        write("while n3 is away")
+        for node in ("n1", "n2"):
+            kept = redpaxos("log", "slots", "--node", node, *here).stdout
+            assert "while n3 is away" in kept
+            assert "missed" not in kept
+
     write("before")
     nodes["n3"].end(signal.SIGKILL)
-    write("while n3 is away")
+    write("missed")
+    eventually(write_until_truncated)
     for _ in range(2):
         again = start_node("n3", "--config", str(config))
         again.log.await_text("received the state before slot ")

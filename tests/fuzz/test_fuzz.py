@@ -131,6 +131,7 @@ class _BodySource:
 
 @pytest.mark.parametrize("name", PLANTED)
 def test_a_planted_bug_is_found_and_shrunk_to_a_payload_that_shows_it(name: str) -> None:
+    """Shrinking feeds a node one smaller payload after the other."""
     with PLANTED[name]():
         (finding,) = run(40 * BLOCK_COUNT, SEED).findings
         assert len(finding.shrunk_hex) <= len(finding.payload_hex)

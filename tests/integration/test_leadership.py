@@ -29,6 +29,7 @@ def test_leadership_can_be_transferred_under_load(cluster: Cluster) -> None:
 
 
 def test_a_leader_transfers_leadership_before_it_stops(cluster: Cluster) -> None:
+    """Real nodes start, and are stopped under load."""
     with cluster.client() as client:
         leader = cluster.start_and_settle(client)
         load = Load(client)
@@ -43,6 +44,7 @@ def test_a_leader_transfers_leadership_before_it_stops(cluster: Cluster) -> None
 
 
 def test_a_leader_whose_disk_fails_is_replaced_and_nothing_is_lost(cluster: Cluster) -> None:
+    """Real nodes start, work under load, and elect another leader."""
     with cluster.client() as client:
         leader = cluster.start_and_settle(client)
         load = Load(client)
@@ -55,6 +57,7 @@ def test_a_leader_whose_disk_fails_is_replaced_and_nothing_is_lost(cluster: Clus
 
 
 def test_the_leader_continues_if_the_transferee_cannot_lead(cluster: Cluster) -> None:
+    """Real nodes start, and a transfer has to time out."""
     with cluster.client() as client:
         with pytest.raises(NotDoneError, match="no leader was found"):
             client.transfer_lead("n1", timeout=0.3)

@@ -33,6 +33,7 @@ def require_everything(client: Client, changes: list[Change], node: str) -> None
 
 
 def test_a_stopped_node_continues_from_its_snapshot_unless_that_is_damaged(cluster: Cluster) -> None:
+    """A real node is started several times."""
     with cluster.client() as client:
         changes = fill(cluster, client)
         assert [cluster.terminate(node) for node in ("n1", "n2")] == [0, 0]

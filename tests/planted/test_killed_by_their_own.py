@@ -21,6 +21,7 @@ def complaint_on() -> Iterator[Trial]:
 
 @pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.name)
 def test_a_mistake_is_found_by_its_own_test(mistake: Mistake, complaint_on: Trial) -> None:
+    """Takes as long as the test that it runs, and the first one also as its collection."""
     assert complaint_on(mistake) == ""
 
 

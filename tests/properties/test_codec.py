@@ -28,6 +28,7 @@ def decode_or_refuse(codec: Codec, frame: bytes) -> None:
 @pytest.mark.parametrize("codec", CODECS, ids=["unsigned", "signed"])
 @given(envelope=ENVELOPES)
 def test_every_envelope_comes_back_as_it_was(codec: Codec, envelope: Envelope) -> None:
+    """Hypothesis builds hundreds of envelopes, of every type of message."""
     assert codec.decode(codec.encode(envelope, "channel"), "channel") == envelope
 
 

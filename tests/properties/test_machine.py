@@ -104,6 +104,7 @@ class ForgetfulMachine(Machine):
 
 @pytest.mark.hypothesis
 def test_what_paxos_promises_holds_whatever_is_lost_repeated_reordered_or_killed() -> None:
+    """Hypothesis plays many long schedules."""
     budget = settings(max_examples=3000, stateful_step_count=150) if THOROUGH else settings(max_examples=60, stateful_step_count=50)
     run_state_machine_as_test(Machine, settings=budget)
 

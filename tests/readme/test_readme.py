@@ -39,6 +39,7 @@ def story(reader):
 @pytest.mark.processes
 @pytest.mark.parametrize(("page", "block"), RUN, ids=name_of)
 def test_each_block_prints_what_its_page_says(story, page, block):
+    """The first block waits while all of them run against real nodes."""
     expected, printed = story[block]
     assert comparable(printed) == comparable(expected)
 

@@ -31,6 +31,7 @@ def story(reader: Reader, tmp_path_factory: pytest.TempPathFactory) -> dict[int,
 @pytest.mark.processes
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: f"line-{program.line}")
 def test_each_program_prints_what_the_page_says(story: dict[int, tuple[str, str]], program: Block) -> None:
+    """The first recipe waits while all of them run against real nodes."""
     expected, printed = story[program.line]
     assert printed == expected
 

@@ -24,6 +24,7 @@ def is_found(invariant: str, seed_count: int) -> bool:
 
 
 def test_a_lock_with_two_holders_is_found_in_a_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Simulates clusters until one shows the mistake."""
     await_turn = Lock._await_turn  # noqa: SLF001 - planted.
 
     def see_nobody(lock: Lock, entered: Branch, deadline: float, timeout: float) -> bool | None:

@@ -64,6 +64,7 @@ def test_a_large_history_is_judged(count: int, keys: int, clients: int) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_one_stale_read_among_10_000_operations_is_found_and_explained_by_a_few(seed: int) -> None:
+    """Finding the few operations takes many checks of a long history."""
     operations = history_of(10_000, 3, 10, seed)
     reads = [
         index for index, operation in enumerate(operations) if operation.input == ("get",) and operation.output and operation.key == "key0"

@@ -33,6 +33,7 @@ def first_violation(draw: Draw, seeds: Iterable[int], *mistakes: str) -> Violati
 
 
 def test_an_old_log_does_no_harm_and_is_detected() -> None:
+    """Simulates whole clusters, one for each seed."""
     fired: Counter[str] = Counter()
     for result in runs(roll_back_proposer, range(20)):
         assert result.violation is None, result.report()

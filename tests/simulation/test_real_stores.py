@@ -128,6 +128,7 @@ def test_only_clusters_with_real_stores_find_mistakes_in_stores(name: str) -> No
 
 
 def test_a_run_with_real_stores_is_the_same_again() -> None:
+    """Simulates each run twice, on real files."""
     for plan in islice(real_plans(), 2):
         first, second = run(plan=plan), run(plan=plan)
         assert list(first.trace.lines()) == list(second.trace.lines())

@@ -16,12 +16,14 @@ def upgrades(count):
 
 
 def test_some_upgrades_end_and_some_stay_half_finished():
+    """Simulates a dozen clusters."""
     results = list(upgrades(12))
     assert [result.report() for result in results if result.violation] == []
     assert {result.log.reference.release for result in results} == {1, 2}
 
 
 def test_a_cluster_that_turns_before_every_member_can_is_found():
+    """Simulates upgrades until one shows the mistake."""
     with planted(BY_NAME["a node offers a release that it lacks"]):
         assert any(result.violation and result.violation.invariant == "releases" for result in upgrades(60))
 

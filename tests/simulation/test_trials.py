@@ -62,6 +62,7 @@ class Fickle(Sum):
 
 @pytest.mark.timeout(300)
 def test_the_example_of_the_page_passes(tmp_path: Path) -> None:
+    """The example simulates many clusters."""
     found = re.search(r"<!-- test: a machine of one's own -->\n```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
     assert found is not None
     (tmp_path / "test_example.py").write_text(found[1])

@@ -12,6 +12,7 @@ from tests.simulation.truncated_logs import truncated
 
 
 def test_replicas_agree_after_truncation_and_lost_snapshots() -> None:
+    """Simulates whole clusters, one for each seed."""
     fired: Counter[str] = Counter()
     for seed in range(12):
         result = run(plan=truncated(seed))

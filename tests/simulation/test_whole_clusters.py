@@ -60,6 +60,7 @@ def test_every_kind_of_fault_takes_effect_and_every_outcome_occurs() -> None:
 
 
 def test_the_same_seed_gives_the_same_trace_whatever_the_hash_seed() -> None:
+    """Each hash seed needs an interpreter of its own."""
     prints = {
         subprocess.run(
             [sys.executable, "-c", FINGERPRINT], env={**os.environ, "PYTHONHASHSEED": hash_seed}, check=True, capture_output=True

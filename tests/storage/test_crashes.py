@@ -42,6 +42,7 @@ def test_damage_is_refused_or_harmless_and_never_believed(quick_path: Path, run:
 
 
 def test_damage_is_believed_where_the_checksum_of_a_frame_is_not_checked(quick_path: Path) -> None:
+    """Opens one damaged store after the other, until one is believed."""
     run = "small-journal"
     moment = next(moments(record(quick_path, run, SEED), run))
     flips = [damage for damage in damages(moment.files, stride=31) if damage.name.endswith("-frames")]
@@ -51,6 +52,7 @@ def test_damage_is_believed_where_the_checksum_of_a_frame_is_not_checked(quick_p
 
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_a_mistake_is_found_at_a_crash_point(quick_path: Path, mistake: str) -> None:
+    """Stores crash at one call after the other, until the mistake shows."""
     run = "killed-once"
     # A thread decides how far the database is behind the journal, and one mistake shows only if that is far.
     for seed in range(SEED, SEED + 5):

@@ -57,6 +57,7 @@ def test_a_transport_on_a_former_primary_reconnects_to_the_new_one_and_stays_the
 
 
 def test_the_first_transport_to_notice_a_server_change_tells_the_others(server, connect, monkeypatch, tmp_path):
+    """Waits for the periodic check of the server."""
     with RedisServer() as successor:
         address = Address(tmp_path / "s", server)
         follower = connect(address.url)  # Checks by itself only once a minute, or every ten seconds.
