@@ -135,7 +135,7 @@ def _state_roles(context: NodeContext, store_reader: StoreReader, replica: Repli
         query_handler,
         SnapshotSource(store_reader, replica, context.time),
         Truncation(context, store_reader, replica),
-        ClusterUpgrade(context),
+        ClusterUpgrade(context, lambda: replica.next_slot),
         Purge(context, store_reader, replica),
         BackupHandler(context, store_reader, replica),
         DecreeSource(context, store_reader),

@@ -174,7 +174,9 @@ OVERLOADED = "overloaded, try later"
 
 
 class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):
-    """The client asks the proposers which node leads."""
+    """The client asks the proposers which node leads. It may wait for the cluster to turn to `needed_release`."""
+
+    needed_release: Slot = 1
 
 
 class LeaderInfo(Struct, frozen=True, array_like=True, tag=15, gc=False):

@@ -5,15 +5,16 @@ nodes that are no members are mostly silent. If all members answer, and no node 
 on, replicas execute commands as the new release does. A node of an older release cannot decode it, and so never executes a later slot.
 """
 
+from collections.abc import Callable
 from typing import assert_never, get_args
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, sending, sending_local
 from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, Propose, Upgraded
-from redpaxos.paxos.messages.wire import AskReport
+from redpaxos.paxos.messages.wire import AskReport, FindLeader
 from redpaxos.paxos.values import Upgrade
 
-UpgradeMessage = Elected | Expired | Upgraded
+UpgradeMessage = Elected | Expired | FindLeader | Upgraded
 
 # The leader waits for so many heartbeats for the reports, and asks again after the second number.
 _ANSWER_HEARTBEATS = 3
@@ -25,10 +26,13 @@ class ClusterUpgrade:
 
     handles = get_args(UpgradeMessage)
 
-    def __init__(self, context: NodeContext) -> None:
+    def __init__(self, context: NodeContext, next_slot: Callable[[], int]) -> None:
         self._releases = context.releases
         self._members = context.quorum.members
         self._own_offer = context.settings.highest_release
+        # Programs may expect their first value in slot 0. So an empty log turns only if a client waits for that.
+        self._next_slot = next_slot
+        self._is_awaited = False
         # Heartbeats since the leader asked for reports; 0 if it has not.
         self._heartbeat_count = 0
 
@@ -37,6 +41,9 @@ class ClusterUpgrade:
         match message:
             case Expired():
                 return self._heartbeat() if message.timer == HEARTBEAT and self._releases.cluster < self._own_offer else NOTHING
+            case FindLeader():
+                self._is_awaited |= message.needed_release > self._releases.cluster
+                return NOTHING
             case Elected():
                 self._heartbeat_count = 0
                 return NOTHING
@@ -49,7 +56,7 @@ class ClusterUpgrade:
     def _heartbeat(self) -> Effects:
         offered, present = self._releases.offered, self._releases.cluster
         members_offer = all(offered.get(member, 0) > present for member in self._members)
-        if not (members_offer or self._heartbeat_count):
+        if not (members_offer or self._heartbeat_count) or not (self._is_awaited or self._next_slot()):
             return NOTHING
         count, self._heartbeat_count = self._heartbeat_count, (self._heartbeat_count + 1) % _ROUND_HEARTBEATS
         if count == 0:

@@ -80,7 +80,8 @@ def release_line(reports: list[Report]) -> str:
         is_old, is_held = (report.get(key, 1) <= release for key in ("release", "highest_release"))
         needs[report["node"]] = "is upgraded" if is_old else "has a higher highest_release" if is_held else ""
     conditions = " and ".join(f"{node} {need}" for node, need in sorted(needs.items()) if need)
-    return f"{line}, and turns to {release + 1} {f'when {conditions}' if conditions else 'in a moment'}"
+    soon = "in a moment" if any(report.get("slots") for report in reports) else "after its first write"
+    return f"{line}, and turns to {release + 1} {f'when {conditions}' if conditions else soon}"
 
 
 def refusal_of(node: str, reports: list[Report]) -> str:

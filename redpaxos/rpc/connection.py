@@ -205,7 +205,7 @@ class Connection:
                 raise NotDoneError(f"no leader answered within {timeout} s: {self.why_silent('is a quorum running')}")
             with self.listening(LOCATED) as answers:
                 with suppress(TransportError):
-                    self.send(PROPOSERS, LOG, FindLeader())
+                    self.send(PROPOSERS, LOG, FindLeader(release))
                 for source, answer in answers.until(time.monotonic() + 2 * PAUSE_SECONDS):
                     if self.release >= release:
                         return

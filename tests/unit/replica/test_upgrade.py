@@ -9,7 +9,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, Propose, Upgraded
-from redpaxos.paxos.messages.wire import AskReport, Decided
+from redpaxos.paxos.messages.wire import AskReport, Decided, FindLeader
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.settings import Settings
@@ -24,9 +24,9 @@ PROPOSES = sending_local(Propose((Upgrade(2),)))
 
 
 class Leader:
-    def __init__(self, **settings):
+    def __init__(self, next_slot=5, **settings):
         self.context = context(settings=Settings(**settings))
-        self.role = ClusterUpgrade(self.context)
+        self.role = ClusterUpgrade(self.context, lambda: next_slot)
         self.role.handle("p1", Elected(FIRST, 5))
 
     def beats(self, count, offers):
@@ -49,6 +49,13 @@ def test_the_leader_asks_every_node_and_then_proposes_the_upgrade():
 @pytest.mark.parametrize("offers", [{"a1": 2, "a2": 2}, ALL_NEW | {"a3": 1}], ids=["silent", "old"])
 def test_one_member_keeps_the_cluster_back(offers):
     assert Leader().beats(50, offers) == NOTHING
+
+
+def test_an_empty_log_leaves_its_first_slot_to_clients_unless_one_needs_the_release():
+    leader = Leader(next_slot=0)
+    assert leader.role.handle("client-1", FindLeader()) == leader.beats(50, ALL_NEW) == NOTHING
+    leader.role.handle("client-1", FindLeader(2))
+    assert leader.beats(4, ALL_NEW) == ASKS + PROPOSES
 
 
 def test_an_offer_from_before_the_question_does_not_count():
