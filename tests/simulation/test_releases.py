@@ -16,8 +16,8 @@ def upgrades(count):
 
 
 def test_some_upgrades_end_and_some_stay_half_finished():
-    """Simulates a dozen clusters."""
-    results = list(upgrades(12))
+    """Simulates some twenty clusters, because most runs end before their upgrade does."""
+    results = list(upgrades(21))
     assert [result.report() for result in results if result.violation] == []
     assert {result.log.reference.release for result in results} == {1, 2}
 
