@@ -25,6 +25,7 @@ from redpaxos.cli.commands.kv import kv
 from redpaxos.cli.commands.lead import lead
 from redpaxos.cli.commands.lock import lock
 from redpaxos.cli.commands.log import log
+from redpaxos.cli.commands.member import member
 from redpaxos.cli.commands.node import node
 from redpaxos.cli.commands.propose import decide, propose
 from redpaxos.cli.commands.sim import sim
@@ -67,7 +68,7 @@ def cli() -> None:
     """
 
 
-for command in (demo, node, propose, decide, decree, kv, lock, log, status, lead, backup, restore, sim):
+for command in (demo, node, propose, decide, decree, kv, lock, log, status, member, lead, backup, restore, sim):
     cli.add_command(command)
 
 

@@ -7,6 +7,7 @@ log      prints, follows and trims the log
 kv       the key-value store
 lock     runs a command under a lock, and lists locks
 lead     transfers leadership
+member   lists and changes the members
 status   prints the reports of the nodes
 backup   `backup` and `restore`
 demo     shows three nodes that lose their leader
