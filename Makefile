@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet install
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test check lint oldest prove mutate bench bench-peers up down clean
+.PHONY: help demo test check lint oldest site prove mutate bench bench-peers up down clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -41,6 +41,9 @@ lint: $(VENV)/.ready-dev
 # Whoever has Celery has the redis-py that Celery wants.
 oldest: $(VENV)-oldest/.ready ## Run the transports' tests with the oldest redis-py that is promised
 	@$(VENV)-oldest/bin/python -m pytest --quiet -n $(WORKERS) --dist loadfile tests/transport
+
+site: $(VENV)/.ready-dev ## Build the documentation with its API reference in build/site
+	@$(BIN)/sphinx-build --quiet --fail-on-warning docs build/site
 
 prove: $(VENV)/.ready-dev ## Before a release, hours: everything that looks for faults; stopped, it goes on where it was
 	@$(BIN)/python -m tests.prove

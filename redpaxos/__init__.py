@@ -3,10 +3,10 @@
 For users
     client         proposes values, decides decrees, reads the log
     kv             the key-value store
-    locks          locks with fencing tokens
+    locks/         locks with fencing tokens
     machine        calls a state machine of your own
-    asyncio        the same for asyncio
-    celery         a scheduler for Celery's beat
+    asyncio/       the same for asyncio
+    celery/        a scheduler for Celery's beat
     decisions      the result of a proposal
     errors         the errors, by what became of a request
     node           runs a node
@@ -18,7 +18,6 @@ Inside
     backup/        writes a backup, and restores it
     membership     adds or replaces a member
     config         the configuration file
-    task_notes     remembers when Celery's tasks were sent
     redis_server   starts a Redis server for the demo and the tests
     monitoring/    a node's metrics, probes, page and early warnings
     cli/           the command line

@@ -1,6 +1,6 @@
 """How a client's call waits for other threads. All long waits are for a future, and go through result_of().
 
-So the same code serves threads, which sleep, and asyncio (redpaxos/asyncio.py), whose event loop runs other tasks meanwhile.
+So the same code serves threads, which sleep, and asyncio (redpaxos/asyncio/), whose event loop runs other tasks meanwhile.
 """
 
 import reprlib

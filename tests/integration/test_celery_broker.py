@@ -9,7 +9,7 @@ import pytest
 import redis
 from celery import Celery
 
-import redpaxos.celery
+import redpaxos.celery.scheduler
 from redpaxos.celery import Scheduler
 from redpaxos.client import Client
 from tests.servers import RedisServer
@@ -33,7 +33,7 @@ def beat(broker: RedisServer, redpaxos_cluster: Client, monkeypatch: pytest.Monk
     for name, value in {"LOCK": "beat", "LOCK_TOKEN": str(lock.token), "CLUSTER": "test", "REDIS": "redis://"}.items():
         monkeypatch.setenv(f"REDPAXOS_{name}", value)
     monkeypatch.setattr("redpaxos.connect", lambda url, **options: redpaxos_cluster)
-    monkeypatch.setattr(redpaxos.celery, "_RETRY_SECONDS", 0.0)
+    monkeypatch.setattr(redpaxos.celery.scheduler, "_RETRY_SECONDS", 0.0)
     app = Celery("shop", broker=broker.url)
     app.conf.beat_schedule = {"daily": {"task": "send", "schedule": timedelta(days=1)}}
     redpaxos_cluster.kv.put("beat/beat/daily", (app.now() - timedelta(days=2)).isoformat())

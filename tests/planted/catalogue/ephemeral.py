@@ -100,7 +100,7 @@ MISTAKES = (
     ),
     Mistake(
         "a lock is taken although others are ahead",
-        "redpaxos/locks.py",
+        "redpaxos/locks/lock.py",
         "if len(latest.items) == 1:",
         "if True:",
         "one holder at a time",
@@ -108,7 +108,7 @@ MISTAKES = (
     ),
     Mistake(
         "who gives up on a lock keeps its place",
-        "redpaxos/locks.py",
+        "redpaxos/locks/lock.py",
         "if not turn:",
         "if False:",
         "progress: a lock that nobody holds can be taken",

@@ -26,8 +26,8 @@ from celery.schedules import schedstate
 from celery.signals import after_task_publish
 
 import redpaxos
+from redpaxos.celery.task_notes import CLOCK_ERROR, TaskNotes
 from redpaxos.client import Client
-from redpaxos.task_notes import CLOCK_ERROR, TaskNotes
 
 # Celery's handler of SIGTERM makes a scheduler if there is none yet. It may interrupt one that is about to connect. So connect() must have
 # nothing left to import, or the handler would find half-imported modules.

@@ -1,0 +1,190 @@
+"""Use a cluster from asyncio: the client of `redpaxos.connect`, with `await`, `async for` and `async with`.
+
+    async with redpaxos.asyncio.connect("redis://localhost:6379", cluster="demo") as cluster:
+        await cluster.propose({"order": 44}, id="order-44")
+        async with cluster.lock("invoices") as lock:
+            await cluster.kv.txn([lock.guard], [Put("invoice/7", b"paid")])
+
+No call takes a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting at once: it leaves the queue for a lock, and
+any other request of it may be done, now or later.
+
+    bridge  awaits the calls of the client for threads
+"""
+
+import asyncio
+import threading
+from collections.abc import AsyncGenerator, Callable, Generator
+from functools import partial
+from typing import Any, NoReturn, Self
+
+import redpaxos
+from redpaxos import client, kv, locks, machine
+from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
+from redpaxos.errors import NotAwaitedError, RejectedError
+from redpaxos.paxos.machines.kv.messages import Condition
+from redpaxos.transport.open import Servers
+
+__all__ = ["Client", "KeyValueStore", "Lock", "MachineClient", "connect"]
+
+
+class KeyValueStore(AsyncWrapper[kv.KeyValueStore]):
+    """The replicated key-value store (redpaxos/kv.py). What many tasks ask for at the same time travels together."""
+
+    put = AsyncMethod(kv.KeyValueStore.put)
+    delete = AsyncMethod(kv.KeyValueStore.delete)
+    delete_prefix = AsyncMethod(kv.KeyValueStore.delete_prefix)
+    cas = AsyncMethod(kv.KeyValueStore.cas)
+    txn = AsyncMethod(kv.KeyValueStore.txn)
+    get = AsyncMethod(kv.KeyValueStore.get)
+    ls = AsyncMethod(kv.KeyValueStore.ls)
+    items = AsyncIteration(kv.KeyValueStore.items)
+    _watch = AsyncIteration(kv.KeyValueStore.watch)
+
+    def watch(
+        self, prefix: str = "", from_revision: int | None = None, *, node: str = "", timeout: float | None = None
+    ) -> AsyncGenerator[kv.Change, None]:
+        """Yield every change to keys that begin with `prefix`, in order, with none missing and none twice.
+
+        Without `from_revision` it begins when the first change is awaited, not when this is called. Everything else is as in
+        kv.KeyValueStore.watch().
+        """
+        return self._watch(prefix, from_revision, node=node, timeout=timeout)
+
+
+class Lock(AsyncWrapper[locks.Lock]):
+    """A lock as one task uses it (redpaxos/locks/lock.py)."""
+
+    acquire = AsyncMethod(locks.Lock.acquire)
+    holds = AsyncMethod(locks.Lock.holds)
+    release = AsyncMethod(locks.Lock.release)
+    claims = AsyncMethod(locks.Lock.claims)
+
+    @property
+    def name(self) -> str:
+        """Return the name of the lock."""
+        return self._wrapped.name
+
+    @property
+    def token(self) -> int:
+        """Return the fencing token, which is higher than that of every earlier holder; 0 while the lock is not held."""
+        return self._wrapped.token
+
+    @property
+    def guard(self) -> Condition:
+        """Return a condition for `kv.txn()` that is true only while the lock is held. Raises RejectedError before it is acquired."""
+        return self._wrapped.guard
+
+    async def __aenter__(self) -> Self:
+        await self.acquire()
+        return self
+
+    async def __aexit__(self, *error: Any) -> None:
+        await run_in_greenlet(partial(self._wrapped.__exit__, *error))
+
+
+class MachineClient(AsyncWrapper[machine.MachineClient]):
+    """A client of one state machine (redpaxos/machine.py)."""
+
+    call = AsyncMethod(machine.MachineClient.call)
+    ask = AsyncMethod(machine.MachineClient.ask)
+
+
+class Client(AsyncWrapper[client.Client]):
+    """A client (redpaxos/client.py) for any number of tasks. It wraps a client for threads, and shares its connection."""
+
+    propose = AsyncMethod(client.Client.propose)
+    decide = AsyncMethod(client.Client.decide)
+    decision = AsyncMethod(client.Client.decision)
+    learned = AsyncMethod(client.Client.learned)
+    log = AsyncIteration(client.Client.log)
+    slots = AsyncIteration(client.Client.slots)
+    end_slot = AsyncMethod(client.Client.end_slot)
+    end_revision = AsyncMethod(client.Client.end_revision)
+    first_revision = AsyncMethod(client.Client.first_revision)
+    trim = AsyncMethod(client.Client.trim)
+    begin_log_at = AsyncMethod(client.Client.begin_log_at)
+    forget = AsyncMethod(client.Client.forget)
+    decrees = AsyncIteration(client.Client.decrees)
+    guard = AsyncMethod(client.Client.guard)
+    transfer_lead = AsyncMethod(client.Client.transfer_lead)
+    status = AsyncMethod(client.Client.status)
+
+    @property
+    def name(self) -> str:
+        """Return the name by which the nodes know this client."""
+        return self._wrapped.name
+
+    @property
+    def kv(self) -> KeyValueStore:
+        """Return the replicated key-value store, for which all tasks share one session."""
+        return KeyValueStore(self._wrapped.kv)
+
+    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0) -> Lock:
+        """Return the lock of this name, not acquired yet. Every task needs a Lock of its own. See client.Client.lock()."""
+        return Lock(self._wrapped.lock(name, holder=holder, ttl=ttl))
+
+    def machine(self, name: str) -> MachineClient:
+        """Return a client of the state machine that the nodes run under this name."""
+        return MachineClient(self._wrapped.machine(name))
+
+    async def close(self) -> None:
+        """Close the client. Requests under way end at once, with NotDoneError or OutcomeUnknownError."""
+        await asyncio.to_thread(self._wrapped.close)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self.close()
+
+
+def _close(connecting: "asyncio.Future[client.Client]") -> None:
+    """Close the client of a cancelled connect()."""
+    if not connecting.cancelled() and connecting.exception() is None:
+        threading.Thread(target=connecting.result().close, name="redpaxos-close").start()
+
+
+class _Connecting:
+    """The result of connect(): `await` it to get a client, or use it in an `async with`, which also closes the client."""
+
+    def __init__(self, connect: Callable[[], client.Client]) -> None:
+        self._connect = connect
+        self._client: Client | None = None
+
+    def __getattr__(self, name: str) -> NoReturn:
+        """Say that this is no client yet, if a program uses it as one."""
+        if hasattr(Client, name):
+            raise NotAwaitedError(
+                f"connect() has no {name!r} before you await it: use `await connect(…)` or `async with connect(…) as client`"
+            )
+        raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
+
+    def __await__(self) -> Generator[Any, None, Client]:
+        return self._connected().__await__()
+
+    async def _connected(self) -> Client:
+        connecting = asyncio.ensure_future(asyncio.to_thread(self._connect))
+        try:
+            return Client(await asyncio.shield(connecting))
+        except asyncio.CancelledError:
+            # The thread goes on, and nothing else would close its client.
+            connecting.add_done_callback(_close)
+            raise
+
+    async def __aenter__(self) -> Client:
+        client = await self
+        if self._client is not None:
+            await client.close()
+            raise RejectedError("another `async with` uses this connect(): call connect() for each of them, or share one client")
+        self._client = client
+        return client
+
+    async def __aexit__(self, *error: object) -> None:
+        client, self._client = self._client, None
+        assert client is not None
+        await client.close()
+
+
+def connect(url: Servers, *, cluster: str, secret: bytes = b"") -> _Connecting:
+    """Connect to a cluster, with the arguments of redpaxos.connect(): `await connect(…)` or `async with connect(…) as cluster`."""
+    return _Connecting(partial(redpaxos.connect, url, cluster=cluster, secret=secret))
