@@ -1,7 +1,6 @@
-"""A reader who does what the README says, from top to bottom, on a real server with real nodes.
+"""Do what a page says, from top to bottom, in an empty directory, with a real server and a new cluster.
 
-Three things differ from what is written: the server is not on port 6379, so the URL is replaced in the text, and `redis-cli` is a script
-on the PATH that adds the port; and everything happens in an empty directory.
+The server is not on port 6379, so the URL is replaced in the text, and `redis-cli` is a script on the PATH that adds the port.
 """
 
 import os
@@ -17,15 +16,18 @@ from pathlib import Path
 
 import redpaxos
 from redpaxos.cli.cluster_health import assess
+from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.groups import decree_name, is_decree
 from redpaxos.paxos.json_channels import parse_proposal
 from redpaxos.paxos.values import Command
 from redpaxos.simulation.linearizability.history import read_history
+from redpaxos.transport.open import open_transport
 from tests.histories import DECREE, LOG, Chronicle, label_of
-from tests.readme.blocks import Block
+from tests.readme.pages import Block
 from tests.servers import RedisServer
 
 WRITTEN_URL = "redis://localhost:6379"
+_MEMBERS = ("n1", "n2", "n3")
 _HERE = Path(__file__).resolve().parent
 _READY_SECONDS = _BLOCK_SECONDS = _SILENCE_SECONDS = 60.0
 _SUBSCRIBED_LINES = 3
@@ -54,16 +56,24 @@ def comparable(text: str) -> str:
     return text.strip()
 
 
-class Reader:
-    """Runs blocks in their order; use it in a `with` statement."""
+def matches(expected: str, printed: str) -> bool:
+    """Return whether a block printed what its page shows. There `…` stands for any part of a line, or alone for any lines."""
+    lines = comparable(expected).splitlines()
+    pattern = "".join(r"(?:.*\n)*" if line.strip() == "…" else re.escape(line).replace("…", ".*") + r"\n" for line in lines)
+    return re.fullmatch(pattern, "".join(f"{line}\n" for line in comparable(printed).splitlines())) is not None
 
-    def __init__(self, server: RedisServer, redis_cli: str, directory: Path) -> None:
+
+class Reader:
+    """Run the blocks of one page in their order; use it in a `with` statement."""
+
+    def __init__(self, server: RedisServer, redis_cli: str, directory: Path, *, is_recorded: bool) -> None:
         self.server = server
         self._directory = directory
         self._nodes: list[subprocess.Popen[str]] = []
+        self._nodes_here: list[Node] = []
         self._listeners: list[subprocess.Popen[str]] = []
         self._exports: list[str] = []
-        # What went through the JSON door, with the group that it was for.
+        # What went through the JSON channel, with the group that it was for.
         self._published: list[tuple[str, Command | None]] = []
         scripts = directory / "bin"
         scripts.mkdir()
@@ -77,6 +87,8 @@ class Reader:
         # What a block starts is recorded, and the nodes are not.
         recorded = os.pathsep.join(map(str, (_HERE / "recorded", _HERE.parent.parent)))
         self._recorded = self._environment | {"PYTHONPATH": recorded, "REDPAXOS_TEST_HISTORIES": str(self._histories)}
+        if not is_recorded:
+            self._recorded = self._environment
 
     def __enter__(self) -> "Reader":
         return self
@@ -85,13 +97,21 @@ class Reader:
         for process in (*self._nodes, *self._listeners):
             process.kill()
             process.communicate()
+        for node in self._nodes_here:
+            node.stop()
 
     def read(self, blocks: Sequence[Block]) -> Iterator[tuple[Block, str, str]]:
         """Each block that is run, what it should print, and what it printed."""
+        if not any(block.mark == "nodes" and "node run n1 " in block.text for block in blocks):
+            self._start_cluster()
         listening: Block | None = None
         for block, following in zip(blocks, [*blocks[1:], None], strict=True):
             match block.language, block.mark:
-                case _, "not run" | "test":
+                case _, "file":
+                    (self._directory / block.argument).parent.mkdir(parents=True, exist_ok=True)
+                    (self._directory / block.argument).write_text(self._replaced(block.text), encoding="utf-8")
+                    continue
+                case _ if not block.is_run:
                     continue
                 case "console", "nodes":
                     yield self._start_nodes(block)
@@ -118,20 +138,33 @@ class Reader:
             made.take_in(read_history(history.read_bytes().splitlines()))
         return made
 
+    def _start_cluster(self) -> None:
+        """Start the cluster of the README in this process, which spares each page the start of three interpreters."""
+        for name in _MEMBERS:
+            config = NodeConfig(name, "demo", _MEMBERS)
+            (self._directory / "data" / name).mkdir(parents=True)
+            self._nodes_here.append(Node(config, open_transport(self.server.url), disk_stores(self._directory / "data" / name, config)))
+            self._nodes_here[-1].start()
+        self._await_leader(len(_MEMBERS))
+
     def _start_nodes(self, block: Block) -> tuple[Block, str, str]:
-        commands = [self._replaced(command).removesuffix(" &").split() for command, _ in block.commands()]
+        """Leave each command in the background once it has printed its line. Wait for a leader if the block starts the cluster."""
         output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-        self._nodes += [subprocess.Popen(command, env=self._environment, cwd=self._directory, **output) for command in commands]
-        expected = [line for _, line in block.commands()]
-        heard = "".join(map(_await_line, self._nodes, expected))
-        self.await_leader(len(self._nodes))
+        commands = block.commands()
+        scripts = ["\n".join([*self._exports, f"exec {self._replaced(command).removesuffix(' &')}"]) for command, _ in commands]
+        started = [subprocess.Popen(["bash", "-c", script], env=self._environment, cwd=self._directory, **output) for script in scripts]
+        self._nodes += started
+        expected = [line for _, line in commands]
+        heard = "".join(map(_await_line, started, expected))
+        if "node run n1 " in block.text:
+            self._await_leader(len(started))
         return block, "".join(expected), heard
 
-    def await_leader(self, node_count: int) -> None:
+    def _await_leader(self, node_count: int) -> None:
         """What follows is compared word for word, so it begins when all is well."""
         deadline = time.monotonic() + _READY_SECONDS
         with redpaxos.connect(self.server.url, cluster="demo") as client:
-            while not assess(reports := client.status(timeout=0.5)).well or len({report["node"] for report in reports}) < node_count:
+            while not assess(reports := client.status(timeout=0.2)).well or len({report["node"] for report in reports}) < node_count:
                 assert time.monotonic() < deadline, reports
 
     def _listen(self, block: Block) -> None:
@@ -153,11 +186,11 @@ class Reader:
         published = [shlex.split(command)[-1] for command, _ in commands if command.startswith("redis-cli PUBLISH")]
         self._published += [parse_proposal(proposal.encode()) for proposal in published]
         self._exports += [self._replaced(command) for command, _ in commands if command.startswith("export ")]
-        return block, _MARK.join(output for _, output in commands), printed.removesuffix(f"{_MARK}\n").replace(f"{_MARK}\n", _MARK)
+        return block, "".join(f"{output}{_MARK}\n" for _, output in commands), printed
 
     def _run_python(self, block: Block, following: Block | None) -> tuple[Block, str, str]:
         printed = self._run([sys.executable, "-c", self._replaced(block.text)])
-        return block, following.text if following is not None and following.language == "text" else "", printed
+        return block, following.text if following is not None and (following.language, following.mark) == ("text", "") else "", printed
 
     def _run(self, command: list[str]) -> str:
         finished = subprocess.run(
@@ -180,8 +213,8 @@ class Reader:
 def _await_line(process: "subprocess.Popen[str]", expected: str) -> str:
     """The line, once it is there; otherwise what was said instead."""
     said = ""
-    for line in _output(process):
-        if line == expected:
+    for line in _output(process) if expected else ():
+        if matches(expected, line):
             return line
         said += line
     return said

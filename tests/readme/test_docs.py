@@ -32,7 +32,7 @@ _KINDS = (
     r'refused\["([a-z ]+)"\]',
     r'_rejections\.refuse\(\s*"([a-z ]+)"',
 )
-_ACL = re.compile(r"<!-- acl -->\n```text\n(.*?)```", re.DOTALL)
+_ACL = re.compile(r"<!-- checked by: test_a_node_and_a_client_work_under_the_acl -->\n```text\n(.*?)```", re.DOTALL)
 
 
 @pytest.mark.parametrize("name", SCENES)
@@ -109,7 +109,7 @@ def test_the_settings_that_are_named_exist_and_have_the_values_given() -> None:
 
 
 def test_the_configuration_example_is_taken(tmp_path: Path) -> None:
-    example = re.search(r"<!-- config -->\n```toml\n(.*?)```", OPERATIONS, re.DOTALL)
+    example = re.search(r"<!-- checked by: test_the_configuration_example_is_taken -->\n```toml\n(.*?)```", OPERATIONS, re.DOTALL)
     assert example is not None
     (tmp_path / "redpaxos.toml").write_text(example[1])
     config = read_config(tmp_path / "redpaxos.toml")

@@ -1,8 +1,6 @@
-"""Test your own state machine: the example of docs/simulation.md, and the reports about wrong machines."""
+"""Test your own state machine: the reports about wrong machines."""
 
 import re
-import subprocess
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
@@ -10,8 +8,6 @@ import pytest
 
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.simulation.runs.trials import Simulate, TrialError
-
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "simulation.md"
 
 
 class Sum:
@@ -61,17 +57,6 @@ class Fickle(Sum):
 
 
 @pytest.mark.timeout(300)
-def test_the_example_of_the_page_passes(tmp_path: Path) -> None:
-    """The example simulates many clusters."""
-    found = re.search(r"<!-- test: a machine of one's own -->\n```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    assert found is not None
-    (tmp_path / "test_example.py").write_text(found[1])
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_example.py"]
-    run = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert run.returncode == 0, run.stdout
-    assert "2 passed" in run.stdout
-
-
 def test_replicas_that_start_differently_are_found_and_the_run_is_drawn(tmp_path: Path) -> None:
     simulate = Simulate(tmp_path)
     simulate.shrink_count = 10

@@ -1,0 +1,96 @@
+"""Every block of every page runs on a real server with real nodes, and prints what the page says. Each page has a new cluster."""
+
+import os
+import shutil
+import subprocess
+import sys
+from functools import cache
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from tests.histories import MODELS
+from tests.readme.pages import PAGES, ROOT, blocks
+from tests.readme.reader import Reader, comparable, matches
+from tests.servers import RedisServer
+
+BLOCKS = [block for page in PAGES for block in blocks(page)]
+# The clients of these pages are recorded, and their histories are checked.
+RECORDED = ("README.md", "docs/command-line.md", "docs/json-channels.md", "docs/python.md", "docs/recipes.md")
+MARKS_WITH_ARGUMENT = ("not run", "checked by", "file", "ladder")
+
+
+@pytest.fixture(scope="module")
+def story(tmp_path_factory):
+    """Return a function that runs a page once. It returns what each block should print and did print, and the clients' history."""
+    redis_cli = shutil.which("redis-cli") or shutil.which("valkey-cli")
+    if redis_cli is None:
+        if "CI" in os.environ:
+            pytest.fail("CI has to run the pages, and there is no redis-cli")
+        pytest.skip("there is no redis-cli, whose use the pages show")
+
+    @cache
+    def run(page):
+        directory = tmp_path_factory.mktemp("reader")
+        with RedisServer() as server, Reader(server, redis_cli, directory, is_recorded=page in RECORDED) as reader:
+            return {block: (expected, printed) for block, expected, printed in reader.read(blocks(page))}, reader.chronicle()
+
+    return run
+
+
+@pytest.mark.server
+@pytest.mark.processes
+@pytest.mark.parametrize("block", [block for block in BLOCKS if block.is_run], ids=str)
+def test_each_block_prints_what_its_page_says(story, block):
+    """The first block of a page waits while all of them run against real nodes."""
+    expected, printed = story(block.page)[0][block]
+    assert matches(expected, printed), f"{block} shows\n{expected}\nand printed\n{printed}"
+
+
+@pytest.mark.server
+@pytest.mark.processes
+def test_one_order_explains_what_all_clients_were_told(story):
+    """It runs the pages if no other test has."""
+    chronicles = [story(page)[1] for page in RECORDED]
+    assert {operation.key.partition("/")[0] for chronicle in chronicles for operation in chronicle.operations()} == set(MODELS)
+    assert [line for chronicle in chronicles for line in chronicle.contradictions()] == []
+
+
+def test_the_tests_on_the_pages_pass(tmp_path):
+    """One of them simulates some dozens of clusters."""
+    tests = [block for block in BLOCKS if block.mark == "test"]
+    for block in tests:
+        (tmp_path / f"test_{Path(block.page).stem}_line_{block.line}.py").write_text(block.text, encoding="utf-8")
+    # The plugins of this environment take a second to import.
+    environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
+    run = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert run.returncode == 0, run.stdout
+    assert f"{sum(block.text.count('def test_') for block in tests)} passed" in run.stdout
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_every_block_is_run_or_says_why_not(page):
+    for before, block in pairwise([None, *blocks(page)]):
+        assert block.mark in ("", "nodes", "listens", "test", *MARKS_WITH_ARGUMENT), f"{block}: unknown mark {block.mark!r}"
+        assert bool(block.argument) == (block.mark in MARKS_WITH_ARGUMENT), f"{block}: only {MARKS_WITH_ARGUMENT} have a colon, and must"
+        is_output = block.language == "text" and before is not None and before.is_run and before.language == "python"
+        is_for_sphinx = block.language.startswith("{")
+        assert block.is_run or block.mark or is_output or is_for_sphinx, f"{block}: no test runs it; say why, or which test checks it"
+
+
+def test_every_test_that_is_said_to_check_a_block_exists():
+    source = "\n".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
+    assert [str(block) for block in BLOCKS if block.mark == "checked by" and f"def {block.argument}(" not in source] == []
+
+
+def test_two_outputs_that_differ_in_more_than_ballots_do_not_compare_equal():
+    assert comparable('{"revision":1,"ballot":[1,"n2"]}') == comparable('{"revision":1,"ballot":[7,"n3"]}')
+    assert comparable('{"revision":1,"ballot":[1,"n2"]}') != comparable('{"revision":2,"ballot":[1,"n2"]}')
+
+
+def test_an_ellipsis_stands_for_a_part_of_its_line_or_alone_for_any_lines():
+    assert matches("took … ms\n…\ndone\n", "took 3 ms\na\nb\ndone\n")
+    assert not matches("took …\n", "took 3 ms\nTraceback\n")
+    assert not matches("", "Traceback\n")

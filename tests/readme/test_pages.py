@@ -1,0 +1,50 @@
+"""The pages are a short manual in plain English, and their links lead somewhere."""
+
+import re
+
+import pytest
+
+from tests.readme.pages import PAGES, ROOT, anchors, blocks, links, prose, read
+
+UNWRITTEN = "members deployment locks jobs troubleshooting configuration errors security storage state-machines design migration api"
+OLD = (
+    "README architecture backup command-line glossary guarantees json-channels known-mistakes monitoring operations performance protocol "
+    "python recipes redis retention simulation testing upgrading"
+)
+STYLED = [
+    pytest.param(page, marks=pytest.mark.xfail(strict=False)) if "/adr/" in page or (ROOT / page).stem in OLD.split() else page
+    for page in PAGES
+]
+
+_RIDDLE = re.compile(
+    r"\b(?:whoever|nobody|somebody|anybody|everybody|for ever|anew|besides)\b|(?:^|[.:;] )who\b[^?|\n]*[.,]", re.IGNORECASE
+)
+_DIARY = re.compile(r"20\d\d-\d\d-\d\d|\b(?:at|since) [0-9a-f]{7}\b|(?:on|of) (?:a|another) (?:faster|slower|busy) (?:day|machine)")
+
+
+@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
+def test_every_link_leads_to_a_file_and_a_heading(page):
+    for target in links(page):
+        path, _, anchor = target.partition("#")
+        file = (ROOT / page).parent / path if path else ROOT / page
+        if not file.exists() and file.stem in UNWRITTEN.split():
+            continue
+        assert file.exists(), f"{page} links to {target}, which is not there"
+        assert not anchor or anchor in anchors(file), f"{page} links to {target}, and there is no such heading"
+
+
+@pytest.mark.parametrize("page", STYLED)
+def test_lines_of_prose_and_programs_have_at_most_120_characters(page):
+    programs = "".join(block.text for block in blocks(page) if block.language == "python")
+    assert [line for line in (prose(page) + programs).splitlines() if len(line) > 120 and not line.startswith("|")] == []
+
+
+@pytest.mark.parametrize("page", STYLED)
+def test_a_page_names_who_acts_and_keeps_no_diary(page):
+    # Messages are quoted as the programs print them.
+    text = re.sub(r"`[^`\n]+`", "", prose(page))
+    assert _RIDDLE.findall(text) + _DIARY.findall(text) == []
+
+
+def test_the_readme_is_short_enough_to_be_read():
+    assert len(read("README.md").splitlines()) <= 120
