@@ -7,6 +7,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
     options         options that several commands share
     output          values and log entries, as text or as JSON
     exit_codes      from an exception to an exit code and a one-line message
+    synonyms        other words for commands, such as `kv set`
     cluster_health  whether the cluster can choose a value, from the reports of its nodes
     slot_printer    the output of `log slots`
     machine_loader  state machines written by users, for `node run --machines`
@@ -21,6 +22,7 @@ import click
 from redpaxos.cli.commands.backup import backup, restore
 from redpaxos.cli.commands.decree import decree
 from redpaxos.cli.commands.demo import demo
+from redpaxos.cli.commands.health import health
 from redpaxos.cli.commands.kv import kv
 from redpaxos.cli.commands.lead import lead
 from redpaxos.cli.commands.lock import lock
@@ -68,7 +70,7 @@ def cli() -> None:
     """
 
 
-for command in (demo, node, propose, decide, decree, kv, lock, log, status, member, lead, backup, restore, sim):
+for command in (demo, node, propose, decide, decree, kv, lock, log, status, health, member, lead, backup, restore, sim):
     cli.add_command(command)
 
 

@@ -16,6 +16,8 @@ from redpaxos.cli.options import place_in_file
 _PROGRAM = "redpaxos"
 # Errors of a write to standard output that is a file: no space, no quota, too large, or a broken disk.
 _DISK_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+# Commands of etcdctl that have other names here.
+_OF_ETCDCTL = {"endpoint": ["health", "status"], "move-leader": ["lead transfer"], "snapshot": ["backup", "restore"]}
 
 
 class ExitCode(IntEnum):
@@ -60,10 +62,11 @@ class OneLineGroup(click.Group):
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:
-            groups = [name for name, command in self.commands.items() if isinstance(command, click.Group) and args[0] in command.commands]
-            if not groups:
+            groups = [name for name, group in self.commands.items() if isinstance(group, click.Group) and group.get_command(ctx, args[0])]
+            meant = [f"{name} {args[0]}" for name in groups] or _OF_ETCDCTL.get(args[0])
+            if not meant:
                 raise
-            similar = " or ".join(f"{ctx.command_path} {name} {args[0]}" for name in groups)
+            similar = " or ".join(f"{ctx.command_path} {words}" for words in meant)
             raise click.UsageError(f"No such command {args[0]!r}. Did you mean {similar}?", ctx) from error
 
     def invoke(self, ctx: click.Context) -> Any:

@@ -9,6 +9,7 @@ lock     runs a command under a lock, and lists locks
 lead     transfers leadership
 member   lists and changes the members
 status   prints the reports of the nodes
+health   says in one line whether the cluster works
 backup   `backup` and `restore`
 demo     shows three nodes that lose their leader
 sim      runs simulated clusters

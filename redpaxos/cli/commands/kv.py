@@ -10,6 +10,7 @@ import click
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Revision, Text, output_option, timeout_option, with_cluster
 from redpaxos.cli.output import print_json, text_of
+from redpaxos.cli.synonyms import SynonymGroup
 from redpaxos.paxos.text import is_marked
 
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ _consistency_option = click.option(
 )
 
 
-@click.group()
+@click.group(cls=SynonymGroup)
 def kv() -> None:
     """Read and write the replicated key-value store.
 
@@ -66,13 +67,17 @@ def kv() -> None:
 
 @kv.command()
 @click.argument("key", type=Text())
+@click.option("--prefix", is_flag=True, help="Print every key that begins with KEY, and its value, as `kv ls` does.")
 @_node_option
 @_consistency_option
 @with_cluster
 @timeout_option(10.0)
 @output_option
-def get(*, key: str, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool) -> int:
+def get(*, key: str, prefix: bool, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool) -> int:
     """Print the value of KEY. Exits with 3 if there is no such key."""
+    if prefix:
+        _print_items(cluster, key, consistency, node, timeout, as_json=as_json)
+        return ExitCode.DONE
     with cluster.connect() as client:
         item = client.kv.get(key, consistency=consistency, node=node, timeout=timeout)
     if item is None:
@@ -91,6 +96,10 @@ def get(*, key: str, node: str, consistency: "Consistency", cluster: Cluster, ti
 @output_option
 def ls(*, prefix: str, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Print the keys that begin with PREFIX, and their values."""
+    _print_items(cluster, prefix, consistency, node, timeout, as_json=as_json)
+
+
+def _print_items(cluster: Cluster, prefix: str, consistency: "Consistency", node: str, timeout: float, *, as_json: bool) -> None:
     with cluster.connect() as client:
         for item in client.kv.items(prefix, consistency=consistency, node=node, timeout=timeout):
             _print_item(item, as_json=as_json, with_key=True)

@@ -14,6 +14,7 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Name, Seconds, Text, output_option, timeout_option, with_cluster
 from redpaxos.cli.output import print_json, printable
 from redpaxos.cli.output_thread import write_in_background
+from redpaxos.cli.synonyms import SynonymGroup
 from redpaxos.cli.watchdog import Watchdog
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError
 
@@ -25,11 +26,31 @@ _PATIENCE_SECONDS = 2.0
 _END_SECONDS = 5.0
 # Parts of the lock's ttl since the cluster last confirmed it: after these, ask again, stop the command, and kill it.
 _ASK, _STOP, _KILL = 1 / 3, 2 / 3, 0.9
+# These sound like commands. As names of locks they would run the next word as a program.
+_VERBS = ("acquire", "release", "unlock", "status")
 
 
-@click.group()
+class LockGroup(SynonymGroup):
+    """A group that takes `lock NAME COMMAND` for `lock run NAME COMMAND`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Put `run` before arguments that begin with no command."""
+        if not args or args[0] in ctx.help_option_names or self.get_command(ctx, args[0]):
+            return super().parse_args(ctx, args)
+        if args[0] in _VERBS:
+            ctx.fail(
+                f"No such command {args[0]!r}. A lock is held while a command runs: {ctx.command_path} run NAME COMMAND. "
+                f"{ctx.command_path} ls lists the holders"
+            )
+        return super().parse_args(ctx, ["run", *args])
+
+
+@click.group(cls=LockGroup)
 def lock() -> None:
-    """Run a command while holding a lock, and list the locks."""
+    """Run a command while holding a lock, and list the locks.
+
+    `redpaxos lock NAME COMMAND` is short for `redpaxos lock run NAME COMMAND`. `redpaxos elect` holds a lock without a command.
+    """
 
 
 class RunCommand(click.Command):
@@ -53,7 +74,7 @@ class RunCommand(click.Command):
 
 @lock.command(cls=RunCommand, short_help="Run COMMAND while holding the lock NAME.")
 @click.argument("name", type=Name(may_be_empty=False))
-@click.argument("command", nargs=-1, required=True, type=click.Path())
+@click.argument("command", nargs=-1, metavar="COMMAND...", type=click.Path())
 @click.option("--holder", type=Text(), default="", metavar="TEXT", help="Name of the holder in `lock ls`.  [default: host and process]")
 @click.option("--ttl", type=Seconds(), default=10.0, show_default=True, help="Others get the lock if this process is silent for so long.")
 @click.option(
@@ -99,6 +120,8 @@ def run(
     A COMMAND that hangs keeps the lock. With --watchdog it has to give signs of life, from its main loop: touch "$REDPAXOS_WATCHDOG_FILE".
     redpaxos.celery:Scheduler does so. If there is none for so long, redpaxos stops COMMAND, releases the lock and exits with 5.
     """
+    if not command:
+        raise click.UsageError("Missing argument 'COMMAND'. To hold a lock until Ctrl-C, use redpaxos elect NAME HOLDER")
     if shutil.which(command[0]) is None:
         found = shutil.which(command[0], os.F_OK)
         reason = f"{found!r} is not executable" if found else f"there is no command {command[0]!r}"

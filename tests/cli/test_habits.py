@@ -1,0 +1,58 @@
+"""What users of etcdctl and redis-cli type first does what they mean, or names the command that does."""
+
+import pytest
+
+from tests.cli.conftest import lines_of, said
+
+pytestmark = pytest.mark.server
+
+
+def test_set_get_by_prefix_list_and_delete(cluster):
+    for key in ("shop/a", "shop/b", "shot"):
+        assert cluster("kv", "set", key, "1").exit_code == 0
+    found = cluster("kv", "get", "--prefix", "shop/", "-o", "json")
+    assert [item["key"] for item in lines_of(found)] == ["shop/a", "shop/b"]
+    assert cluster("kv", "get", "shop/", "--prefix").stdout == cluster("kv", "list", "shop/").stdout != ""
+    assert cluster("kv", "delete", "--prefix", "shop/").stdout == "2\n"
+    nothing = cluster("kv", "get", "--prefix", "shop/")
+    assert (nothing.exit_code, nothing.stdout) == (0, "")
+
+
+def test_a_synonym_reads_the_variables_of_its_command(cluster):
+    assert "previous" in cluster("kv", "set", "k", "v", "-o", "json", env={"REDPAXOS_KV_PUT_PREVIOUS": "1"}).stdout
+
+
+@pytest.mark.parametrize("before", [("job",), ("job", "--"), ("job", "--ttl", "5"), ("--ttl", "5", "job"), ("--", "job")])
+def test_lock_runs_a_command_without_the_word_run(cluster, before):
+    assert cluster("lock", *before, "sh", "-c", 'test "$REDPAXOS_LOCK" = job && exit 9').exit_code == 9
+
+
+@pytest.mark.parametrize(
+    ("arguments", "advice"),
+    [
+        (("lock", "job"), "use redpaxos elect NAME HOLDER"),
+        (("lock", "release", "true"), "redpaxos lock run NAME COMMAND"),
+        (("set", "a", "1"), "Did you mean redpaxos kv set?"),
+        (("endpoint", "health"), "Did you mean redpaxos health or redpaxos status?"),
+    ],
+)
+def test_what_is_no_command_names_the_one_that_is(cluster, arguments, advice):
+    result = cluster(*arguments)
+    assert result.exit_code == 2
+    assert advice in said(result)
+
+
+def test_health_reads_and_writes_nothing(cluster):
+    (before,) = lines_of(cluster("kv", "txn", "{}", "-o", "json"))
+    assert cluster("health").stdout.startswith("cluster cli is healthy: a linearizable read took ")
+    (verdict,) = lines_of(cluster("health", "-o", "json"))
+    assert verdict["well"]
+    assert verdict["read_seconds"] > 0
+    assert lines_of(cluster("kv", "txn", "{}", "-o", "json")) == [before]
+
+
+def test_health_says_what_is_missing(cluster, tmp_path):
+    for options, reason in [(("--cluster", "other"), "no node answers"), (("--redis", f"unix://{tmp_path}/none"), "is Redis running")]:
+        result = cluster("health", "--timeout", "0.1", "-o", "json", *options)
+        assert (result.exit_code, lines_of(result)[0]["well"]) == (4, False)
+        assert reason in said(result)
