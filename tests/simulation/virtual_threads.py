@@ -7,25 +7,57 @@ the queues, locks, clock and random numbers. The code of the library itself is u
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from functools import partial
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cache, partial
 from importlib import import_module
+from pkgutil import iter_modules
 from queue import Empty
 from random import Random
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
+import redpaxos
 from redpaxos.simulation.world.world import World
 
-_MODULES = (
-    *(f"redpaxos.{name}" for name in ("client", "kv", "locks")),
-    *(f"redpaxos.rpc.{name}" for name in ("connection", "futures", "leader_cache", "leadership", "log_reader")),
-    *(f"redpaxos.rpc.{name}" for name in ("queries", "request_runner", "session")),
-    "tests.histories",
-)
+_LIBRARY = ("client", "kv", "leader", "locks", "once", "recipes", "rpc")
+
+
+@cache
+def _modules() -> list[ModuleType]:
+    """Return the modules whose threads and clocks are replaced."""
+    names = [f"redpaxos.{found.name}" for found in iter_modules(redpaxos.__path__) if found.name in _LIBRARY]
+    for name in list(names):
+        names += (found.name for found in iter_modules(getattr(import_module(name), "__path__", []), f"{name}."))
+    return [import_module(name) for name in (*names, "tests.histories")]
+
+
+class Process:
+    """The threads of one client, and what the network delivers to it. They are stopped and continued together."""
+
+    def __init__(self, threads: "VirtualThreads") -> None:
+        self.is_stopped = False
+        self._threads = threads
+        self._held: list[Callable[[], object]] = []
+
+    def run(self, act: Callable[[], object]) -> None:
+        """Call `act` as part of this process: now, or when the process is continued."""
+        if self.is_stopped:
+            self._held.append(act)
+            return
+        before, self._threads.process = self._threads.process, self
+        act()
+        self._threads.process = before
+
+    def resume(self, chance: Random) -> None:
+        """Continue the process. Its threads wake in any order."""
+        self.is_stopped = False
+        held, self._held = self._held, []
+        chance.shuffle(held)
+        for act in held:
+            self._threads.world.after(0.0, partial(self.run, act))
 
 
 class VirtualThreads:
@@ -39,12 +71,14 @@ class VirtualThreads:
         self._threads: list[greenlet] = []
         # The results of threading.current_thread().
         self.names: dict[greenlet, object] = {}
+        # The process that runs now. A new thread belongs to it.
+        self.process = Process(self)
 
     def start(self, act: Callable[[], object]) -> None:
         """Run this function in a new thread, at the present virtual time."""
         thread = greenlet(partial(self._run, act), parent=self._hub)
         self._threads.append(thread)
-        self.world.after(0.0, thread.switch)
+        self.world.after(0.0, partial(self.process.run, thread.switch))
 
     def _run(self, act: Callable[[], object]) -> None:
         try:
@@ -56,10 +90,21 @@ class VirtualThreads:
         """Suspend this thread until another one switches back to it."""
         self._hub.switch()
 
+    def waker(self) -> Callable[[], None]:
+        """Return a function that switches to the present thread the first time it is called."""
+        left, process = [getcurrent()], self.process
+
+        def wake() -> None:
+            if left:
+                process.run(left.pop().switch)
+
+        return wake
+
     def end(self) -> None:
         """End all threads."""
         for thread in self._threads:
-            if not thread.dead:
+            # A thread may wait again while it cleans up.
+            while not thread.dead:
                 thread.throw(GreenletExit)
 
     @contextmanager
@@ -71,8 +116,9 @@ class VirtualThreads:
                 monotonic=lambda: self.world.now, monotonic_ns=lambda: int(self.world.now * 1e9) + self.world.moment(), sleep=self.sleep
             ),
             "threading": SimpleNamespace(
-                **{name: getattr(threading, name) for name in ("Event", "RLock", "local", "TIMEOUT_MAX")},
-                current_thread=lambda: self.names.get(getcurrent()),
+                **{name: getattr(threading, name) for name in ("RLock", "local", "main_thread", "TIMEOUT_MAX")},
+                current_thread=lambda: self.names.get(getcurrent(), getcurrent()),
+                Event=partial(_Event, self),
                 Lock=_Lock,
                 Thread=partial(_Thread, self),
             ),
@@ -81,8 +127,7 @@ class VirtualThreads:
             "SYSTEM_RANDOM": Random(chance.getrandbits(60)),
         }
         with ExitStack() as stack:
-            for name in _MODULES:
-                module = import_module(name)
+            for module in _modules():
                 for known, stand_in in stands_for.items():
                     if hasattr(module, known):
                         stack.enter_context(patch.object(module, known, stand_in))
@@ -90,7 +135,7 @@ class VirtualThreads:
             self.end()
 
     def sleep(self, seconds: float) -> None:
-        self.world.after(seconds, getcurrent().switch)
+        self.world.after(seconds, self.waker())
         self.pause()
 
 
@@ -115,7 +160,7 @@ class _Queue:
         while not self._items:
             if deadline is not None and world.now >= deadline:
                 raise Empty
-            wake = _once(getcurrent())
+            wake = self._threads.waker()
             self._wakers.append(wake)
             if deadline is not None:
                 world.at(deadline, wake)
@@ -124,6 +169,28 @@ class _Queue:
 
     def empty(self) -> bool:
         return not self._items
+
+
+class _Event:
+    """Replaces threading.Event."""
+
+    def __init__(self, threads: VirtualThreads) -> None:
+        self._threads = threads
+        self.clear()
+
+    def clear(self) -> None:
+        self._set = _Queue(self._threads)
+
+    def set(self) -> None:
+        self._set.put(None)
+
+    def is_set(self) -> bool:
+        return not self._set.empty()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        with suppress(Empty):
+            self._set.put(self._set.get(timeout))
+        return self.is_set()
 
 
 class _Thread:
@@ -160,14 +227,3 @@ class _Lock:
 
     def __exit__(self, *error: object) -> None:
         self._is_taken = False
-
-
-def _once(thread: greenlet) -> Callable[[], None]:
-    """Return a function that switches to this thread the first time it is called."""
-    left = [thread]
-
-    def wake() -> None:
-        if left:
-            left.pop().switch()
-
-    return wake
