@@ -1,0 +1,12 @@
+"""Carry out a job once, however many processes call it, and give its result to all of them.
+
+decorator  `once`, for functions and coroutine functions
+job        one call of a job: get the stored result, or do the work and store it
+note       what the cluster knows of a job, written under the job's lock
+clients    one client for each process
+"""
+
+from redpaxos.once.decorator import once
+from redpaxos.once.job import ResultNotStoredError, WorkerDiedError, current_token
+
+__all__ = ["ResultNotStoredError", "WorkerDiedError", "current_token", "once"]

@@ -1,0 +1,200 @@
+"""Run one call of a job: return the stored result, or do the work while holding the job's lock.
+
+- Before the work the caller notes that it has started. The next holder of the lock that finds this note knows that the worker died.
+- After the work the caller replaces that note by the result. If the work raised an exception, it deletes the note.
+- A cancellation, Ctrl-C and SystemExit leave the note, as a death does: they end the work at any line.
+"""
+
+import reprlib
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+from logging import getLogger
+from typing import Any, Literal, TypeAlias, TypeVar, cast, get_args
+
+import msgspec
+
+from redpaxos.client import Client
+from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.once.note import LockedNote, Note
+from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
+from redpaxos.rpc.futures import checked_seconds
+
+T = TypeVar("T")
+IfDied: TypeAlias = Literal["repeat", "raise"]
+
+_token: ContextVar[int] = ContextVar("redpaxos.once.token")
+
+_log = getLogger(__name__)
+
+
+class WorkerDiedError(OutcomeUnknownError):
+    """An earlier caller started the job and left no result, so the job may be done, in part or whole.
+
+    Find out what became of it. To let it run again, delete its note::
+
+        cluster.kv.delete("once/invoice/7")
+    """
+
+
+class ResultNotStoredError(RedpaxosError):
+    """The job is done, but its result could not be stored.
+
+    Only the caller that did the work got the result. A caller that needs none can go on::
+
+        with contextlib.suppress(ResultNotStoredError):
+            pay(7)
+    """
+
+
+def current_token() -> int:
+    """Return the fencing token of the job that calls this. A caller that repeats the job has a higher one.
+
+    Give it to the database that the job writes to::
+
+        database.execute("UPDATE stock SET count = 6, token = :token WHERE token <= :token", {"token": current_token()})
+    """
+    if not (token := _token.get(0)):
+        raise RejectedError("only a function that `once` runs has a token")
+    return token
+
+
+@dataclass(frozen=True)
+class Rules:
+    """The arguments of once() that say how a job is run. Raises RejectedError if one is invalid."""
+
+    if_died: IfDied
+    keep: float | None
+    wait: float
+    ttl: float
+
+    def __post_init__(self) -> None:
+        if self.if_died not in get_args(IfDied):
+            raise RejectedError(f'if_died is "repeat" or "raise", found {reprlib.repr(self.if_died)}')
+        if self.keep is not None and not (checked_seconds("keep", self.keep) and self.keep <= LONGEST_TTL_SECONDS):
+            raise RejectedError(f"keep is a number of seconds above 0 and up to 100 years, or None for ever, found {self.keep}")
+        checked_seconds("wait", self.wait)
+        checked_seconds("ttl", self.ttl)
+
+
+class Job:
+    """One call of a job. `encode` and `decode` convert its result to JSON and back."""
+
+    def __init__(self, client: Client, key: str, rules: Rules, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> None:
+        self._note = LockedNote(client, key, rules.ttl)
+        self._key = self._note.key
+        self._rules = rules
+        self._encode, self._decode = encode, decode
+        self._start: Note | None = None  # The note with which this caller has last tried to start.
+        self.has_started = False  # Whether this caller has begun the work.
+
+    def run(self, work: Callable[[], T]) -> T:
+        """Return the stored result, or do the work."""
+        with ExitStack() as at_the_end:
+            at_the_end.callback(self._note.abandon)
+            if (done := self._begin()) is not None:
+                return cast(T, self._result_in(done))
+            try:
+                with self._working():
+                    result = work()
+            except Exception:
+                self._fail()
+                raise
+            return self._finish(result)
+
+    async def run_async(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Return the stored result, or await the work."""
+        from redpaxos.asyncio.bridge import run_in_greenlet
+
+        with ExitStack() as at_the_end:
+            at_the_end.callback(self._note.abandon)
+            if (done := await run_in_greenlet(self._begin)) is not None:
+                return cast(T, self._result_in(done))
+            try:
+                with self._working():
+                    result = await work()
+            except Exception:
+                await run_in_greenlet(self._fail)
+                raise
+            return await run_in_greenlet(partial(self._finish, result))
+
+    @contextmanager
+    def _working(self) -> Iterator[None]:
+        self.has_started = True
+        former = _token.set(self._note.lock.token)
+        try:
+            yield
+        finally:
+            _token.reset(former)
+
+    def _begin(self) -> Note | None:
+        """Return the note of a job that is done. Otherwise hold the lock, and note that this caller starts."""
+        note = self._note
+        note.read()
+        while note.known is None or note.known.state == "started":
+            if not note.lock.token and not note.lock.acquire(self._rules.wait):
+                raise NotDoneError(f"another caller still runs {self._key!r} after {self._rules.wait} s")
+            if self._try_to_start():
+                return None
+        note.release()
+        return note.known
+
+    def _try_to_start(self) -> bool:
+        """Note the start, and return True, unless the note has changed since it was read or the lock is lost."""
+        # An attempt of this caller that got no answer may have left its note.
+        has_died = self._note.known not in (None, self._start)
+        if has_died and self._rules.if_died == "raise":
+            if self._note.is_unchanged():
+                self._note.release()
+                raise WorkerDiedError(f"a worker started {self._key!r} and left no result: delete that key to run the job again", "")
+            return False
+        self._start = Note("started", self._note.lock.token)
+        # This note must outlast any work. Its ttl only lets a cluster that is too old for `keep` refuse before the work.
+        is_started = self._note.replace(self._start, self._rules.keep and LONGEST_TTL_SECONDS)
+        if is_started and has_died:
+            _log.warning("a worker started %.200r and left no result: the job runs again", self._key)
+        return is_started
+
+    def _finish(self, result: T) -> T:
+        """Store the result, and return it as the other callers get it."""
+        try:
+            encoded = self._encode(result)
+            stored: T = self._decode(encoded)
+        except Exception as error:
+            return self._finish_without(result, error)
+        try:
+            self._end(Note("done", self._note.lock.token, msgspec.Raw(encoded)))
+        except RejectedError as error:  # It is too large.
+            return self._finish_without(result, error)
+        return stored
+
+    def _finish_without(self, result: T, error: Exception) -> T:
+        reason = ascii(error)[:200]
+        _log.error("%.200r is done, but other callers will not get its result: %s", self._key, reason)
+        self._end(Note("done", self._note.lock.token, why_not_stored=reason))
+        return result
+
+    def _fail(self) -> None:
+        """Let the next caller try again. The exception of the work matters more than one from here."""
+        with suppress(RedpaxosError):
+            self._end(None)
+
+    def _end(self, last: Note | None) -> None:
+        """Replace the note of this caller's start. Raises LockLostError if another caller has replaced it."""
+        while self._note.known == self._start:
+            # If the lock was lost, the work still counts unless another caller has started since.
+            self._note.acquire_again()
+            self._note.replace(last, self._rules.keep)
+        self._note.release()
+        if self._note.known != last:
+            raise LockLostError(f"the lock of {self._key!r} was lost, and another caller took the job over: this result is dropped")
+
+    def _result_in(self, note: Note) -> Any:
+        if not note.result:
+            raise ResultNotStoredError(f"{self._key!r} is done, but its result could not be stored: {note.why_not_stored}")
+        try:
+            return self._decode(bytes(note.result))
+        except msgspec.ValidationError as error:
+            raise ResultNotStoredError(f"{self._key!r} is done, but its result was stored as another type: {error}") from error

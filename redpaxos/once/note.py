@@ -1,0 +1,100 @@
+"""Keep what the cluster knows of a job: nothing, that a caller has started it, or its result.
+
+A job has the lock `once/KEY`, and its note is JSON under the key `once/KEY`. Only the holder of the lock writes the note, and only if the
+note is still the one that it has read.
+"""
+
+import reprlib
+from contextlib import suppress
+from typing import Literal, cast
+
+import msgspec
+
+from redpaxos.client import Client
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.kv import Branch, Condition, Delete, Expiring, Found, Get, Item, Operation, Put, Subject
+
+
+class Note(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What the cluster knows of a job."""
+
+    state: Literal["started", "done"]
+    token: int  # Of the caller that started the job.
+    result: msgspec.Raw = msgspec.Raw()  # Empty until the job is done, and if the result could not be stored.
+    why_not_stored: str = ""
+
+
+class LockedNote:
+    """The note of one job with its lock, as one caller uses them."""
+
+    def __init__(self, client: Client, key: str, ttl: float) -> None:
+        if not key or not isinstance(key, str):
+            raise RejectedError(f"the key of a job is text, found {reprlib.repr(key)}")
+        self.key = f"once/{key}"
+        # No lock's name has "/#". Two jobs that share a lock only take turns.
+        self.lock = client.lock(self.key.replace("/#", "/%23"), ttl=ttl)
+        self.known: Note | None = None  # As this caller has last read or written it.
+        self._value = b""  # The same as the store has it.
+        self._store = client.kv
+
+    def read(self) -> None:
+        """Read the note, which needs no lock."""
+        self._learn_from(self._store.get(self.key))
+
+    def is_unchanged(self) -> bool:
+        """Return whether the lock is held and the note is the known one. If not, learn as replace() does."""
+        return self._if_unchanged([])
+
+    def replace(self, note: Note | None, ttl: float | None = None) -> bool:
+        """Write or delete the note, and return True, if the lock is held and the note is the known one.
+
+        Otherwise learn the present note, or that the lock is lost. This waits for as long as the cluster is away.
+        """
+        value = msgspec.json.encode(note) if note else b""
+        put = Put(self.key, value)
+        if not self._if_unchanged([Delete(self.key) if note is None else put if ttl is None else Expiring(put, ttl)]):
+            return False
+        self.known, self._value = note, value
+        return True
+
+    def acquire_again(self) -> None:
+        """Acquire the lock if it was lost. This waits for as long as the cluster is away."""
+        while not self.lock.token:
+            with suppress(NotDoneError):
+                self.lock.acquire()
+            self._check_open()
+
+    def release(self) -> None:
+        """Release the lock, if it is held."""
+        with suppress(RedpaxosError):
+            self.lock.release()
+
+    def abandon(self) -> None:
+        """Release the lock, if it is held, without waiting for an answer: as a `with` does that ends with an error."""
+        self.lock.__exit__(NotDoneError, NotDoneError(), None)
+
+    def _if_unchanged(self, writes: list[Operation]) -> bool:
+        outcome = self._until_answered([self.lock.guard, Condition(self.key, Subject.VALUE, "=", self._value)], writes)
+        if not outcome.succeeded:
+            before = self._value
+            self._learn_from(next(iter(cast(Found, outcome.results[0]).items), None))
+            if self._value == before:
+                self.release()  # So it was the guard that failed.
+        return outcome.succeeded
+
+    def _until_answered(self, conditions: list[Condition], writes: list[Operation]) -> Branch:
+        while True:
+            with suppress(NotDoneError, OutcomeUnknownError):
+                return self._store.txn(conditions, writes, [Get(self.key)])
+            self._check_open()
+
+    def _check_open(self) -> None:
+        if self._store.is_closed:
+            raise OutcomeUnknownError(f"the client was closed before it knew what the cluster has noted of {self.key!r}", "")
+
+    def _learn_from(self, item: Item | None) -> None:
+        try:
+            self.known = msgspec.json.decode(item.value, type=Note) if item else None
+        except msgspec.DecodeError as error:
+            raise RejectedError(f"the key {self.key!r} has a value that `once` did not write: {error}") from error
+        self._value = item.value if item else b""
