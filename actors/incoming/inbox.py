@@ -2,7 +2,9 @@
 
 Pykka calls put(), get() and empty(). If the transport can be polled, get() waits on its socket, and on a pipe to which other threads
 write. So no message changes threads between the socket and the roles, and timers need no thread. Any other transport has its own thread,
-which puts messages here and wakes the actor (docs/adr/0009).
+which puts messages here and wakes the actor.
+
+A busy actor reads nothing. So before each cycle it reads what has arrived, and messages wait in its mailbox instead of the server's buffer.
 """
 
 import os

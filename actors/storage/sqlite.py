@@ -7,7 +7,7 @@ database, which takes some milliseconds.
 Opening a store raises StoreDamagedError for wrong checksums, and for lost synced writes, which the guard shows (actors/storage/guard.py).
 It also does for a write-ahead log that ends before what the database has from it. It does not notice:
 - damage to the write-ahead log after a crash in the middle of a checkpoint, unless it shows in one of these ways.
-- an old copy of the whole directory, guard included. So never restore a node from a backup (docs/adr/0005).
+- an old copy of the whole directory, guard included. So never restore a node from a backup (docs/storage.md).
 - damage to the last synced writes in the seconds before a power failure, if the failure also took the guard's last marks.
 """
 

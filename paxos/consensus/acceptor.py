@@ -171,7 +171,7 @@ class Acceptor:
 def first_vote(group: str, source: str, message: Accept, store_reader: StoreReader) -> Effects | None:
     """Return the vote for a decree that is not in the store, or None if the role has to decide.
 
-    Most decrees are proposed once, and need no role for that (docs/adr/0016).
+    Most decrees are proposed once, and need no role for that (docs/design.md#decrees).
     """
     if (
         message.ballot.node != source

@@ -4,10 +4,17 @@ Phase 1 finds the values that lower ballots may have chosen. No ballot is below 
 proposes only one value. One member owns the first ballots of all decrees, in round FIRST_ROUND. All other ballots are higher. Lamport,
 "Paxos Made Simple", section 2.2, P2c; ladder 5 in docs/protocol.md.
 
-Three rules make sure that a first ballot is never used twice (docs/adr/0011):
+Three rules make sure that a first ballot is never used twice:
 - The round is on disk before it is used, so no restart uses it again.
 - The node has won a phase 1 of any group. So a quorum of acceptors remembers its store, and ignores any other store of this node.
 - No member was ever replaced.
+
+An owner with an old copy of its store may use the ballot twice all the same. An acceptor that voted for the first value refuses the second.
+Each vote names its value, so the owner counts none for the wrong one, and stops. A quorum of promises counts only if no two of its votes
+contradict each other. A decree without such a quorum stays open.
+
+One member owns the ballots of all names. With an owner for each name, each node has less to batch, which costs 1.7 times the CPU. While the
+owner is down, each client waits half a second for it once, and then asks the leader. Sooner, two nodes could hinder each other's decrees.
 """
 
 from collections.abc import Collection

@@ -1,7 +1,11 @@
 """Free the room of trimmed entries in this node's store, a page at a time (paxos/requests/retention.py).
 
 First a slot's trimmed values are replaced by their digests. A replica that is behind can still execute such a slot, and comes to the same
-revisions and ids. Later the slot is removed with its ids: when these have expired, and snapshots have its other effects.
+revisions and ids. Later the slot is removed with its ids: when these have expired, and snapshots have its other effects. Ids are too many
+for a snapshot, so they stay with their slots. A purged slot is never proposed, nor sent as a decision.
+
+A replica that skips removed slots cannot count the revisions of slots in which their ids still counted. It has no state then. Up to the
+slot at which ids last expired it learns only from pages, which name the revisions (`Numbering`), and uses no earlier snapshot.
 """
 
 from collections.abc import Sequence

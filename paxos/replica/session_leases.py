@@ -4,7 +4,7 @@ The leases are in memory only. The leader tells a client that its session is ali
 neither the log nor the leader hears of a session for as long as it lasts, the leader proposes to end it (`ExpireSession`).
 
 A new leader counts all sessions as renewed when its term begins. So a session lasts its whole time from the client's last confirmed
-keep-alive, even if the leader changes; docs/adr/0013 has the argument. Gray and Cheriton, "Leases: an efficient fault-tolerant mechanism
+keep-alive, even if the leader changes (docs/design.md#sessions). Gray and Cheriton, "Leases: an efficient fault-tolerant mechanism
 for distributed file cache consistency" (1989).
 """
 

@@ -2,8 +2,7 @@
 
 Almost every decree is proposed once, at its first ballot (paxos/consensus/first_ballots.py), and needs none of its seven roles. This class
 returns the same effects as they would. If any other message arrives, it makes the roles, and replays to them what has happened. It
-ignores their effects, which were carried out before. docs/adr/0016 has the reasons, and tests/properties/test_decree_fast_path.py compares
-both paths.
+ignores their effects, which were carried out before. tests/properties/test_decree_fast_path.py compares both paths.
 """
 
 from typing import Protocol

@@ -2,7 +2,7 @@
 
     pytest_plugins = ["redpaxos.simulation.pytest_plugin"]      # in conftest.py
 
-`redpaxos_cluster` is for programs that use a cluster. `simulate` is for your own state machines. docs/simulation.md has an example.
+`redpaxos_cluster` is for programs that use a cluster. `simulate` is for your own state machines. docs/state-machines.md shows it.
 """
 
 from collections.abc import Iterator

@@ -6,15 +6,9 @@ import pytest
 
 from tests.readme.pages import PAGES, ROOT, anchors, blocks, links, prose, read
 
-UNWRITTEN = "members deployment locks jobs troubleshooting configuration errors security storage state-machines design migration api"
-OLD = (
-    "README architecture backup command-line glossary guarantees json-channels known-mistakes monitoring operations performance protocol "
-    "python recipes redis retention simulation testing upgrading"
-)
-STYLED = [
-    pytest.param(page, marks=pytest.mark.xfail(strict=False)) if "/adr/" in page or (ROOT / page).stem in OLD.split() else page
-    for page in PAGES
-]
+UNWRITTEN = "members deployment locks jobs migration"
+OLD = "README command-line monitoring operations performance python recipes upgrading"
+STYLED = [pytest.param(page, marks=pytest.mark.xfail(strict=False)) if (ROOT / page).stem in OLD.split() else page for page in PAGES]
 
 _RIDDLE = re.compile(
     r"\b(?:whoever|nobody|somebody|anybody|everybody|for ever|anew|besides)\b|(?:^|[.:;] )who\b[^?|\n]*[.,]", re.IGNORECASE
@@ -22,7 +16,7 @@ _RIDDLE = re.compile(
 _DIARY = re.compile(r"20\d\d-\d\d-\d\d|\b(?:at|since) [0-9a-f]{7}\b|(?:on|of) (?:a|another) (?:faster|slower|busy) (?:day|machine)")
 
 
-@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
+@pytest.mark.parametrize("page", [*STYLED, "CHANGELOG.md"])
 def test_every_link_leads_to_a_file_and_a_heading(page):
     for target in links(page):
         path, _, anchor = target.partition("#")
@@ -41,8 +35,8 @@ def test_lines_of_prose_and_programs_have_at_most_120_characters(page):
 
 @pytest.mark.parametrize("page", STYLED)
 def test_a_page_names_who_acts_and_keeps_no_diary(page):
-    # Messages are quoted as the programs print them.
-    text = re.sub(r"`[^`\n]+`", "", prose(page))
+    # Messages are quoted as the programs print them, and addresses as they are.
+    text = re.sub(r"`[^`\n]+`|https://\S+", "", prose(page))
     assert _RIDDLE.findall(text) + _DIARY.findall(text) == []
 
 

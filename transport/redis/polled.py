@@ -1,7 +1,7 @@
 """Publish and subscribe over any number of servers, on the thread that polls the transport.
 
-So the thread that reads from Redis also handles the payloads. To wake another thread would cost more than a hop through Redis
-(docs/adr/0009). No server blocks that thread: dialers connect, one wait covers all sockets, and a full socket is not waited for.
+So the thread that reads from Redis also handles the payloads. To wake another thread would cost more than a hop through Redis.
+No server blocks that thread: dialers connect, one wait covers all sockets, and a full socket is not waited for.
 """
 
 import math

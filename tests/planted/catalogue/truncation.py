@@ -5,7 +5,7 @@ from tests.planted.planting import Mistake
 _TRUNCATION = "tests/unit/replica/test_truncation.py::"
 _TRANSFER = "tests/unit/replica/test_snapshot_transfer.py::"
 _ACCEPTOR = "tests/unit/consensus/test_acceptor.py::"
-_KNOWN = "decision 15: what is gone was chosen, and somebody has what it did"
+_KNOWN = "truncation: what is gone was chosen, and somebody has what it did"
 
 MISTAKES = (
     Mistake(

@@ -1,0 +1,82 @@
+"""The pages for look-up have every option, variable, setting, error and kind of refusal, as the code has them."""
+
+import inspect
+import re
+
+from redpaxos import errors
+from redpaxos.cli import cli
+from redpaxos.cli.exit_codes import ExitCode, exit_code_of
+from redpaxos.config import ConfigFile, read_config
+from redpaxos.paxos.settings import Settings
+from tests.readme.pages import PAGES, ROOT, blocks, quoted, read, table
+
+CONFIGURATION, ERRORS, TROUBLESHOOTING = (f"docs/{name}.md" for name in ("configuration", "errors", "troubleshooting"))
+SOURCE = "".join(
+    path.read_text(encoding="utf-8") for package in ("paxos", "actors", "transport", "redpaxos") for path in (ROOT / package).rglob("*.py")
+)
+OPTIONS = {
+    option.strip("`"): (variable.strip("`"), default.strip("`")) for option, variable, default, _ in table(CONFIGURATION, "| option")
+}
+_KINDS = r'(?:MalformedError\(|EnvelopeRejectedError\(|refused\[|_rejections\.refuse\()\s*"([a-z ]+)"'
+_UNITS = {"": 1, "KiB": 1024, "MiB": 1024 * 1024}
+
+
+def test_every_option_of_a_node_is_listed_with_its_variable_and_default():
+    for parameter in cli.commands["node"].commands["run"].params:
+        name = parameter.opts[-1] if parameter.param_type_name == "option" else "NAME"
+        default = parameter.default[0] if isinstance(parameter.default, list) else parameter.default
+        assert OPTIONS.get(name) == (parameter.envvar, str(default) if type(default) in (str, int) else ""), name
+
+
+def test_the_listed_options_are_the_keys_of_the_file():
+    keys = {option.removeprefix("--").replace("-", "_").lower() for option in OPTIONS}
+    assert keys - {"config"} == set(ConfigFile.__struct_fields__) - {"settings"}
+
+
+def test_the_variables_are_those_of_the_code():
+    assert set(re.findall(r"REDPAXOS_\w+", read(CONFIGURATION))) == set(re.findall(r"REDPAXOS_\w+", SOURCE))
+
+
+def test_every_setting_is_listed_with_its_default():
+    listed = {}
+    for names, defaults, _ in table(CONFIGURATION, "| setting"):
+        for name, default in zip(quoted(names), defaults.split(", "), strict=True):
+            number, _, unit = default.partition(" ")
+            listed[name] = float(number) * _UNITS[unit]
+    assert listed == {name: getattr(Settings(), name) for name in Settings.__struct_fields__}
+
+
+def test_every_time_or_size_that_a_page_names_is_in_the_code():
+    named = {name for page in PAGES for name in re.findall(r"`(\w+_(?:seconds|bytes|slots|days))`", read(page))}
+    assert [name for name in sorted(named) if name not in SOURCE] == []
+
+
+def test_the_configuration_example_is_taken(tmp_path):
+    (example,) = blocks(CONFIGURATION)
+    (tmp_path / "redpaxos.toml").write_text(example.text)
+    config = read_config(tmp_path / "redpaxos.toml")
+    assert config.options()["members"] == "n1,n2,n3"
+    assert config.settings.election_timeout_seconds == 0.35
+
+
+def test_every_error_is_explained():
+    names = {name for name, kind in inspect.getmembers(errors, inspect.isclass) if issubclass(kind, errors.RedpaxosError)}
+    assert set(re.findall(r"\w+Error\b", read(ERRORS))) == names
+
+
+def test_each_error_stands_beside_its_exit_code():
+    rows = table(ERRORS, "| outcome")
+    for _, python, code, *_ in rows[1:]:
+        kind = getattr(errors, quoted(python)[0])
+        assert exit_code_of(kind.__new__(kind)) == int(code), python
+    assert {code.value for code in ExitCode} <= {int(number) for number in re.findall(r"\d+", read(ERRORS))}
+
+
+def test_every_kind_of_refusal_that_a_node_counts_is_explained():
+    assert set(re.findall(_KINDS, SOURCE)) == {kind for kinds, _ in table(TROUBLESHOOTING, "| `refused`") for kind in quoted(kinds)}
+
+
+def test_what_nodes_and_clients_say_is_quoted_as_they_say_it():
+    fragments = [part for said, _, _ in table(TROUBLESHOOTING, "| it says") for text in quoted(said) for part in text.split("…")]
+    assert fragments
+    assert [fragment for fragment in fragments if fragment.strip(": ") not in SOURCE] == []

@@ -1,0 +1,69 @@
+"""The ACL of docs/security.md lets each user do its work, and speak for no other."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import redis
+from redis.exceptions import NoPermissionError
+
+import redpaxos
+from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.transport.open import open_transport
+from tests.readme.pages import blocks
+from tests.servers import RedisServer
+
+
+@pytest.fixture(scope="module")
+def guarded_server() -> Iterator[RedisServer]:
+    """A server with the users of the page."""
+    (example,) = blocks("docs/security.md")
+    with RedisServer() as server:
+        for command in example.text.splitlines():
+            plain, *selectors = command.split(" (")
+            server.cli(*plain.split(), *(f"({selector}" for selector in selectors))
+        yield server
+
+
+@pytest.mark.server
+@pytest.mark.parametrize(
+    ("user", "channel", "allowed"),
+    [
+        ("n1", "redpaxos:{demo.0}:learners:from:n1", True),
+        ("n1", "redpaxos:{demo.0}:learners:from:n2", False),
+        ("n1", "redpaxos:demo:chosen", True),
+        ("app", "redpaxos:{demo.0}:proposers:from:client-1", True),
+        ("app", "redpaxos:{demo.0}:learners:from:n1", False),
+        ("door", "redpaxos:demo:propose", True),
+        ("door", "redpaxos:demo:chosen", False),
+        ("door", "redpaxos:{demo.0}:learners:from:n1", False),
+    ],
+)
+def test_the_acl_lets_each_user_speak_for_itself_and_for_nobody_else(
+    guarded_server: RedisServer, user: str, channel: str, allowed: bool
+) -> None:
+    with redis.Redis.from_url(url_of(guarded_server, user)) as client:
+        try:
+            client.publish(channel, b"")
+        except NoPermissionError:
+            assert not allowed
+        else:
+            assert allowed
+
+
+@pytest.mark.server
+def test_a_node_and_a_client_work_under_the_acl(guarded_server: RedisServer, tmp_path: Path) -> None:
+    config = NodeConfig("n1", "demo", ("n1",))
+    node = Node(config, open_transport(url_of(guarded_server, "n1")), disk_stores(tmp_path, config))
+    node.start()
+    try:
+        for user in ("app", "n1"):
+            with redpaxos.connect(url_of(guarded_server, user), cluster="demo") as client:
+                assert client.propose("Hello, Paxos!").value == "Hello, Paxos!"
+    finally:
+        node.stop()
+
+
+def url_of(server: RedisServer, user: str) -> str:
+    """The server's address for one of the users."""
+    return server.url.replace("://", f"://{user}:SECRET-OF-{user.upper()}@")
