@@ -174,9 +174,13 @@ OVERLOADED = "overloaded, try later"
 
 
 class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):
-    """The client asks the proposers which node leads. It may wait for the cluster to turn to `needed_release`."""
+    """The client asks the proposers which node leads. It may wait for the cluster to turn to `needed_release`.
+
+    `leaving` are members that the client is about to remove or replace. The turn does not wait for them if they are silent.
+    """
 
     needed_release: Slot = 1
+    leaving: tuple[NodeName, ...] = ()
 
 
 class LeaderInfo(Struct, frozen=True, array_like=True, tag=15, gc=False):

@@ -5,7 +5,7 @@ executor           applies operations of sessions to the state machines
 sessions           make sure that each operation is executed once
 session_leases     tell the leader which sessions are alive
 consistency_check  finds replicas whose state differs from the majority
-upgrade            turns the cluster to the next release
+upgrade            turns the cluster to a later release
 purge              frees the room of trimmed entries
 truncation         deletes slots that the log no longer needs
 snapshot_transfer  copies the state of another replica to one without state

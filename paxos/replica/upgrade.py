@@ -1,8 +1,10 @@
-"""Turn the cluster to the next release, by a decision in its log, once every node has that release.
+"""Turn the cluster to a later release, by a decision in its log, once every node has that release.
 
-Each message of a node says which release it offers. When all members offer the next one, the leader asks every node for a report, because
-nodes that are no members are mostly silent. If all members answer, and no node offers less, the leader proposes `Upgrade`. From that action
+Each message of a node says which release it offers. When all members offer a later one, the leader asks every node for a report, because
+nodes that are no members are mostly silent. If all members answer, the leader proposes `Upgrade` to the lowest offer. From that action
 on, replicas execute commands as the new release does. A node of an older release cannot decode it, and so never executes a later slot.
+
+A member that is about to be removed or replaced need not answer: that change may need the later release, and the member may be lost.
 """
 
 from collections.abc import Callable
@@ -33,6 +35,8 @@ class ClusterUpgrade:
         # Programs may expect their first value in slot 0. So an empty log turns only if a client waits for that.
         self._next_slot = next_slot
         self._is_awaited = False
+        # Members that need not answer, until the end of the next round of questions.
+        self._leaving: frozenset[str] = frozenset()
         # Heartbeats since the leader asked for reports; 0 if it has not.
         self._heartbeat_count = 0
 
@@ -43,6 +47,7 @@ class ClusterUpgrade:
                 return self._heartbeat() if message.timer == HEARTBEAT and self._releases.cluster < self._own_offer else NOTHING
             case FindLeader():
                 self._is_awaited |= message.needed_release > self._releases.cluster
+                self._leaving |= self._members.intersection(message.leaving)
                 return NOTHING
             case Elected():
                 self._heartbeat_count = 0
@@ -55,7 +60,7 @@ class ClusterUpgrade:
 
     def _heartbeat(self) -> Effects:
         offered, present = self._releases.offered, self._releases.cluster
-        members_offer = all(offered.get(member, 0) > present for member in self._members)
+        members_offer = all(offered.get(member, 0) > present for member in self._members - self._leaving)
         if not (members_offer or self._heartbeat_count) or not (self._is_awaited or self._next_slot()):
             return NOTHING
         count, self._heartbeat_count = self._heartbeat_count, (self._heartbeat_count + 1) % _ROUND_HEARTBEATS
@@ -63,5 +68,7 @@ class ClusterUpgrade:
             # Only what nodes say from now on counts: one may have been set back, or be gone.
             offered.clear()
             return sending(EVERYONE, AskReport())
-        is_agreed = count == _ANSWER_HEARTBEATS and members_offer and min(offered.values()) > present
-        return sending_local(Propose((Upgrade(present + 1),))) if is_agreed else NOTHING
+        if count != _ANSWER_HEARTBEATS:
+            return NOTHING
+        self._leaving, lowest = frozenset(), min([self._own_offer, *offered.values()])
+        return sending_local(Propose((Upgrade(lowest),))) if members_offer and lowest > present else NOTHING

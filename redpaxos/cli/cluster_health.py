@@ -81,7 +81,8 @@ def release_line(reports: list[Report]) -> str:
         needs[report["node"]] = "is upgraded" if is_old else "has a higher highest_release" if is_held else ""
     conditions = " and ".join(f"{node} {need}" for node, need in sorted(needs.items()) if need)
     soon = "in a moment" if any(report.get("slots") for report in reports) else "after its first write"
-    return f"{line}, and turns to {release + 1} {f'when {conditions}' if conditions else soon}"
+    later = min(report["release"] for report in reports if report.get("release", 1) > release)
+    return f"{line}, and turns to {later} {f'when {conditions}' if conditions else soon}"
 
 
 def refusal_of(node: str, reports: list[Report]) -> str:

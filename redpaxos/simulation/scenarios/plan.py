@@ -35,7 +35,7 @@ class NodePlan(Struct, frozen=True):
     priority: int = 1
     # The node is down until it becomes a member during the run.
     comes_later: bool = False
-    # The release that the node offers. It offers the next one if it starts at `upgraded_at` or later.
+    # The release that the node offers. It offers the latest one if it starts at `upgraded_at` or later.
     release: int = 1
     upgraded_at: float | None = None
 

@@ -25,6 +25,7 @@ from redpaxos.paxos.messages.local import Begin
 from redpaxos.paxos.messages.membership import RegisterStore, StoreRegistered
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.records import ADMITTED
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, NodePlan
 from redpaxos.simulation.world.clocks import NodeClock
 from redpaxos.simulation.world.cluster import SimulatedCluster
@@ -214,7 +215,7 @@ class SimulatedNode:
         cluster, storage, members = self._cluster, self.stores[kind.store], self.membership
         mailbox = Mailbox()
         is_upgraded = self.plan.upgraded_at is not None and self._world.now >= self.plan.upgraded_at
-        settings = replace(cluster.settings, highest_release=self.plan.release + is_upgraded)
+        settings = replace(cluster.settings, highest_release=RELEASE if is_upgraded else self.plan.release)
         wiring = Wiring(
             context=NodeContext(
                 self.name, members.quorum, settings, storage.identity.incarnation, cluster.machines, self.plan.priority, members

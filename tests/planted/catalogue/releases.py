@@ -11,7 +11,7 @@ MISTAKES = (
         "a node offers a release that it lacks",
         "actors/incoming/peers.py",
         "= envelope.offer",
-        "= 2",
+        "= 3",
         "a cluster turns when every member has the release",
         "tests/actors/test_releases.py::test_an_actor_notes_what_each_node_offers",
     ),

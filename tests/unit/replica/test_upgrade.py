@@ -70,10 +70,26 @@ def test_an_old_node_that_is_no_member_keeps_the_cluster_back_until_it_is_gone()
     assert leader.beats(4, ALL_NEW) == ASKS + PROPOSES
 
 
+def test_the_cluster_turns_at_once_to_the_lowest_release_that_all_offer():
+    latest = dict.fromkeys(ALL_NEW, 3)
+    assert Leader().beats(4, latest) == ASKS + sending_local(Propose((Upgrade(3),)))
+    assert Leader().beats(4, latest | {"learner": 2}) == ASKS + PROPOSES
+    assert Leader(highest_release=2).beats(4, latest) == ASKS + PROPOSES
+
+
+def test_a_member_that_is_about_to_leave_keeps_the_cluster_back_only_if_it_answers():
+    silent, old = Leader(), Leader()
+    for leader in (silent, old):
+        leader.role.handle("client-1", FindLeader(2, ("a3",)))
+    assert silent.beats(4, {"a1": 2, "a2": 2}) == ASKS + PROPOSES
+    assert old.beats(20, ALL_NEW | {"a3": 1}) == ASKS
+    assert old.beats(50, {"a1": 2, "a2": 2}) == NOTHING, "the client has stopped asking"
+
+
 def test_a_setting_keeps_the_cluster_back():
     assert Leader(highest_release=1).beats(50, ALL_NEW) == NOTHING
-    with pytest.raises(ConfigurationError, match="at most 2"):
-        Settings(highest_release=3).checked()
+    with pytest.raises(ConfigurationError, match="at most 3"):
+        Settings(highest_release=4).checked()
 
 
 def test_the_release_is_written_with_its_slot_and_hidden_from_readers_of_slots():
@@ -101,20 +117,20 @@ def test_machines_are_told_once_and_again_when_they_are_restored():
     restored.restore(executor.snapshot(0))
     assert executor.machines["new"].told == restored.machines["new"].told == (2,)
     assert restored.release == 2
-    with pytest.raises(ConfigurationError, match="runs as release 3, and this node is of release 2"):
-        executor.execute(1, Batch(FIRST, (Upgrade(3),)))
+    with pytest.raises(ConfigurationError, match="runs as release 4, and this node is of release 3"):
+        executor.execute(1, Batch(FIRST, (Upgrade(4),)))
 
 
 def test_a_copy_of_a_snapshot_keeps_its_format():
     digests = set()
-    for release in (1, 2):
+    for release in (1, 2, 3):
         copy = SnapshotCopier(4, "other").take(SnapshotWriter(4, iter(()), origin_of("store", ()), release).next_part())
         assert check_snapshot([copy], 4, origin_of("other", ())).slot == 4
         digests.add(copy.digest)
-    assert len(digests) == 2
+    assert len(digests) == 3
 
 
 def test_a_stores_format_names_its_release():
-    formats = [store_format(release, has_journal=has_journal) for release in (1, 2) for has_journal in (False, True)]
-    assert formats == [11, 12, 13, 14]
-    assert [*map(release_of_store, formats)] == [1, 1, 2, 2]
+    formats = [store_format(release, has_journal=has_journal) for release in (1, 2, 3) for has_journal in (False, True)]
+    assert formats == [11, 12, 13, 14, 15, 16]
+    assert [*map(release_of_store, formats)] == [1, 1, 2, 2, 3, 3]

@@ -26,15 +26,16 @@ def upgraded(plan: Plan) -> Plan:
 
 
 def upgrading(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with some nodes of the former release, most of which are stopped and come back with this one."""
+    """Return the plan with some nodes of a former release, most of which are stopped and come back with this one."""
     nodes, faults = [], list(plan.faults)
+    former = 1 + plan.seed % (RELEASE - 1)
     for node in plan.nodes:
         if node.comes_later or chance.random() < 0.3:
             nodes.append(replace(node, release=RELEASE))
         elif chance.random() < 0.15:
-            nodes.append(replace(node, release=RELEASE - 1))
+            nodes.append(replace(node, release=former))
         else:
             at = chance.uniform(0.0, plan.chaos_seconds / 2)
-            nodes.append(replace(node, release=RELEASE - 1, upgraded_at=at))
+            nodes.append(replace(node, release=former, upgraded_at=at))
             faults.append(Fault(at, chance.choice(("stop", "crash")), (node.name,), chance.choice((0.0, 0.1))))
     return replace(plan, nodes=tuple(nodes), faults=tuple(sorted(faults, key=lambda fault: fault.at)))
