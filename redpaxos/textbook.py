@@ -5,6 +5,17 @@ value, once. Use them for learning, teaching and tests. A cluster that has to su
 
 Start all acceptors first. They vote only after they have met each other, so that none can have lost an earlier vote. From then on any
 majority is enough.
+
+>>> network, names = memory_network(), ["a1", "a2", "a3"]
+>>> acceptors = [Acceptor.start(network, name, acceptors=names) for name in names]
+>>> learner = Learner.start(network, "l1", acceptors=names)
+>>> alice, bob = (Proposer.start(network, name, acceptors=names) for name in ("alice", "bob"))
+>>> alice.propose("Hello, Paxos!").mine
+True
+>>> bob.propose("Hello, Raft!").value, learner.value(timeout=10)
+('Hello, Paxos!', 'Hello, Paxos!')
+>>> for actor in (alice, bob, learner, *acceptors):
+...     actor.stop()
 """
 
 import secrets
@@ -43,7 +54,11 @@ def memory_network() -> Network:
 
 
 def redis_network(client: Any) -> Network:
-    """Return a network over the server of a `redis.Redis` or `fakeredis.FakeRedis` client."""
+    """Return a network over the server of a `redis.Redis` or `fakeredis.FakeRedis` client.
+
+    >>> import fakeredis
+    >>> Acceptor.start(redis_network(fakeredis.FakeRedis()), "a1", acceptors=["a1"]).stop()
+    """
     return Network(lambda: open_transport(client))
 
 

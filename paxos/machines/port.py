@@ -19,7 +19,17 @@ LARGE_BYTES = 64 * 1024
 
 
 class Machine(Protocol):
-    """A state machine, of which every replica has a copy."""
+    """A state machine, of which every replica has a copy.
+
+    docs/state-machines.md has a whole one. This is how one begins::
+
+        class Sum:
+            total = 0
+
+            def execute(self, command):
+                self.total += len(command)
+                return b"%d" % self.total
+    """
 
     def execute(self, command: bytes) -> bytes:
         """Execute the next command and return its result. A result of more than 15 MiB does not reach the client."""
@@ -57,7 +67,13 @@ class Machine(Protocol):
 
 @runtime_checkable
 class BatchMachine(Machine, Protocol):
-    """A machine that executes many commands faster together than one by one, with the same results."""
+    """A machine that executes many commands faster together than one by one, with the same results.
+
+    It adds one method::
+
+        def execute_some(self, commands):
+            return [self.execute(command) for command in commands]
+    """
 
     def execute_some(self, commands: Sequence[bytes]) -> list[bytes]:
         """Execute commands in order and return their results. It may stop after the first when the results grow large."""
@@ -66,7 +82,16 @@ class BatchMachine(Machine, Protocol):
 
 @runtime_checkable
 class SessionMachine(Machine, Protocol):
-    """A machine that keeps something for a session until the session ends."""
+    """A machine that keeps something for a session until the session ends.
+
+    This one notes whose commands follow, and drops their seat in the end::
+
+        def enter_session(self, session):
+            self.session = session
+
+        def end_session(self, session):
+            self.seats.pop(session, None)
+    """
 
     def enter_session(self, session: int) -> None:
         """Note that the next commands belong to this session."""
@@ -125,7 +150,14 @@ class WatchRegistry(Protocol):
 
 @runtime_checkable
 class WatchableMachine(Machine, Protocol):
-    """A machine that knows which waiters a change concerns, so that very many can wait at little cost."""
+    """A machine that knows which waiters a change concerns, so that very many can wait at little cost.
+
+    It returns a `WatchRegistry` of its own::
+
+        def watched(self):
+            self.registry = WaitersByKey(self)
+            return self.registry
+    """
 
     def watched(self) -> WatchRegistry:
         """Return a new registry. When a node restarts its roles it keeps its machines, and drops the waiters of the old registry."""

@@ -7,7 +7,7 @@ import pytest
 from tests.readme.pages import PAGES, ROOT, anchors, blocks, links, prose, read
 
 UNWRITTEN = "members deployment locks jobs migration"
-OLD = "README command-line monitoring operations performance python recipes upgrading"
+OLD = "command-line monitoring operations performance recipes upgrading"
 STYLED = [pytest.param(page, marks=pytest.mark.xfail(strict=False)) if (ROOT / page).stem in OLD.split() else page for page in PAGES]
 
 _RIDDLE = re.compile(

@@ -32,6 +32,10 @@ class Item(Struct, frozen=True, array_like=True, gc=False):
     """A key with its value. `created` and `revision` are the revisions of its first and its latest write, `version` counts its writes.
 
     `session` is the one that an ephemeral key is removed with, and 0 for any other key.
+
+    >>> _ = cluster.kv.put("colour", "blue")
+    >>> cluster.kv.get("colour")
+    Item(key='colour', value=b'blue', revision=1, created=1, version=1, session=0)
     """
 
     key: str
@@ -46,7 +50,11 @@ class Item(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Put(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True, gc=False):
-    """Write a value. With `previous`, the result has what the key had before. An `ephemeral` key is removed when this session ends."""
+    """Write a value. With `previous`, the result has what the key had before. An `ephemeral` key is removed when this session ends.
+
+    >>> cluster.kv.submit(Put("colour", b"blue")).result()
+    Written(revision=1, previous=None)
+    """
 
     key: Key
     value: bytes
@@ -58,6 +66,10 @@ class Append(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=
     """Write a value under a new key, which appended_key() returns. Keys with the same prefix are in the order in which they were written.
 
     `ephemeral` as in Put.
+
+    >>> written = cluster.kv.submit(Append("jobs/", b"print")).result()
+    >>> appended_key("jobs/", written.revision)
+    'jobs/0000000000000001'
     """
 
     prefix: Annotated[str, Meta(max_length=_KEY_LENGTH - _NUMBER_LENGTH)]
@@ -66,7 +78,11 @@ class Append(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=
 
 
 class Delete(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=True, gc=False):
-    """Remove a key, or with `prefix` every key that begins with it. With `previous`, the result has what a single key had."""
+    """Remove a key, or with `prefix` every key that begins with it. With `previous`, the result has what a single key had.
+
+    >>> cluster.kv.txn([], [Put("jobs/1", b"print"), Delete("jobs/", prefix=True)]).results[1]
+    Deleted(revision=1, count=1, previous=None)
+    """
 
     key: Key
     prefix: bool = False
@@ -74,7 +90,11 @@ class Delete(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=
 
 
 class CompareAndSet(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_fields=True, gc=False):
-    """Write a value if the key has this revision, which is 0 for a missing key. None deletes the key. `ephemeral` as in Put."""
+    """Write a value if the key has this revision, which is 0 for a missing key. None deletes the key. `ephemeral` as in Put.
+
+    >>> cluster.kv.submit(CompareAndSet("colour", 7, b"red")).result()
+    Refused(current=None)
+    """
 
     key: Key
     revision: int
@@ -83,7 +103,11 @@ class CompareAndSet(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_
 
 
 class Expiring(Struct, frozen=True, array_like=True, tag=9, forbid_unknown_fields=True, gc=False):
-    """Carry out a write, and remove its key after `ttl` seconds unless it is written again. In a transaction it is a Put or an Append."""
+    """Carry out a write, and remove its key after `ttl` seconds unless it is written again. In a transaction it is a Put or an Append.
+
+    >>> cluster.kv.txn([], [Expiring(Put("offer", b"5 %"), ttl=3600)]).succeeded
+    True
+    """
 
     write: Put | Append | CompareAndSet
     ttl: Annotated[float, Meta(gt=0, le=LONGEST_TTL_SECONDS)]
@@ -101,7 +125,12 @@ Relation = Literal["=", "!=", "<", ">"]
 
 
 class Condition(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """A comparison of a key's value, revision or version with `operand`. A missing key has the value b"", revision 0 and version 0."""
+    """A comparison of a key's value, revision or version with `operand`. A missing key has the value b"", revision 0 and version 0.
+
+    >>> is_new = Condition("colour", Subject.VERSION, "=", 0)
+    >>> [cluster.kv.txn([is_new], [Put("colour", b"blue")]).succeeded for _ in range(2)]
+    [True, False]
+    """
 
     key: Key
     subject: Subject
@@ -110,7 +139,11 @@ class Condition(Struct, frozen=True, array_like=True, forbid_unknown_fields=True
 
 
 class Get(Struct, frozen=True, array_like=True, tag=4, forbid_unknown_fields=True, gc=False):
-    """Read a key."""
+    """Read a key.
+
+    >>> cluster.kv.submit(Get("colour")).result()
+    Found(items=(), revision=0, more=False)
+    """
 
     key: Key
 
@@ -119,6 +152,10 @@ class Range(Struct, frozen=True, array_like=True, tag=5, forbid_unknown_fields=T
     """Read the keys from `first` up to, not including, `end`, or without `end` those that begin with `first`; at most `limit` of them.
 
     With `after`, only keys after that one are read. With `descending`, the last key comes first.
+
+    >>> branch = cluster.kv.txn([], [Put("a", b"1"), Put("b", b"2"), Range("a", end="b")])
+    >>> [item.key for item in branch.results[2].items]
+    ['a']
     """
 
     first: Key
@@ -134,7 +171,11 @@ Operations = Annotated[tuple[Operation, ...], Meta(max_length=OPERATION_COUNT)]
 
 
 class Transaction(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_fields=True, gc=False):
-    """Carry out `then` if all conditions hold, and `otherwise` if not."""
+    """Carry out `then` if all conditions hold, and `otherwise` if not.
+
+    >>> cluster.kv.submit(Transaction((), (Put("colour", b"blue"),), ())).result()
+    Branch(succeeded=True, revision=1, results=(Written(revision=1, previous=None),))
+    """
 
     conditions: Annotated[tuple[Condition, ...], Meta(max_length=OPERATION_COUNT)]
     then: Operations
@@ -230,7 +271,12 @@ class Branch(Struct, frozen=True, array_like=True, tag=5, gc=False):
 
 
 class Change(Struct, frozen=True, array_like=True, gc=False):
-    """The value that a key got at this revision, or None if it was deleted."""
+    """The value that a key got at this revision, or None if it was deleted.
+
+    >>> _ = cluster.kv.put("colour", "blue")
+    >>> next(cluster.kv.watch("col", from_revision=1))
+    Change(revision=1, key='colour', value=b'blue')
+    """
 
     revision: int
     key: str

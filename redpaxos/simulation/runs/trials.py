@@ -28,7 +28,15 @@ class TrialError(AssertionError):
 
 
 class Simulate:
-    """Run trials. The fixture `simulate` is an instance."""
+    """Run trials. The fixture `simulate` is an instance.
+
+    It also works without pytest::
+
+        try:
+            Simulate()(Counter, calls=[b"add"], questions=[b"total"], seeds=range(100))
+        except TrialError as error:
+            print(error)
+    """
 
     def __init__(self, directory: Path | None = None) -> None:
         # Where to write the page of a failing run; None for no page.
