@@ -62,11 +62,8 @@ bench-peers: $(VENV)/.ready-dev ## The same beside etcd, ZooKeeper and others; i
 	@$(BIN)/python -m benchmarks peers
 	@$(BIN)/python -m benchmarks roles
 
-up: ## Start Redis and three nodes in Docker
-	@$(COMPOSE) up --build --wait
-	@echo "The cluster has chosen its first value. Have one of your own chosen, and read them all:"
-	@echo "  $(COMPOSE) exec redis redis-cli PUBLISH redpaxos:demo:propose '{\"value\": \"mine\"}'"
-	@echo "  $(COMPOSE) logs hello"
+up: ## Start three nodes and two Redis servers in Docker; PIP_CONF=FILE names a package mirror
+	@docker/up
 
 down: ## Stop them; the nodes' disks are kept
 	@$(COMPOSE) down

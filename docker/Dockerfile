@@ -2,7 +2,8 @@
 #
 #   docker build -f docker/Dockerfile -t redpaxos .
 #
-# Behind a package mirror: add --secret id=pip.conf,src=PATH_OF_YOUR_PIP.CONF; it is not kept in any layer.
+# Behind a package mirror, add --secret id=pip.conf,src=FILE. FILE is a pip.conf, followed by the certificate (PEM) of the mirror's
+# authority if it has its own. No layer keeps any of it. `make up PIP_CONF=FILE` passes the same secret.
 
 FROM python:3.11-slim-bookworm AS builder
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_CACHE_DIR=/var/cache/pip
@@ -13,9 +14,15 @@ COPY paxos paxos
 COPY transport transport
 COPY actors actors
 COPY redpaxos redpaxos
-RUN --mount=type=secret,id=pip.conf,target=/etc/pip.conf \
+RUN --mount=type=secret,id=pip.conf \
+    --mount=type=tmpfs,target=/mirror \
     --mount=type=cache,target=/var/cache/pip \
-    /opt/redpaxos/bin/pip wheel --quiet --no-deps --wheel-dir /wheel . \
+    export PIP_CONFIG_FILE=/mirror/pip.conf PIP_CERT=/mirror/authorities.pem \
+    && cp /etc/ssl/certs/ca-certificates.crt "$PIP_CERT" \
+    && if [ -s /run/secrets/pip.conf ]; then \
+        awk '/^-----BEGIN/ { found = 1 } { print >> (found ? ENVIRON["PIP_CERT"] : ENVIRON["PIP_CONFIG_FILE"]) }' /run/secrets/pip.conf; \
+    fi \
+    && /opt/redpaxos/bin/pip wheel --quiet --no-deps --wheel-dir /wheel . \
     && /opt/redpaxos/bin/pip install --quiet "$(echo /wheel/*.whl)[fast,server]" \
     && /opt/redpaxos/bin/pip uninstall --quiet --yes pip setuptools
 
@@ -27,7 +34,7 @@ LABEL org.opencontainers.image.title="redpaxos" \
 RUN groupadd --gid 10001 redpaxos \
     && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin redpaxos \
     && install --directory --owner 10001 --group 10001 --mode 0700 /var/lib/redpaxos
-# The base image comes without the standard library's bytecode, and who runs here could not write it.
+# The base image comes without the standard library's bytecode, and the user here could not write it.
 RUN python -m compileall -q "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=builder /opt/redpaxos /opt/redpaxos
 ENV PATH=/opt/redpaxos/bin:$PATH \
@@ -36,6 +43,6 @@ ENV PATH=/opt/redpaxos/bin:$PATH \
     REDPAXOS_DATA_DIR=/var/lib/redpaxos
 USER 10001:10001
 # No VOLUME: an anonymous volume would be thrown away with its container, and an acceptor may not forget. Mount one by name.
-# No HEALTHCHECK: what is healthy depends on the subcommand. For a node it is `redpaxos status --check`, as compose.yaml has it.
+# No HEALTHCHECK: what is healthy depends on the subcommand. For a node it is /ready, as compose.yaml has it.
 ENTRYPOINT ["redpaxos"]
 CMD ["--help"]

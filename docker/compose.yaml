@@ -1,4 +1,4 @@
-# Redis and three nodes on one host:
+# Three nodes and two Redis servers on one host. `make up` checks what this needs, and runs:
 #
 #   docker compose -f docker/compose.yaml up --wait
 #
@@ -6,8 +6,8 @@
 # value is chosen, so that `--wait` ends with a cluster that has decided something, or fails. A node's own health does not ask for
 # that: an idle cluster is a healthy one.
 #
-# `down` keeps the nodes' disks. `down --volumes` forgets all three together, which starts a new history. Never remove the
-# volume of one node alone: it would come back without its promises, and its peers refuse it.
+# `down` keeps the nodes' disks. `down --volumes` forgets all three together, which starts a new history. A node whose volume alone is
+# lost comes back without its promises. It waits, and is not healthy, until `make replace NODE=n3` lets it take its place again.
 name: redpaxos
 
 x-hardened: &hardened
@@ -23,7 +23,7 @@ x-hardened: &hardened
 x-environment: &environment
   REDPAXOS_CLUSTER: demo
   REDPAXOS_MEMBERS: n1,n2,n3
-  REDPAXOS_REDIS: redis://redis:6379
+  REDPAXOS_REDIS: redis://redis:6379 redis://redis2:6379
 
 # One image for every service that runs our command line: n1 builds it.
 x-redpaxos: &redpaxos
@@ -33,37 +33,45 @@ x-redpaxos: &redpaxos
 
 x-node: &node
   <<: *redpaxos
-  command: [node, run]
+  command: [node, run, --http, "0.0.0.0:9400"]
+  # Docker picks a free port of the host's loopback: `docker compose port n1 9400` prints it.
+  ports: ["127.0.0.1::9400"]
   tmpfs: [/tmp]
   depends_on:
     redis: {condition: service_healthy}
+    redis2: {condition: service_healthy}
   healthcheck:
-    test: [CMD, redpaxos, status, --check]
-    interval: 10s
+    # The image has no curl, and starting Python this often would take more time than the node itself.
+    test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/9400 && printf "GET /ready HTTP/1.0\r\n\r\n" >&3 && grep " 200 " <&3']
+    interval: 5s
     timeout: 5s
-    start_period: 30s
+    start_period: 60s
     retries: 3
 
+# Redis only carries the messages, and either server suffices. Without a password they are for this network alone, which is why no port
+# of them is published.
+x-redis: &redis
+  <<: *hardened
+  image: ${REDPAXOS_REDIS_IMAGE:-redis:7-bookworm}
+  command: [redis-server, --save, "", --appendonly, "no", --protected-mode, "no"]
+  user: "65534:65534"
+  tmpfs: [/data]
+  healthcheck:
+    test: [CMD, redis-cli, ping]
+    interval: 2s
+    timeout: 2s
+    retries: 15
+
 services:
-  # Redis only carries the messages: no disk, no snapshot, nothing to lose. Without a password it is for this network alone, which
-  # is why no port of it is published.
-  redis:
-    <<: *hardened
-    image: ${REDPAXOS_REDIS_IMAGE:-redis:7-bookworm}
-    command: [redis-server, --save, "", --appendonly, "no", --protected-mode, "no"]
-    user: "65534:65534"
-    tmpfs: [/data]
-    healthcheck:
-      test: [CMD, redis-cli, ping]
-      interval: 2s
-      timeout: 2s
-      retries: 15
+  redis: *redis
+  redis2: *redis
 
   n1:
     <<: *node
     build:
       context: ..
       dockerfile: docker/Dockerfile
+      secrets: [pip.conf]
     environment: {<<: *environment, REDPAXOS_NAME: n1}
     volumes: ["n1:/var/lib/redpaxos"]
 
@@ -98,10 +106,15 @@ services:
       test: [CMD, test, -e, /tmp/chosen]
       interval: 2s
       timeout: 2s
-      start_period: 30s
+      start_period: 60s
       retries: 15
 
 volumes:
   n1:
   n2:
   n3:
+
+secrets:
+  # For a private package mirror: see the Dockerfile.
+  pip.conf:
+    file: ${REDPAXOS_PIP_SECRET:-/dev/null}
