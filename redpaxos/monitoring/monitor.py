@@ -5,18 +5,19 @@ import math
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, RedpaxosError
-from redpaxos.monitoring.overview import overview_of
+from redpaxos.monitoring.overview import Observer
 from redpaxos.monitoring.troubles import Trouble, troubles_in
 from redpaxos.node import Node
 
 _log = logging.getLogger("redpaxos")
 
 _LOOK_SECONDS = 5.0
-_CLOCK_SECONDS = 60.0
+_CLOCK_SECONDS = 30.0
 _ANSWER_SECONDS = 3.0
 # However many browsers show the page, the cluster is asked at most this often.
 _OVERVIEW_SECONDS = 1.0
@@ -30,7 +31,7 @@ class Monitor:
         self.name = name
         # The present incarnation; None while the node joins, or opens its stores.
         self.node: Node | None = None
-        self._cluster = cluster
+        self._observer = Observer(cluster)
         self._connect = connect
         # Guards the client, which is made when it is first needed, and the overview.
         self._lock = threading.Lock()
@@ -52,7 +53,13 @@ class Monitor:
     def reports(self) -> list[dict[str, Any]]:
         """Return the reports of this node's actors, without Redis; none while it starts. Raises TimeoutError if an actor hangs."""
         node = self.node
-        return [] if node is None else node.reports(_ANSWER_SECONDS)
+        try:
+            return [] if node is None or _has_ended(node) else node.reports(_ANSWER_SECONDS)
+        except TimeoutError:
+            # Actors that end for a restart leave their last questions unanswered.
+            if node is not None and _has_ended(node):
+                return []
+            raise
 
     def troubles(self, reports: list[dict[str, Any]]) -> list[Trouble]:
         """Return the warnings about this node."""
@@ -63,7 +70,7 @@ class Monitor:
         node, reports = self.node, self.reports()
         merged = {key: value for report in reports for key, value in report.items()}
         if node is None or not reports:
-            return "it is starting"
+            return "it is starting, or waits to become a member"
         if not node.is_ready:
             return "it reaches no Redis"
         if not merged.get("admitted", True) and merged["membership"]["number"]:
@@ -79,7 +86,7 @@ class Monitor:
             raise NotDoneError("the cluster has not answered the last question yet")
         try:
             if time.monotonic() - self._overview_at > _OVERVIEW_SECONDS:
-                self._overview = overview_of(self._connected(), self._cluster) | {"served_by": self.name}
+                self._overview = self._observer.overview(self._connected()) | {"served_by": self.name}
                 self._overview_at = time.monotonic()
             return self._overview
         finally:
@@ -107,15 +114,20 @@ class Monitor:
         return self._client
 
     def _watch(self) -> None:
-        compared_at = time.monotonic()
+        compared_at = -math.inf
         while not self._stopped.wait(_LOOK_SECONDS):
             try:
-                self.log_troubles()
+                # If the node is busy or cut off, a later look tries again.
                 if time.monotonic() - compared_at > _CLOCK_SECONDS:
                     compared_at = time.monotonic()
-                    self.compare_clocks()
-            except (TimeoutError, RedpaxosError):
-                # The node is busy or cut off. The next look tries again.
-                continue
+                    with suppress(RedpaxosError):
+                        self.compare_clocks()
+                with suppress(TimeoutError, RedpaxosError):
+                    self.log_troubles()
             except Exception:
                 _log.exception("node %s could not look for early warnings, and tries again", self.name)
+
+
+def _has_ended(node: Node) -> bool:
+    """Return whether this incarnation has stopped, or stops in order to restart. Raises NodeFailedError if it has failed."""
+    return node.next_membership is not None or node.wait(0.0)

@@ -12,7 +12,7 @@ from rich.text import Text
 from redpaxos.cli.output import print_json, printable
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError
-from redpaxos.monitoring.overview import overview_of
+from redpaxos.monitoring.overview import Observer
 
 _PAUSE_SECONDS = 1.0
 _ROW_COUNT = 20
@@ -20,11 +20,11 @@ _ROW_COUNT = 20
 
 def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool) -> NoReturn:
     """Draw the overview on the whole screen until Ctrl-C. Without a terminal, print one after the other."""
-    console = Console()
+    console, observer = Console(), Observer(cluster)
     with console.screen() if console.is_terminal and not as_json else nullcontext() as screen:
         while True:
             try:
-                overview = overview_of(client, cluster, timeout)
+                overview = observer.overview(client, timeout)
             except NotDoneError as error:
                 overview = {"cluster": cluster, "well": False, "line": str(error), "facts": [], "warnings": [], "tables": []}
             if as_json:

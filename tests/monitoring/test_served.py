@@ -4,32 +4,18 @@ import json
 import re
 import subprocess
 import sys
-from contextlib import closing
-from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.cluster import MEMBERS, Cluster, eventually
+from tests.monitoring.nodes import ask, logged
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 ROOT = Path(__file__).parents[2]
 MANUAL = (ROOT / "docs/monitoring.md").read_text()
-
-
-def logged(cluster, node):
-    return [json.loads(line) for line in cluster.log(node).read_text().split("\n")[:-1] if line.startswith("{")]
-
-
-def ask(cluster, node, path, method="GET"):
-    found = re.search(r"serves http://([\d.:]+)/", cluster.log(node).read_text())
-    assert found
-    with closing(HTTPConnection(found[1], timeout=20)) as connection:
-        connection.request(method, path)
-        response = connection.getresponse()
-        return response.status, response.read().decode()
 
 
 def metrics(cluster, node):

@@ -14,7 +14,7 @@ from redpaxos.monitoring.troubles import troubles_in
 
 def monitor_of(report):
     monitor = Monitor("n1", "test", connect=None)
-    monitor.node = SimpleNamespace(reports=lambda timeout: [report], is_ready=True)
+    monitor.node = SimpleNamespace(reports=lambda timeout: [report], is_ready=True, next_membership=None, wait=lambda timeout: False)
     return monitor
 
 
@@ -56,6 +56,24 @@ def test_a_warning_is_logged_when_it_begins_and_when_it_ends(caplog):
 )
 def test_a_node_is_ready_unless_it_has_to_catch_up(report, is_ready):
     assert (monitor_of(report).why_not_ready() == "") == is_ready
+
+
+def test_an_unanswered_question_is_no_hang_if_the_node_restarts_meanwhile():
+    monitor = monitor_of({})
+
+    def hang(timeout):
+        raise TimeoutError
+
+    def restart(timeout):
+        monitor.node.next_membership = "other members"
+        raise TimeoutError
+
+    monitor.node.reports = hang
+    with pytest.raises(TimeoutError):
+        monitor.reports()
+    monitor.node.reports = restart
+    assert monitor.reports() == []
+    assert monitor.why_not_ready()
 
 
 def test_a_malformed_log_call_does_not_raise_in_its_caller(capsys):

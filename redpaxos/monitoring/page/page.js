@@ -1,64 +1,118 @@
 // Shows what /overview says. Names come from users, so they reach the page only as textContent.
-const PAUSE_MILLISECONDS = 1500;
-const ROW_COUNT = 50;
-const TONES = { leads: "good", waiting: "warn", restoring: "warn", "no leader": "warn", "no answer": "bad" };
-const byId = (id) => document.getElementById(id);
-const make = (tag, properties) => Object.assign(document.createElement(tag), properties);
-const sections = new Map();
+const PAUSE_MILLISECONDS = 1000;
+const ROW_COUNT = 25;
+const SAMPLE_COUNT = 60;
+const STATE_TONES = { leads: "good", follows: "plain", "no answer": "bad" };
+const SERVER_TONES = { carries: "good", standby: "plain", unreachable: "bad" };
+// The figures on a node's card, and the early warning that marks one.
+const FIGURES = ["slots", "behind", "waiting", "sync", "disk free", "memory"];
+const WARNINGS = { sync: "sync_slow", "disk free": "disk_low" };
+
+const find = (selector) => document.querySelector(selector);
+const numberText = (number, digits = 0) => number.toLocaleString("en", { maximumFractionDigits: digits });
+const samples = { rate: [], read: [] };
+let former = null;
 
 // Text that stays the same is not touched, so that it can be selected and copied.
 function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-function fill(parent, tag, items, show) {
-  while (parent.children.length > items.length) parent.lastChild.remove();
-  items.forEach((item, place) => show(parent.children[place] ?? parent.appendChild(make(tag)), item, place));
-}
-
-// Add a section, and return the function that shows a table in it.
-function addSection(title) {
-  const [note, table, more] = [make("p"), make("table"), make("p")];
-  const filter = make("input", { type: "search", placeholder: "Filter", ariaLabel: `Filter ${title}` });
-  const [head, body] = [table.createTHead().insertRow(), table.createTBody()];
-  byId("tables").appendChild(make("section")).append(make("h2", { textContent: title }), note, filter, table, more);
-  return function show(data) {
-    const wanted = filter.value.toLowerCase();
-    const rows = data.rows.filter((row) => row.some((cell) => cell.toLowerCase().includes(wanted)));
-    filter.oninput = () => show(data);
-    filter.hidden = data.rows.length <= 10 && !wanted;
-    table.hidden = rows.length === 0;
-    setText(note, data.note);
-    setText(more, rows.length > ROW_COUNT ? `${rows.length - ROW_COUNT} more: use the filter.` : wanted && !rows.length ? "Nothing matches." : "");
-    fill(head, "th", data.columns, setText);
-    fill(body, "tr", rows.slice(0, ROW_COUNT), (line, row) =>
-      fill(line, "td", row, (cell, text, place) => {
-        setText(cell, text);
-        cell.dataset.column = data.columns[place];
-        cell.className = data.columns[place] === "state" ? (TONES[text] ?? "") : text.length > 20 ? "long" : "";
-      }),
-    );
-  };
+// Give the parent one child for each item. A kind is a tag, or # and the id of a template.
+function fill(parent, kind, items, show) {
+  const make = () => (kind.startsWith("#") ? find(kind).content.firstElementChild.cloneNode(true) : document.createElement(kind));
+  while (parent.children.length > items.length) parent.lastElementChild.remove();
+  items.forEach((item, place) => show(parent.children[place] ?? parent.appendChild(make()), item, place));
 }
 
 function showVerdict(tone, headline, line) {
-  byId("verdict").className = tone;
-  setText(byId("headline"), headline);
-  setText(byId("line"), line);
-  document.title = `${headline} · ${byId("cluster").textContent} · redpaxos`;
+  find("#verdict").className = tone;
+  setText(find("#headline"), headline);
+  setText(find("#line"), line);
+  document.title = [headline, find("#cluster").textContent, "redpaxos"].filter(Boolean).join(" · ");
+}
+
+// Show a figure, above a curve of what it was since the page was opened.
+function showCurve(name, value, unit) {
+  setText(find(`#${name} b`), Number.isFinite(value) ? numberText(value, value < 10 ? 1 : 0) + unit : "–");
+  const values = (samples[name] = [...samples[name], value].filter(Number.isFinite).slice(-SAMPLE_COUNT));
+  if (values.length < 2) return;
+  const top = Math.max(...values) || 1;
+  const curve = `M${values.map((each, place) => `${(100 * place) / (values.length - 1)},${29 - (27 * each) / top}`).join(" ")}`;
+  find(`#${name} path:first-child`).setAttribute("d", `${curve} V30 H0 Z`);
+  find(`#${name} path:last-child`).setAttribute("d", curve);
+}
+
+function showFigures({ figures, leader, facts }) {
+  setText(find("#leader b"), leader || "none");
+  setText(find("#leader p"), facts[0] ?? "");
+  setText(find("#held b"), "locks" in figures ? numberText(figures.locks) : "–");
+  setText(find("#held p"), "locks" in figures ? `${numberText(figures.waiters)} waiting` : "");
+  // A node answers several requests with the same overview.
+  if (figures.time === former?.time) return;
+  showCurve("rate", former?.slots ? Math.max(0, figures.slots - former.slots) / (figures.time - former.time) : NaN, "");
+  showCurve("read", figures.read_seconds * 1000, " ms");
+  former = figures;
+}
+
+function showNodes(table, nodes) {
+  setText(find("#nodes > p"), table.note);
+  fill(find("#nodes > div"), "#node", table.rows, (card, row, place) => {
+    const cell = (column) => row[table.columns.indexOf(column)];
+    const [title, figures, servers] = card.children;
+    card.className = STATE_TONES[cell("state")] ?? "warn";
+    setText(title.firstChild, cell("node"));
+    setText(title.lastChild, cell("state"));
+    fill(figures, "#figure", FIGURES, (figure, column) => {
+      setText(figure.firstChild, column);
+      setText(figure.lastChild, cell(column) || "–");
+      figure.lastChild.className = nodes[place].warnings.includes(WARNINGS[column]) ? "warn" : "";
+    });
+    fill(servers, "li", nodes[place].servers, (line, server) => {
+      line.className = SERVER_TONES[server.state];
+      setText(line, `Redis ${server.address} · ${server.state}${server.problem && `: ${server.problem}`}`);
+    });
+  });
+}
+
+function showChanges(table) {
+  setText(find("#changes > p"), table.note);
+  fill(find("#changes ol"), "#change", table.rows, (line, [when, leader, why]) =>
+    [leader, when, why].forEach((text, place) => setText(line.children[place], text)),
+  );
+}
+
+function showLocks(table) {
+  const filter = find("#locks input");
+  const wanted = filter.value.toLowerCase();
+  const rows = table.rows.filter((row) => row.some((cell) => cell.toLowerCase().includes(wanted)));
+  const hiddenCount = rows.length - ROW_COUNT;
+  filter.oninput = () => showLocks(table);
+  filter.hidden = table.rows.length <= 10 && !wanted;
+  find("#locks table").hidden = rows.length === 0;
+  setText(find("#locks > p"), table.note);
+  setText(find("#more"), hiddenCount > 0 ? `${numberText(hiddenCount)} more: use the filter.` : wanted && !rows.length ? "Nothing matches." : "");
+  fill(find("#locks thead tr"), "th", table.columns, setText);
+  fill(find("#locks tbody"), "tr", rows.slice(0, ROW_COUNT), (line, row) =>
+    fill(line, "td", row, (cell, text, place) => {
+      setText(cell, text);
+      cell.dataset.column = table.columns[place];
+    }),
+  );
 }
 
 function show(overview) {
-  setText(byId("cluster"), overview.cluster);
+  const [nodes, changes, locks] = overview.tables;
+  setText(find("#cluster"), overview.cluster);
+  setText(find("#source"), `seen from ${overview.served_by} at ${new Date().toLocaleTimeString()} ·`);
   if (!overview.well) showVerdict("bad", "Nothing can be written", overview.line);
   else if (overview.warnings.length) showVerdict("warn", "Working, with warnings", overview.line);
   else showVerdict("good", "All is well", overview.line);
-  setText(byId("facts"), [...overview.facts, `seen from ${overview.served_by} at ${new Date().toLocaleTimeString()}`].join(" · "));
-  fill(byId("warnings"), "li", overview.warnings, setText);
-  for (const table of overview.tables) {
-    if (!sections.has(table.title)) sections.set(table.title, addSection(table.title));
-    sections.get(table.title)(table);
-  }
+  fill(find("#warnings"), "li", overview.warnings, setText);
+  showFigures(overview);
+  showNodes(nodes, overview.nodes);
+  showChanges(changes);
+  showLocks(locks);
 }
 
 async function refresh() {
@@ -67,10 +121,10 @@ async function refresh() {
     const response = await fetch("overview", { signal: AbortSignal.timeout(10000) });
     if (!response.ok) throw new Error(await response.text());
     show(await response.json());
-    byId("tables").className = "";
+    Object.assign(find("main"), { className: "", hidden: false });
   } catch (error) {
-    showVerdict("bad", "No news from this node", `${error.message.trim()}. The page of another node may know more.`);
-    byId("tables").className = "stale";
+    showVerdict("bad", "No news from this node", `${error.message.trim().replace(/[.?]$/, "")}. The page of another node may know more.`);
+    find("main").className = "stale";
   } finally {
     setTimeout(refresh, PAUSE_MILLISECONDS);
   }
