@@ -1,4 +1,11 @@
-"""Paxos for the Redis you already run: `connect` and the errors are what most users import.
+"""Paxos for the Redis you already run: locks, leaders, a key-value store and a log::
+
+    import redpaxos
+    from redpaxos.kv import Put
+
+    with redpaxos.connect("redis://localhost:6379", cluster="demo") as cluster:
+        with cluster.lock("invoices", wait=5) as lock:
+            cluster.kv.txn([lock.guard], [Put("invoice/42", b"paid")])  # carried out only while the lock is held
 
 For users
     client         proposes values, decides decrees, reads the log
@@ -17,6 +24,7 @@ Inside
     rpc/           sends a client's requests and receives the answers
     backup/        writes a backup, and restores it
     membership     adds or replaces a member
+    environment    finds the cluster that the environment names
     config         the configuration file
     redis_server   starts a Redis server for the demo and the tests
     monitoring/    a node's metrics, probes, page and early warnings
@@ -29,6 +37,7 @@ Parts that lie at the top of the repository
     transport/     carries their messages
 """
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from redpaxos.errors import (
@@ -37,6 +46,7 @@ from redpaxos.errors import (
     HistoryLostError,
     IdUsedError,
     LockLostError,
+    LockTimeoutError,
     NodeFailedError,
     NotDoneError,
     OutcomeUnknownError,
@@ -48,14 +58,22 @@ from redpaxos.errors import (
 
 if TYPE_CHECKING:
     from redpaxos.client import Client
+    from redpaxos.decisions import Decision
+    from redpaxos.kv import KeyValueStore
+    from redpaxos.locks import Lock
     from redpaxos.transport.open import Servers
 
 __all__ = [
     "AddressError",
+    "Client",
+    "Decision",
     "ForgottenError",
     "HistoryLostError",
     "IdUsedError",
+    "KeyValueStore",
+    "Lock",
     "LockLostError",
+    "LockTimeoutError",
     "NodeFailedError",
     "NotDoneError",
     "OutcomeUnknownError",
@@ -66,34 +84,54 @@ __all__ = [
     "connect",
 ]
 
+_LAZY = {"Client": "redpaxos.client", "Decision": "redpaxos.decisions", "KeyValueStore": "redpaxos.kv", "Lock": "redpaxos.locks"}
 
-def connect(url: "Servers", *, cluster: str, secret: bytes = b"") -> "Client":
+
+def connect(
+    url: "Servers | None" = None, *, cluster: str | None = None, secret: bytes | None = None, timeout: float | None = None
+) -> "Client":
     """Return a client of a cluster. Close it when done, or use it in a `with`.
 
     - `url` is the Redis that the cluster uses: redis://, rediss://, unix://, sentinel:// or sentinels://, or a client of redis-py, whose
       settings are copied. It may be unreachable at first. Of a list of these, any one that works suffices.
     - `cluster` is the cluster's name, and `secret` its secret, if it has one: the bytes of the file, whose last line end does not count.
+    - `timeout` is how many seconds a call waits for the cluster, unless the call has a `timeout` of its own. The default is 10.
 
-    A forked process cannot use the client, and has to connect itself. Raises AddressError if the URL or the name is invalid, RejectedError
-    if the secret is not bytes, and NotDoneError if an ACL of Redis refuses the client's channel.
+    If `url` or `cluster` is left out, all that is left out is found as the command line finds it: in REDPAXOS_REDIS, REDPAXOS_CLUSTER,
+    REDPAXOS_SECRET_FILE and REDPAXOS_TIMEOUT, and then in the file that REDPAXOS_CONFIG names::
+
+        with redpaxos.connect() as cluster:
+            cluster.kv.put("greeting", "hello")
+
+    A forked process cannot use the client, and has to connect itself. Raises AddressError if the URL, the name or the environment is
+    invalid, RejectedError if the secret or the timeout is, and NotDoneError if an ACL of Redis refuses the client's channel.
     """
-    from redpaxos.actors.channels import check_name
     from redpaxos.client import Client
-    from redpaxos.paxos.errors import ConfigurationError
+    from redpaxos.environment import Target
     from redpaxos.transport.base import TransportError, TransportUrlError
     from redpaxos.transport.open import open_transport
 
-    if not isinstance(secret, bytes):
-        raise RejectedError(f"the secret is bytes, found {type(secret).__name__}")
+    target = Target.find(url, cluster, secret, timeout)
     try:
-        check_name("cluster", cluster)
-        transport = open_transport(url)
-    except (ConfigurationError, TransportUrlError) as error:
+        transport = open_transport(target.servers)
+    except TransportUrlError as error:
         raise AddressError(str(error)) from error
     except TransportError as error:
         raise NotDoneError(str(error)) from error
     try:
-        return Client(transport, cluster, secret=secret)
+        return Client(transport, target.cluster, secret=target.secret, timeout=target.timeout)
     except TransportError as error:
         transport.close()
         raise NotDoneError(str(error)) from error
+
+
+if not TYPE_CHECKING:  # A type checker would take every misspelled name for a lazy one.
+
+    def __getattr__(name: str) -> type:
+        """Import a class when it is first used, so that `redpaxos --help` stays quick."""
+        if name not in _LAZY:
+            raise AttributeError(f"module 'redpaxos' has no attribute {name!r}")
+        return getattr(import_module(_LAZY[name]), name)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *_LAZY})

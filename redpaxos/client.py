@@ -12,13 +12,13 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Unpack
 from weakref import finalize
 
 from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, ForgottenError, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Condition, KeyValueStore
-from redpaxos.locks import Lock, guard_of
+from redpaxos.locks import Lock, LockOptions, guard_of
 from redpaxos.machine import MachineClient
 from redpaxos.paxos.client.request import ClientRequest
 from redpaxos.paxos.effects import EVERYONE
@@ -31,7 +31,7 @@ from redpaxos.rpc.arguments import checked, checked_id
 from redpaxos.rpc.arguments import to_json as to_json  # noqa: PLC0414 - programs import it from here.
 from redpaxos.rpc.connection import LOCATED, REPORTS, Connection
 from redpaxos.rpc.forgetting import forget_decrees, list_decrees, trim_log
-from redpaxos.rpc.futures import checked_seconds
+from redpaxos.rpc.futures import TIMEOUT_SECONDS, checked_seconds
 from redpaxos.rpc.leader_cache import LeaderCache
 from redpaxos.rpc.leadership import Leadership
 from redpaxos.rpc.log_entries import LoggedSlot
@@ -56,8 +56,10 @@ class Client:
     - If nothing refers to the client any more, nor to its `kv`, locks and machines, it is closed with a ResourceWarning.
     """
 
-    def __init__(self, transport: Transport, cluster: str, *, secret: bytes = b"", node: str = "") -> None:
-        self._connection = Connection(transport, cluster, secret)
+    def __init__(
+        self, transport: Transport, cluster: str, *, secret: bytes = b"", node: str = "", timeout: float = TIMEOUT_SECONDS
+    ) -> None:
+        self._connection = Connection(transport, cluster, secret, timeout)
         self._node = node  # The only node to ask; empty for any node.
         self._leader_cache = LeaderCache(node)
         self._connection.attach(self._leader_cache, LOCATED)
@@ -96,6 +98,8 @@ class Client:
         if interrupts_a_call():
             threading.Thread(target=self.close, name="redpaxos-close").start()
             return
+        for prepare in list(self._connection.before_close):
+            prepare()
         with self._lock:
             self._ended.set()
             sessions = list(self._sessions.values())
@@ -111,18 +115,19 @@ class Client:
                 self._kv = KeyValueStore(session, queries)
             return self._kv
 
-    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0) -> Lock:
-        """Return the lock of this name, not acquired yet. Every caller needs a Lock of its own.
+    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> Lock:
+        """Return the lock of this name, not acquired yet.
 
         - `holder` is what others see as the lock's holder, by default HOST:PID.
         - The lock is lost when the client is closed, or when the cluster has not heard from it for `ttl` seconds (at most 86,400).
         - Locks with the same `ttl` share a session and its thread until the client is closed, so use only a few different values.
+        - `wait`, `blocking`, `blocking_timeout`, `on_lost` and `reentrant` are described in LockOptions.
 
         Raises RejectedError if an argument is invalid.
         """
-        return Lock(KeyValueStore(self._session(ttl), self._query_client), name, holder)
+        return Lock(KeyValueStore(self._session(ttl), self._query_client), name, holder, **options)
 
-    def guard(self, name: str, token: int, *, timeout: float = 10.0) -> Condition:
+    def guard(self, name: str, token: int, *, timeout: float | None = None) -> Condition:
         """Return a condition for `kv.txn()` that is true while a lock is held with this token.
 
         Use it if another process holds the lock, as `redpaxos lock run` does for its command; the holder itself has `lock.guard`. Raises
@@ -156,7 +161,7 @@ class Client:
 
     # ---- proposing, deciding and reading the log ---------------------------------------------------------------------------------
 
-    def propose(self, value: Any, *, id: str | None = None, timeout: float = 10.0) -> Decision:
+    def propose(self, value: Any, *, id: str | None = None, timeout: float | None = None) -> Decision:
         """Append a JSON value to the log, and return its entry. With an `id`, it is appended only once, however often it is proposed.
 
         Raises
@@ -171,7 +176,7 @@ class Client:
             raise IdUsedError(f"id {request_id!r} was used before, for another value: the log has that, and nothing was appended", decision)
         return decision
 
-    def decide(self, name: str, value: Any, *, id: str | None = None, timeout: float = 10.0) -> Decision:
+    def decide(self, name: str, value: Any, *, id: str | None = None, timeout: float | None = None) -> Decision:
         """Propose a JSON value for a decree, and return the value that was chosen.
 
         A decree is a name that gets one value, once and for all. So every caller gets the same value, and `mine` says whether it is this
@@ -181,12 +186,13 @@ class Client:
         command = Command(request_id, to_json(value))
         return self.carry_out(checked(check_decree, name), request_id, command, timeout)
 
-    def decision(self, name: str, *, timeout: float = 10.0) -> Decision:
+    def decision(self, name: str, *, timeout: float | None = None) -> Decision:
         """Ask a quorum for the value of a decree, and return it.
 
         Raises UndecidedError if the decree has no value yet, RejectedError if the name is invalid, and NotDoneError if there is no answer
         within `timeout` seconds.
         """
+        timeout = self._connection.seconds(timeout)
         request_id = secrets.token_hex(16)
         try:
             return self.carry_out(checked(check_decree, name), request_id, None, timeout)
@@ -197,7 +203,7 @@ class Client:
                 f"no answer about decree {name!r} within {timeout} s: {self._connection.why_silent('is a quorum running')}"
             ) from error
 
-    def log(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = 10.0) -> Iterator[Decision]:
+    def log(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float | None = None) -> Iterator[Decision]:
         """Yield the log from a revision on, in order, with nothing missing and nothing twice.
 
         - With `follow`, it waits for further entries, for ever.
@@ -210,22 +216,22 @@ class Client:
         for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout):
             yield to_decision(entry, mine=False)
 
-    def entries(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = 10.0) -> Iterator[Entry]:
+    def entries(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float | None = None) -> Iterator[Entry]:
         """Yield the log as log() does, but each value as the JSON text that was proposed."""
         # A generator of its own keeps a reference to the client, which would otherwise be closed during the reading.
-        yield from self._log_reader.entries(from_revision, follow=follow, node=node, timeout=timeout)
+        yield from self._log_reader.entries(from_revision, follow=follow, node=node, timeout=self._connection.seconds(timeout))
 
-    def slots(self, from_slot: int = 0, *, follow: bool = False, node: str = "", timeout: float = 10.0) -> Iterator[LoggedSlot]:
+    def slots(self, from_slot: int = 0, *, follow: bool = False, node: str = "", timeout: float | None = None) -> Iterator[LoggedSlot]:
         """Yield every slot that is still kept, from a slot on: the log, and recent operations on the key-value store and other machines.
 
         With `node` it reads from this node, otherwise from any. With `follow` it waits for further slots, for ever. Raises RejectedError if
         the slot is below 0, and NotDoneError if no node answers for `timeout` seconds.
         """
-        yield from self._log_reader.slots(from_slot, follow=follow, node=node, timeout=timeout)
+        yield from self._log_reader.slots(from_slot, follow=follow, node=node, timeout=self._connection.seconds(timeout))
 
-    def end_slot(self, *, node: str = "", timeout: float = 10.0) -> int:
+    def end_slot(self, *, node: str = "", timeout: float | None = None) -> int:
         """Return the first slot that `node`, or any node, has not executed yet. Raises NotDoneError as slots() does."""
-        return self._log_reader.end_slot(node=node, timeout=timeout)
+        return self._log_reader.end_slot(node=node, timeout=self._connection.seconds(timeout))
 
     def learned(self, name: str, *, timeout: float = 0.0) -> Decision | None:
         """Return the value of a decree as one learner knows it, or None if it learns none within `timeout` seconds.
@@ -235,16 +241,17 @@ class Client:
         entry = self._log_reader.learned(checked(check_decree, name), timeout)
         return to_decision(entry, mine=False) if entry is not None else None
 
-    def end_revision(self, *, node: str = "", timeout: float = 10.0) -> int:
+    def end_revision(self, *, node: str = "", timeout: float | None = None) -> int:
         """Return the revision of the next entry to come, as `node`, or any node, knows it. Raises NotDoneError as log() does."""
-        return self._log_reader.end_revision(node=node, timeout=timeout)
+        return self._log_reader.end_revision(node=node, timeout=self._connection.seconds(timeout))
 
-    def transfer_lead(self, node: str, *, timeout: float = 10.0) -> None:
+    def transfer_lead(self, node: str, *, timeout: float | None = None) -> None:
         """Make a node the leader of the log, and return once it leads.
 
         Raises RejectedError if it can never lead, NotDoneError if it does not and the present leader goes on, and OutcomeUnknownError if it
         may lead yet.
         """
+        timeout = self._connection.seconds(timeout)
         Leadership(self._connection, self._attempts).transfer(node, timeout)
 
     def status(self, *, timeout: float = 1.0) -> list[dict[str, Any]]:
@@ -276,35 +283,37 @@ class Client:
 
     # ---- letting go --------------------------------------------------------------------------------------------------------------
 
-    def first_revision(self, *, node: str = "", timeout: float = 10.0) -> int:
+    def first_revision(self, *, node: str = "", timeout: float | None = None) -> int:
         """Return the revision at which the log begins: 1 unless it is trimmed. Raises NotDoneError as log() does."""
-        return self._log_reader.first_revision(node=node, timeout=timeout)
+        return self._log_reader.first_revision(node=node, timeout=self._connection.seconds(timeout))
 
-    def trim(self, before: int, *, timeout: float = 10.0) -> int:
+    def trim(self, before: int, *, timeout: float | None = None) -> int:
         """Forget the values of the entries below a revision, on every node and for good. Return where the log begins.
 
         Their ids stay used for as long as the setting `kept_id_days` says. Raises RejectedError if the log has not come so far.
         """
-        first = self._log_reader.trimmed_end = trim_log(self._connection, before, timeout)
+        first = self._log_reader.trimmed_end = trim_log(self._connection, before, self._connection.seconds(timeout))
         return first
 
-    def begin_log_at(self, revision: int, *, timeout: float = 10.0) -> None:
+    def begin_log_at(self, revision: int, *, timeout: float | None = None) -> None:
         """Let a log that has no entry yet begin at this revision, as a restore does. Raises RejectedError if it has one."""
-        self._log_reader.trimmed_end = trim_log(self._connection, revision, timeout, is_beginning=True)
+        self._log_reader.trimmed_end = trim_log(self._connection, revision, self._connection.seconds(timeout), is_beginning=True)
 
-    def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float = 10.0) -> Iterator[str]:
+    def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float | None = None) -> Iterator[str]:
         """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order. A quorum answers for each page."""
+        timeout = self._connection.seconds(timeout)
         if prefix != "":
             checked(check_decree, prefix)
         listed = list_decrees(self._connection, prefix, partial(self.decision, timeout=timeout), timeout)
         yield from (name for name, is_forgotten in listed if is_forgotten == forgotten)
 
-    def forget(self, name: str, *, prefix: bool = False, timeout: float = 10.0) -> int:
+    def forget(self, name: str, *, prefix: bool = False, timeout: float | None = None) -> int:
         """Forget the value of a decree for good or, with `prefix`, of all whose names begin so. Return how many still had their value.
 
         Their names are never decided again, and raise ForgottenError. This raises UndecidedError if the decree has no value, NotDoneError
         unless every member is up, and OutcomeUnknownError if some nodes may still have a value: then call it again.
         """
+        timeout = self._connection.seconds(timeout)
         found = {name: True}
         checked(check_decree, name)
         if prefix:
@@ -318,9 +327,10 @@ class Client:
 
     # ---- requests ----------------------------------------------------------------------------------------------------------------
 
-    def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
+    def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float | None) -> Decision:
         """Have a command chosen in a group. Without a command, return what was chosen. Callers check the arguments."""
-        deadline = time.monotonic() + checked_seconds("timeout", timeout)
+        timeout = self._connection.seconds(timeout)
+        deadline = time.monotonic() + timeout
         request = ClientRequest(group, request_id, command, self._attempts, only_node=self._node)
         first = self._leader_cache.first(group)
         try:

@@ -10,6 +10,7 @@
      |   +- AddressError      the URL, or the name of a cluster or node, is invalid
      |   +- NotAwaitedError   redpaxos.asyncio.connect() was used as a client, without an `await`
      +- NotDoneError          not done: no quorum, no answer, or no connection to Redis; try again later
+     |   +- LockTimeoutError  a `with` did not get its lock in time
      +- OutcomeUnknownError   perhaps done, now or later; ask again with the same id to find out
      +- LockLostError         the lock was lost while it was needed, and others may have held it since
      +- NodeFailedError       the node stopped because it could not go on safely
@@ -87,6 +88,10 @@ class NotDoneError(RedpaxosError):
     This says nothing about earlier requests with the same id. If one of this client had an unknown outcome, OutcomeUnknownError is raised
     instead. After a restart the client no longer knows of it.
     """
+
+
+class LockTimeoutError(NotDoneError, TimeoutError):
+    """A `with` did not get its lock, because other callers held it for as long as it would wait."""
 
 
 class OutcomeUnknownError(RedpaxosError):

@@ -10,11 +10,13 @@
 - A write is executed only once, whatever is lost or repeated on the way. It raises RejectedError if it is invalid, NotDoneError if it
   was not done, and OutcomeUnknownError if it may have been, the last two within `timeout` seconds. A failed comparison is no error.
 - A read raises RejectedError if it is invalid, and NotDoneError if there is no answer within `timeout` seconds.
+- Without a `timeout`, a call has the time limit of its client.
 """
 
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
+from datetime import timedelta
 from functools import partial
 
 from msgspec import Struct
@@ -81,7 +83,6 @@ __all__ = [
 
 _WATCH_SECONDS = 2.0
 _LAST_QUERY_SECONDS = 3.0
-_FIRST_QUERY_SECONDS = 10.0
 _REFUSAL_COUNT = 20
 
 
@@ -94,7 +95,12 @@ class Swap(Struct, frozen=True):
 
 
 class KeyValueStore:
-    """The key-value store of one cluster; `client.kv` returns it."""
+    """The key-value store of one cluster; `client.kv` returns it.
+
+    >>> written = cluster.kv.put("colour", "blue", ttl=60)
+    >>> cluster.kv.get("colour").value
+    b'blue'
+    """
 
     def __init__(self, session: Session, questions: QueryClient) -> None:
         self._session = session
@@ -109,8 +115,8 @@ class KeyValueStore:
         *,
         previous: bool = False,
         ephemeral: bool = False,
-        ttl: float | None = None,
-        timeout: float = 10.0,
+        ttl: float | timedelta | None = None,
+        timeout: float | None = None,
     ) -> Written:
         """Write a value, and return the revision of the write. With `previous`, the result also has what the key had before.
 
@@ -120,11 +126,11 @@ class KeyValueStore:
         command = Put(checked_key(key), checked_value(value), previous, ephemeral)
         return expect(self._call(command if ttl is None else with_ttl(command, ttl), timeout), Written)
 
-    def delete(self, key: str, *, previous: bool = False, timeout: float = 10.0) -> Deleted:
+    def delete(self, key: str, *, previous: bool = False, timeout: float | None = None) -> Deleted:
         """Remove a key. `count` of the result is 0 if it did not exist. With `previous`, the result also has what the key had."""
         return expect(self._call(Delete(checked_key(key), previous=previous), timeout), Deleted)
 
-    def delete_prefix(self, prefix: str, *, timeout: float = 10.0) -> Deleted:
+    def delete_prefix(self, prefix: str, *, timeout: float | None = None) -> Deleted:
         """Remove every key that begins with `prefix`, all at one revision. `count` of the result is their number."""
         return expect(self._call(Delete(checked_key(prefix), prefix=True), timeout), Deleted)
 
@@ -135,8 +141,8 @@ class KeyValueStore:
         *,
         revision: int,
         ephemeral: bool = False,
-        ttl: float | None = None,
-        timeout: float = 10.0,
+        ttl: float | timedelta | None = None,
+        timeout: float | None = None,
     ) -> Swap:
         """Write a value if the key was last written at `revision`; 0 means that the key does not exist.
 
@@ -154,7 +160,12 @@ class KeyValueStore:
                 return Swap(True, expect(result, Deleted).revision, None)
 
     def txn(
-        self, conditions: Sequence[Condition], then: Sequence[Operation], otherwise: Sequence[Operation] = (), *, timeout: float = 10.0
+        self,
+        conditions: Sequence[Condition],
+        then: Sequence[Operation],
+        otherwise: Sequence[Operation] = (),
+        *,
+        timeout: float | None = None,
     ) -> Branch:
         """Carry out `then` if all conditions are true, and `otherwise` if not, in one step.
 
@@ -169,13 +180,13 @@ class KeyValueStore:
                 raise RejectedError(f"a key's {condition.subject.name.lower()} cannot be compared with {condition.operand!r}")
         return expect(self._call(Transaction(tuple(conditions), tuple(then), tuple(otherwise)), timeout), Branch)
 
-    def submit(self, command: KeyValueCommand, *, timeout: float = 10.0) -> "Future[KeyValueResult]":
+    def submit(self, command: KeyValueCommand, *, timeout: float | None = None) -> "Future[KeyValueResult]":
         """Start a command, and return a future with its result (Written, Deleted, Refused, Found or Branch) or its error.
 
         One thread may have thousands of commands under way, which may be executed in any order. If too many wait, this waits for room, and
         raises NotDoneError if there is none within `timeout` seconds.
         """
-        seconds = checked_seconds("timeout", timeout)
+        seconds = self._session.seconds(timeout)
         return self._session.submit(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
 
     def hand_in(self, command: KeyValueCommand, reply: InterruptibleFuture[KeyValueResult], *, timeout: float) -> None:
@@ -204,6 +215,15 @@ class KeyValueStore:
         return self._session.submit("", b"", lambda _: None, timeout=FOREVER_SECONDS, room_timeout=timeout)
 
     @property
+    def session(self) -> Session:
+        """Return the session with which the ephemeral keys end."""
+        return self._session
+
+    def seconds(self, timeout: float | None) -> float:
+        """Return a call's time limit: its own `timeout`, or else the client's. Raises RejectedError if it is no number of seconds."""
+        return self._session.seconds(timeout)
+
+    @property
     def is_closed(self) -> bool:
         """Return whether the client is closed, which also ends its ephemeral keys."""
         return self._session.is_closed
@@ -214,7 +234,7 @@ class KeyValueStore:
 
     # ---- reading -----------------------------------------------------------------------------------------------------------------
 
-    def get(self, key: str, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = 10.0) -> Item | None:
+    def get(self, key: str, *, consistency: Consistency = "linearizable", node: str = "", timeout: float | None = None) -> Item | None:
         """Return a key's value and revisions, or None if the key does not exist.
 
         By default the result reflects every write that was done before the call, whether the leader answers or `node`; see Consistency.
@@ -232,7 +252,7 @@ class KeyValueStore:
         descending: bool = False,
         consistency: Consistency = "linearizable",
         node: str = "",
-        timeout: float = 10.0,
+        timeout: float | None = None,
     ) -> Found:
         """Return a page of the keys that begin with `prefix`, in code point order, as of one moment.
 
@@ -249,7 +269,7 @@ class KeyValueStore:
         return expect(self._ask(question, consistency, node, timeout), Found)
 
     def items(
-        self, prefix: str = "", *, consistency: Consistency = "linearizable", node: str = "", timeout: float = 10.0
+        self, prefix: str = "", *, consistency: Consistency = "linearizable", node: str = "", timeout: float | None = None
     ) -> Iterator[Item]:
         """Yield every key that begins with `prefix`, in code point order. They are read in pages, each as of its own moment."""
         after: str | None = None
@@ -271,7 +291,7 @@ class KeyValueStore:
         the time is over, up to three seconds later.
         """
         key = checked_key(prefix)
-        begin_seconds = _FIRST_QUERY_SECONDS if timeout is None else max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
+        begin_seconds = None if timeout is None else max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
         revision = self.ls(key, limit=0, timeout=begin_seconds).revision + 1 if from_revision is None else from_revision
         return self._watch(key, max(1, revision), node, timeout)
 
@@ -302,8 +322,8 @@ class KeyValueStore:
 
     # ---- sending commands and queries --------------------------------------------------------------------------------------------
 
-    def _call(self, command: KeyValueCommand, timeout: float) -> KeyValueResult:
-        seconds = checked_seconds("timeout", timeout)
+    def _call(self, command: KeyValueCommand, timeout: float | None) -> KeyValueResult:
+        seconds = self._session.seconds(timeout)
         return self._session.call(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
 
     def _decoder(self, command: KeyValueCommand, timeout: float) -> Callable[[bytes], KeyValueResult]:
@@ -353,5 +373,6 @@ class KeyValueStore:
         if self._session.ephemerals.get(key, 0) <= revision:
             self._session.ephemerals.pop(key, None)
 
-    def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float) -> KeyValueResult:
+    def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float | None) -> KeyValueResult:
+        timeout = self._session.seconds(timeout)
         return decode_answer(self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout))

@@ -185,8 +185,8 @@ class _RecordedClient(Client):
     def kv(self) -> KeyValueStore:
         return _RecordedStore(self._chronicle, self.name, *self._machines())
 
-    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0) -> Lock:
-        return _RecordedLock(self._chronicle, self.name, KeyValueStore(self._session(ttl), self._query_client), name, holder)
+    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Any) -> Lock:
+        return _RecordedLock(self._chronicle, self.name, KeyValueStore(self._session(ttl), self._query_client), name, holder, **options)
 
     def propose(self, value: Any, *, id: str | None = None, timeout: float = 10.0) -> Decision:
         chosen = secrets.token_hex(16) if id is None else id
@@ -244,17 +244,17 @@ class _RecordedClient(Client):
 class _RecordedLock(Lock):
     """Writes down who had the lock, each time under a name of its own."""
 
-    def __init__(self, chronicle: Chronicle, client: str, store: KeyValueStore, name: str, holder: str) -> None:
-        super().__init__(store, name, holder)
+    def __init__(self, chronicle: Chronicle, client: str, store: KeyValueStore, name: str, holder: str, **options: Any) -> None:
+        super().__init__(store, name, holder, **options)
         self._chronicle = chronicle
         self._client = client
         self._owner = ""
 
-    def acquire(self, wait: float = 1e9, *, timeout: float = 10.0) -> bool:
+    def acquire(self, *wait: Any, **options: Any) -> bool:
         owner = secrets.token_hex(8)
         number = self._chronicle.begin(self._client, f"{LOCK}/{self.name}", ("acquire", owner))
         with self._chronicle.asking(number):
-            has_it = super().acquire(wait, timeout=timeout)
+            has_it = super().acquire(*wait, **options)
         if has_it:
             self._chronicle.done(number, self.token)
             self._owner = owner

@@ -31,6 +31,8 @@ class PendingOperation(Struct, gc=False):
     open_count: int = 0
     # The round of the resend timer in which it was last sent.
     resend_round: int = 0
+    # By the caller's clock. The operation was not sent in the present session before this time.
+    numbered_at: float = 0.0
 
 
 class OperationOutcome(Struct, frozen=True, gc=False):

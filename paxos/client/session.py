@@ -9,6 +9,7 @@ may be executed in any order. Ongaro, "Consensus: Bridging Theory and Practice",
 
 from collections import deque
 from collections.abc import Hashable, Iterator
+from math import inf
 from operator import attrgetter
 from typing import assert_never
 
@@ -38,6 +39,10 @@ class ClientSession:
         self.ephemerals: dict[Hashable, int] = {}
         self.leader: ProposerId | None = None
         self.waiting_bytes = 0
+        # The caller's clock, which the caller sets. It may lag behind, but is never ahead.
+        self.now = 0.0
+        # The cluster has heard of the present session at this time or later.
+        self._heard_at = -inf
         self._client = client
         self._numbers = numbers
         self._settings = settings
@@ -82,6 +87,11 @@ class ClientSession:
     def is_idle(self) -> bool:
         """Whether no operation is waiting or under way."""
         return not self._pending
+
+    def heard_at(self, session: int) -> float:
+        """Return the time from which this session lasts its whole expiry; minus infinity if it has ended. Needs no lock."""
+        heard_at = self._heard_at
+        return heard_at if session == self._session else -inf
 
     # ---- calls -------------------------------------------------------------------------------------------------------------------
 
@@ -163,7 +173,7 @@ class ClientSession:
                 break
             self._waiting.popleft()
             self.waiting_bytes -= len(pending.body)
-            pending.number = self._next_number
+            pending.number, pending.numbered_at = self._next_number, self.now
             self._next_number += 1
             self._unanswered[pending.number] = pending
             self._unanswered_bytes += len(pending.body)
@@ -277,6 +287,8 @@ class ClientSession:
                 continue
             self._progressed, self._refusal_count = True, 0
             self._last_answered = max(self._last_answered, number)
+            if pending.numbered_at > self._heard_at and OUTCOMES[result.kind] is OutcomeKind.DONE:
+                self._heard_at = pending.numbered_at
             # A leader whose settings allow more may have accepted an earlier attempt. Then the operation is sent until its time is over.
             if result.kind is not ResultKind.REJECTED or pending.open_count == 1:
                 self._end_operation(pending, OUTCOMES[result.kind], body)

@@ -8,6 +8,7 @@
 No call takes a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting at once: it leaves the queue for a lock, and
 any other request of it may be done, now or later.
 
+    lock    a lock for tasks
     bridge  awaits the calls of the client for threads
 """
 
@@ -15,13 +16,13 @@ import asyncio
 import threading
 from collections.abc import AsyncGenerator, Callable, Generator
 from functools import partial
-from typing import Any, NoReturn, Self
+from typing import Any, NoReturn, Self, Unpack
 
 import redpaxos
 from redpaxos import client, kv, locks, machine
-from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
+from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper
+from redpaxos.asyncio.lock import Lock
 from redpaxos.errors import NotAwaitedError, RejectedError
-from redpaxos.paxos.machines.kv.messages import Condition
 from redpaxos.transport.open import Servers
 
 __all__ = ["Client", "KeyValueStore", "Lock", "MachineClient", "connect"]
@@ -49,37 +50,6 @@ class KeyValueStore(AsyncWrapper[kv.KeyValueStore]):
         kv.KeyValueStore.watch().
         """
         return self._watch(prefix, from_revision, node=node, timeout=timeout)
-
-
-class Lock(AsyncWrapper[locks.Lock]):
-    """A lock as one task uses it (redpaxos/locks/lock.py)."""
-
-    acquire = AsyncMethod(locks.Lock.acquire)
-    holds = AsyncMethod(locks.Lock.holds)
-    release = AsyncMethod(locks.Lock.release)
-    claims = AsyncMethod(locks.Lock.claims)
-
-    @property
-    def name(self) -> str:
-        """Return the name of the lock."""
-        return self._wrapped.name
-
-    @property
-    def token(self) -> int:
-        """Return the fencing token, which is higher than that of every earlier holder; 0 while the lock is not held."""
-        return self._wrapped.token
-
-    @property
-    def guard(self) -> Condition:
-        """Return a condition for `kv.txn()` that is true only while the lock is held. Raises RejectedError before it is acquired."""
-        return self._wrapped.guard
-
-    async def __aenter__(self) -> Self:
-        await self.acquire()
-        return self
-
-    async def __aexit__(self, *error: Any) -> None:
-        await run_in_greenlet(partial(self._wrapped.__exit__, *error))
 
 
 class MachineClient(AsyncWrapper[machine.MachineClient]):
@@ -119,9 +89,9 @@ class Client(AsyncWrapper[client.Client]):
         """Return the replicated key-value store, for which all tasks share one session."""
         return KeyValueStore(self._wrapped.kv)
 
-    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0) -> Lock:
-        """Return the lock of this name, not acquired yet. Every task needs a Lock of its own. See client.Client.lock()."""
-        return Lock(self._wrapped.lock(name, holder=holder, ttl=ttl))
+    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[locks.LockOptions]) -> Lock:
+        """Return the lock of this name, not acquired yet. See client.Client.lock()."""
+        return Lock(self._wrapped.lock(name, holder=holder, ttl=ttl, **options))
 
     def machine(self, name: str) -> MachineClient:
         """Return a client of the state machine that the nodes run under this name."""
@@ -185,6 +155,8 @@ class _Connecting:
         await client.close()
 
 
-def connect(url: Servers, *, cluster: str, secret: bytes = b"") -> _Connecting:
+def connect(
+    url: "Servers | None" = None, *, cluster: str | None = None, secret: bytes | None = None, timeout: float | None = None
+) -> _Connecting:
     """Connect to a cluster, with the arguments of redpaxos.connect(): `await connect(…)` or `async with connect(…) as cluster`."""
-    return _Connecting(partial(redpaxos.connect, url, cluster=cluster, secret=secret))
+    return _Connecting(partial(redpaxos.connect, url, cluster=cluster, secret=secret, timeout=timeout))

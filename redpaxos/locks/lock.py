@@ -1,300 +1,329 @@
 """Give a lock to one caller at a time, in the order of asking. Each holder gets a higher fencing token.
 
-    with client.lock("invoices") as lock:
-        client.kv.txn([lock.guard], [Put("invoice/42", b"paid")])  # carried out only while the lock is held
-
-A lock is a queue of ephemeral keys in the key-value store, `lock/NAME/#` and the revision at which each was written. The first key is the
-holder's claim, and its revision the token. Every other caller watches only the claim before its own. A claim is removed when its caller
-releases the lock, or when the cluster has not heard from the caller's session for too long. A paused holder may then still believe that
-it has the lock, which no lock can prevent. So whatever it writes to should compare tokens, as `guard` does. Hunt and others, "ZooKeeper"
-(2010), section 2.4; Burrows, "The Chubby lock service" (2006), section 2.4.
+A paused holder may believe that it still has the lock, which no lock can prevent. So whatever it writes to should compare tokens, as
+`guard` does. Burrows, "The Chubby lock service" (2006), section 2.4.
 """
 
-import os
 import reprlib
-import socket
 import threading
 import time
-from collections.abc import Iterator
-from concurrent.futures import Future
+from collections.abc import Callable, Hashable
 from contextlib import suppress
+from functools import partial
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Self, TypedDict
+from weakref import WeakSet
 
-from msgspec import Struct
+from msgspec import UNSET, UnsetType
 
-from redpaxos.errors import HistoryLostError, LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
-from redpaxos.kv import (
-    Append,
-    Branch,
-    CompareAndSet,
-    Condition,
-    Delete,
-    Deleted,
-    Found,
-    Item,
-    KeyValueStore,
-    Range,
-    Subject,
-    Transaction,
-    Written,
-    appended_key,
-)
-from redpaxos.paxos.machines.kv.messages import KeyValueResult
-from redpaxos.rpc.futures import FOREVER_SECONDS, InterruptibleFuture, checked_seconds, result_of
+from redpaxos.errors import LockLostError, LockTimeoutError, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.kv import CompareAndSet, Condition, Deleted, Item, KeyValueStore, Subject
+from redpaxos.locks.claims import ClaimQueue, remove_claim
+from redpaxos.locks.holding import Event, Holding, log
+from redpaxos.rpc.futures import FOREVER_SECONDS, checked_seconds
+from redpaxos.rpc.session import Session
 
-T = TypeVar("T")
+_FRESH_PART = 1 / 2
+"""A new holder renews its session first, if the cluster has confirmed nothing for this part of the ttl."""
 
-LOCKS = "lock/"
-"""Begins the keys of all locks."""
-_MARK = "/#"
-"""Separates a lock's name from the revision of a claim."""
-_NAME_LENGTH = 1000
-"""With a longer name, the key of a claim would have too many characters."""
-_CHECK_SECONDS = 10.0
-"""How often a waiting caller checks that it still has its place in the queue."""
+_reentrant_holdings: dict[Hashable, Holding] = {}
+"""Those of all reentrant locks, so that a caller may enter through another object than the first time."""
+_advised: WeakSet[Session] = WeakSet()
+"""The sessions for which the log has said what `timeout` means."""
 
 
-class Claim(Struct, frozen=True):
-    """The claim of a lock's holder, or of a caller that waits for the lock."""
+class LockOptions(TypedDict, total=False):
+    """The further arguments of `client.lock`.
 
-    holder: str  # The name that the caller gave as `holder`.
-    token: int  # The caller's fencing token, once it holds the lock.
+    - `wait`: how many seconds `with` and `acquire()` wait for other callers; by default without a limit.
+    - `blocking_timeout`: the same, as redis-py calls it. `blocking=False` is `wait=0`.
+    - `on_lost`: called without arguments when `lost` is set, on a thread of its own. In asyncio the event loop calls it.
+    - `reentrant`: the thread or task that holds the lock may acquire it again, also through another reentrant object of this client.
 
-
-class Lock:
-    """A lock as one caller uses it; `client.lock` makes one. Every caller needs its own, for one thread at a time.
-
-    Once acquired, the lock is held until it is released or the client is closed, even if nothing refers to this object any more. It is lost
-    earlier if the cluster has not heard from the client for the lock's `ttl`. Only `holds()` tells that.
+    >>> lock = cluster.lock("report", wait=5, on_lost=lambda: print("stop!"), reentrant=True)
     """
 
-    def __init__(self, store: KeyValueStore, name: str, holder: str = "") -> None:
+    wait: float | None
+    blocking: bool
+    blocking_timeout: float | None
+    on_lost: Callable[[], object] | None
+    reentrant: bool
+
+
+class Threads:
+    """Tell the callers of a lock apart by their threads."""
+
+    def current(self) -> Hashable:
+        """Return the caller."""
+        return threading.current_thread()
+
+    def bind(self, on_lost: Callable[[], object]) -> Callable[[], object]:
+        """Return a function by which any thread calls `on_lost` for the caller."""
+        return on_lost
+
+
+class Lock(ClaimQueue):
+    """A lock, which `client.lock` makes. Threads may share it, as they share one of `threading`.
+
+    >>> from redpaxos.kv import Put
+    >>> with cluster.lock("invoices", wait=5) as lock:
+    ...     cluster.kv.txn([lock.guard], [Put("invoice/42", b"paid")]).succeeded
+    True
+
+    Once acquired, the lock is held until it is released or the client is closed, even if nothing refers to this object any more. It is lost
+    earlier if the cluster has not heard from the client for the lock's `ttl`; `lost` tells that in time.
+    """
+
+    callers = Threads()
+
+    def __init__(
+        self,
+        store: KeyValueStore,
+        name: str,
+        holder: str = "",
+        *,
+        wait: float | None = None,
+        blocking: bool = True,
+        blocking_timeout: float | None = None,
+        on_lost: Callable[[], object] | None = None,
+        reentrant: bool = False,
+    ) -> None:
         """Prepare to use the lock `name`. The session of `store` has to expire after the lock's `ttl`."""
-        self._prefix = _prefix_of(name)
-        if _MARK in name:
-            raise RejectedError(f"the name of a lock cannot contain {_MARK}, found {name!r}")
-        if not isinstance(holder, str):
-            raise RejectedError(f"holder is text, found {reprlib.repr(holder)}")
-        self.name = name
-        self._store = store
-        self._holder = (holder or f"{socket.gethostname()}:{os.getpid()}").encode(errors="replace")
-        self.token = 0  # 0 while the lock is not held; otherwise higher than the token of every earlier holder.
+        super().__init__(store, name, holder)
+        if on_lost is not None and not callable(on_lost):
+            raise RejectedError(f"on_lost is a function without arguments, found {reprlib.repr(on_lost)}")
+        self._wait = _seconds_to_wait(UNSET if wait is None else wait, blocking_timeout, FOREVER_SECONDS)
+        self._is_blocking = blocking
+        self._on_lost = on_lost
+        self._is_reentrant = reentrant
+        # By their owners. A thread whose holding was lost must not get the token of the next thread that uses this object.
+        self._holdings = _reentrant_holdings if reentrant else {}
+        self._latest = Holding(store)
+        # Has `_latest` until a caller acquires the lock. A list, so that only one of several threads can take it.
+        self._unused = [self._latest]
+
+    @property
+    def token(self) -> int:
+        """Return the fencing token, which is higher than that of every earlier holder; 0 while the lock is not held."""
+        return self._holding().token
 
     @property
     def guard(self) -> Condition:
         """Return a condition for `kv.txn()` that is true only while the lock is held. Raises RejectedError before it is acquired."""
-        if not self.token:
-            raise RejectedError(f"lock {self.name!r} is not held")
-        return Condition(self._key, Subject.REVISION, "=", self.token)
+        holding = self._holding()
+        if not (token := holding.token):
+            raise RejectedError(f"{self.NOUN} {self.name!r} is not held")
+        return Condition(holding.key, Subject.REVISION, "=", token)
 
-    def acquire(self, wait: float = FOREVER_SECONDS, *, timeout: float = 10.0) -> bool:
+    @property
+    def lost(self) -> Event:
+        """Return an event that is set when the holder has to stop: a third of `ttl` before the cluster can give the lock to another.
+
+        It is set when the cluster has confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found removed. A
+        paused process finds it set as soon as it runs again. It stays set; each acquisition has an event of its own.
+        """
+        holding = self._holding()
+        if holding.key and not holding.token and not holding.is_set():
+            holding = self._latest = Holding(self._store)
+            self._unused = [holding]
+        holding.watch()
+        return holding
+
+    def acquire(
+        self,
+        wait: float | UnsetType = UNSET,
+        *,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        timeout: float | None = None,
+    ) -> bool:
         """Acquire the lock, and return True. Returns False if other callers held it for `wait` seconds.
 
-        `timeout` limits the wait for each answer of the cluster, not the wait for other callers. Raises NotDoneError if an answer is too
-        late, and RejectedError if this object holds the lock already.
+        `wait`, `blocking` and `blocking_timeout` replace those of LockOptions. `timeout` limits the wait for each answer of the cluster,
+        not the wait for other callers. Raises NotDoneError if an answer is too late, and RejectedError if the caller would wait for itself.
         """
-        wait, timeout = checked_seconds("wait", wait), checked_seconds("timeout", timeout)
-        if self.token and self.holds(timeout=timeout):
-            raise RejectedError(f"lock {self.name!r} is held already: every other caller needs a Lock of its own")
-        self._release_without_waiting()
-        if wait <= 0 and self._store.ls(self._prefix, limit=1, timeout=timeout).items:
-            # A place in the queue would be in the way of others that do not wait either.
-            return False
-        deadline = time.monotonic() + wait
-        while (turn := self._queue_up(deadline, timeout)) is None:
-            # The session ended during the wait, and the place in the queue was lost.
-            continue
-        return turn
+        seconds = _seconds_to_wait(wait, blocking_timeout, self._wait)
+        if not ((self._is_blocking or wait is not UNSET) if blocking is None else blocking):
+            seconds = 0.0
+        elif timeout is not None and wait is UNSET and seconds == FOREVER_SECONDS:
+            self._advise(timeout)
+        timeout, owner = self._store.seconds(timeout), self._caller()
+        if (mine := self._holdings.get(owner)) is not None:
+            if self._is_reentrant:
+                return self._reenter(mine)
+            if self.holds(timeout=timeout):
+                if seconds <= 0 and wait is UNSET:
+                    return False
+                raise RejectedError(f"{self.NOUN} {self.name!r} is held already by this caller: release it first, or pass reentrant=True")
+            self._drop(mine)
+        return self._make_claim(seconds, timeout, partial(self._take, owner, timeout))
 
-    def holds(self, *, timeout: float = 10.0) -> bool:
+    def holds(self, *, timeout: float | None = None) -> bool:
         """Return whether the lock is still held. If so, it stays held for its whole `ttl`, counted from the beginning of this call.
 
         Plan to finish a little earlier, because the clocks of two machines never run quite alike. Raises NotDoneError if there is no answer
         within `timeout` seconds. Then only the time that the last True has promised is certain.
         """
-        deadline = time.monotonic() + checked_seconds("timeout", timeout)
-        if not self.token:
+        timeout, holding = self._store.seconds(timeout), self._holding()
+        deadline, token, found = time.monotonic() + timeout, holding.token, None
+        if not token:
             return False
         try:
-            self._result_within(self._store.keep_alive(timeout=timeout), timeout)
-            found = self._store.get(self._key, timeout=max(0.0, deadline - time.monotonic()))
+            self._result_within(holding.store.keep_alive(timeout=timeout), timeout)
+            found = holding.store.get(holding.key, timeout=max(0.0, deadline - time.monotonic()))
         except OutcomeUnknownError:
-            return False  # The session has ended.
+            pass  # The session has ended.
         except NotDoneError:
-            if self._store.is_closed:
-                return False
-            raise
-        return found is not None and found.revision == self.token
+            if not holding.store.is_closed:
+                raise
+        is_held = found is not None and found.revision == token
+        if not is_held and holding.token:
+            holding.set()
+        return is_held
 
-    def release(self, *, timeout: float = 10.0) -> None:
+    def owned(self, *, timeout: float | None = None) -> bool:
+        """Return whether the calling thread or task has acquired the lock, and holds() it still."""
+        return self._caller() in self._holdings and self.holds(timeout=timeout)
+
+    def release(self, *, timeout: float | None = None) -> None:
         """Release the lock, which is free in any case after its `ttl` at the latest.
 
         Raises LockLostError if it was not held until now, OutcomeUnknownError if this is not known within `timeout` seconds, and
         RejectedError if it was not acquired.
         """
-        timeout = checked_seconds("timeout", timeout)
-        key, token = self._key, self.token
-        if not token:
-            raise RejectedError(f"lock {self.name!r} is not held")
+        timeout, holding = self._store.seconds(timeout), self._releasable()
+        if holding is None:
+            raise RejectedError(f"{self.NOUN} {self.name!r} is not held{' by this caller' if self._is_reentrant else ''}")
+        if _leave_inner(holding):
+            return
+        token = holding.token
         try:
-            given_back = self._store.give_back(CompareAndSet(key, token, None), is_awaited=True)
-            self.token = 0
+            self._forget(holding)
+            given_back = holding.store.give_back(CompareAndSet(holding.key, token, None), is_awaited=True)
             left = self._result_within(given_back, timeout)
         except (NotDoneError, OutcomeUnknownError) as error:
-            self._remove_claim(key)
+            self._drop(holding)
             raise OutcomeUnknownError(
-                f"no answer in time whether lock {self.name!r} was held until now; it is free after its ttl at the latest",
-                "",
+                f"no answer in time whether {self.NOUN} {self.name!r} was held until now; it is free after its ttl at the latest", ""
             ) from error
         except BaseException:
             # A signal handler may raise anything at any moment, and the caller would not try again.
-            self._remove_claim(key)
+            self._drop(holding)
             raise
-        finally:
-            self._forget_token(token)
         if not isinstance(left, Deleted):
-            raise LockLostError(f"lock {self.name!r} was lost while it was needed: others may have held it since")
+            holding.set()
+            raise LockLostError(f"{self.NOUN} {self.name!r} was lost while it was needed: others may have held it since")
 
-    def claims(self, *, timeout: float = 10.0) -> list[Claim]:
-        """Return the claims to the lock: first the holder's, then those of the callers that wait, in order."""
-        return list(map(_claim, self._store.items(self._prefix, timeout=timeout)))
+    def release_nowait(self) -> None:
+        """Release the lock if it is held, without waiting for an answer. This does not tell whether it was lost."""
+        if (holding := self._releasable()) is not None and not _leave_inner(holding):
+            self._drop(holding)
 
     def __enter__(self) -> Self:
-        before = self.token
+        owner = self._caller()
+        before = self._holdings.get(owner)
         try:
-            self.acquire()
+            if not self.acquire():
+                when = f" within {self._wait:g} s" if self._is_blocking and self._wait else ""
+                raise LockTimeoutError(f"{self.NOUN} {self.name!r} was not free{when}")
         except BaseException:
-            if self.token != before:
+            if (holding := self._holdings.get(owner)) is not before and holding is not None:
                 # A signal handler raised just after the lock was acquired, and __exit__() will not be called.
-                self._release_without_waiting()
+                self._drop(holding)
             raise
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
+        holding = self._releasable()
+        if holding is not None and _leave_inner(holding):
+            return
         try:
             if error is None:
                 self.release()
         finally:
             # An error inside the `with` matters more than the lock, and may be a time limit: do not wait for an answer.
-            self._release_without_waiting()
+            if holding is not None and holding.token:
+                self._drop(holding)
 
-    @property
-    def _key(self) -> str:
-        """Return the key of this caller's claim, while the lock is held."""
-        return appended_key(self._prefix, self.token)
+    # ---- holdings ----------------------------------------------------------------------------------------------------------------
 
-    def _release_without_waiting(self) -> None:
-        """Release the lock, if it is held, without waiting for an answer."""
-        key, token = self._key, self.token
-        if token:
-            self._remove_claim(key)
-            self._forget_token(token)
+    def _caller(self) -> Hashable:
+        """Return the caller's key in `_holdings`."""
+        caller = self.callers.current()
+        return (self._store.session.client_name, type(self).__qualname__, self._prefix, caller) if self._is_reentrant else caller
 
-    def _forget_token(self, token: int) -> None:
-        """Note that the lock is not held any more, unless it was acquired again."""
-        if self.token == token:
-            self.token = 0
+    def _holding(self) -> Holding:
+        """Return the caller's own holding or else the latest, since a holder may pass this object on to other threads."""
+        return self._holdings.get(self._caller(), self._latest)
 
-    # ---- waiting -----------------------------------------------------------------------------------------------------------------
+    def _releasable(self) -> Holding | None:
+        """Return the holding that the caller may release."""
+        holding = self._holdings.get(self._caller(), None if self._is_reentrant else self._latest)
+        return holding if holding is not None and holding.token else None
 
-    def _queue_up(self, deadline: float, timeout: float) -> bool | None:
-        """Enter the queue, and return whether this caller got its turn in time, or None if its place was lost."""
-        claim = Transaction((), (Append(self._prefix, self._holder, ephemeral=True), Range(self._prefix, limit=2, descending=True)), ())
-        entered: InterruptibleFuture[KeyValueResult] = InterruptibleFuture()
-        turn: bool | None = False
+    def _take(self, owner: Hashable, timeout: float, claim: Item) -> None:
+        """Begin to hold the lock with this claim."""
+        session = self._store.session
+        if time.monotonic() > session.heard_at(claim.session) + _FRESH_PART * session.ttl:
+            # The answer was long on its way, and the lock would count as lost from the start.
+            with suppress(NotDoneError):
+                self._result_within(self._store.keep_alive(timeout=timeout), timeout)
         try:
-            self._store.hand_in(claim, entered, timeout=timeout)
-            turn = self._await_turn(self._result_within(entered, timeout), deadline, timeout)
-        except OutcomeUnknownError:
-            turn = None  # The session has ended, and its claims are gone.
+            holding = self._unused.pop()
+        except IndexError:
+            holding = Holding(self._store)
+        holding.key, holding.session_number, holding.owner, holding.token = claim.key, claim.session, owner, claim.revision
+        self._holdings[owner] = holding
+        self._enter(holding)
+
+    def _reenter(self, holding: Holding) -> bool:
+        if holding.is_set():
+            raise LockLostError(f"{self.NOUN} {self.name!r} was lost while it was needed: release it before you acquire it again")
+        self._enter(holding)
+        return True
+
+    def _enter(self, holding: Holding) -> None:
+        self._latest = holding
+        holding.callbacks.append(None if self._on_lost is None else self.callers.bind(self._on_lost))
+        if holding.is_wanted or self._on_lost is not None:
+            holding.watch()
+
+    def _forget(self, holding: Holding) -> None:
+        """Note that the lock is not held any more."""
+        holding.unwatch()
+        holding.token = 0
+        if self._holdings.get(holding.owner) is holding:
+            del self._holdings[holding.owner]
+
+    def _drop(self, holding: Holding) -> None:
+        """Release the lock without waiting for an answer."""
+        try:
+            self._forget(holding)
         finally:
-            # Leave no claim behind. A signal handler may have raised anywhere, also before the claim was made.
-            if not turn:
-                entered.add_done_callback(self._remove_new_claim)
-        return turn
+            remove_claim(holding.store, holding.key)
 
-    def _await_turn(self, entered: KeyValueResult, deadline: float, timeout: float) -> bool | None:
-        assert isinstance(entered, Branch)
-        written, latest = entered.results
-        assert isinstance(written, Written)
-        assert isinstance(latest, Found)
-        token = written.revision
-        end = appended_key(self._prefix, token + 1)
-        while latest.items and latest.items[0].revision == token:
-            if len(latest.items) == 1:
-                self.token = token
-                return True
-            if time.monotonic() >= deadline:
-                return False
-            try:
-                self._await_removal(latest.items[1].key, latest.revision, min(deadline, time.monotonic() + _CHECK_SECONDS))
-                latest = self._store.ls(self._prefix, end=end, limit=2, descending=True, timeout=timeout)
-            except NotDoneError:
-                # Until the deadline, wait for the cluster to come back.
-                if time.monotonic() >= deadline or self._store.is_closed:
-                    raise
-        return None
-
-    def _await_removal(self, ahead: str, revision: int, until: float) -> None:
-        """Wait until the claim ahead, which was there at this revision, is removed or the time is over."""
-        with suppress(HistoryLostError):
-            changes = self._store.watch(ahead, revision + 1, timeout=max(0.0, until - time.monotonic()))
-            any(change.value is None for change in changes)
-
-    def _remove_new_claim(self, entered: "Future[KeyValueResult]") -> None:
-        """Remove this claim, if it was made."""
-        if entered.exception() is None and isinstance(claim := entered.result(), Branch):
-            self._remove_claim(appended_key(self._prefix, claim.revision))
-
-    def _remove_claim(self, key: str) -> None:
-        """Remove a claim without waiting for an answer, and repeat that until it is done."""
-
-        def retry(left: "Future[KeyValueResult]") -> None:
-            if isinstance(left.exception(), NotDoneError) and not self._store.is_closed:
-                self._remove_claim(key)
-
-        with suppress(RedpaxosError):
-            self._store.give_back(Delete(key)).add_done_callback(retry)
-
-    def _result_within(self, result: "Future[T]", timeout: float) -> T:
-        """Return the result of a request. Raises NotDoneError if there is none in time; the request itself goes on."""
-        try:
-            return result_of(result, min(max(0.0, timeout), threading.TIMEOUT_MAX))
-        except TimeoutError as error:
-            reason = self._store.why_silent("are a quorum and Redis in reach")
-            raise NotDoneError(f"no answer within {timeout:.1f} s: {reason}") from error
+    def _advise(self, timeout: float) -> None:
+        """Say once what a caller that knows `threading` has probably meant. A warning would fail tests that rely on this meaning."""
+        if self._store.session not in _advised:
+            _advised.add(self._store.session)
+            advice = "acquire(timeout=%s) limits each answer of the cluster, and waits for %s %r without a limit: to give up, pass wait=%s"
+            log.warning(advice, timeout, self.NOUN, self.name, timeout)
 
 
-def locks_of(store: KeyValueStore, prefix: str = "", *, timeout: float = 10.0) -> Iterator[tuple[str, list[Claim]]]:
-    """Yield each held lock whose name begins with `prefix`, with its claims: first the holder's, then those that wait."""
-    claims: dict[str, list[Claim]] = {}
-    for item in store.items(LOCKS + prefix, timeout=timeout):
-        name, mark, _ = item.key.removeprefix(LOCKS).rpartition(_MARK)
-        if mark:
-            claims.setdefault(name, []).append(_claim(item))
-    yield from claims.items()
+def _leave_inner(holding: Holding) -> bool:
+    """Undo one acquire() of a reentrant lock, unless it is the first. Return whether the lock stays held."""
+    if len(holding.callbacks) <= 1:
+        return False
+    holding.callbacks.pop()
+    return True
 
 
-def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = 10.0) -> Condition:
-    """Return a condition that is true while the lock is held with this token. Raises LockLostError if it is not."""
-    prefix = _prefix_of(name)
-    key = appended_key(prefix, token)
-    # The first claim is the holder's. A client that waits has a token too.
-    first = store.ls(prefix, limit=1, timeout=timeout).items
-    if [(claim.key, claim.revision) for claim in first] != [(key, token)]:
-        raise LockLostError(f"lock {name!r} is not held with token {token}")
-    return Condition(key, Subject.REVISION, "=", token)
-
-
-def _prefix_of(name: str) -> str:
-    """Return the prefix of the keys of all claims to a lock. Raises RejectedError if the name is invalid."""
-    if not name or not isinstance(name, str):
-        raise RejectedError(f"the name of a lock is text, found {reprlib.repr(name)}")
-    if len(name) > _NAME_LENGTH:
-        raise RejectedError(f"the name of a lock has at most {_NAME_LENGTH} characters, found {len(name)}")
-    return f"{LOCKS}{name}{_MARK}"
-
-
-def _claim(item: Item) -> Claim:
-    return Claim(item.value.decode(errors="replace"), item.revision)
+def _seconds_to_wait(wait: float | UnsetType, blocking_timeout: float | None, default: float) -> float:
+    """Return how long to wait for other callers, under either of its names."""
+    if wait is UNSET:
+        return default if blocking_timeout is None else checked_seconds("blocking_timeout", blocking_timeout)
+    if isinstance(wait, bool):
+        raise RejectedError(f"wait is a number of seconds, at least 0, found {wait}: write blocking={wait}")
+    if blocking_timeout is not None:
+        raise RejectedError("wait and blocking_timeout mean the same: pass one of them")
+    return checked_seconds("wait", wait)

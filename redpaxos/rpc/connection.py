@@ -5,7 +5,7 @@ import secrets
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from queue import Empty, SimpleQueue
@@ -35,7 +35,7 @@ from redpaxos.paxos.messages.wire import (
     WireMessage,
 )
 from redpaxos.paxos.storage.releases import RELEASE
-from redpaxos.rpc.futures import YIELD_TO_LOOP, result_of
+from redpaxos.rpc.futures import TIMEOUT_SECONDS, YIELD_TO_LOOP, checked_seconds, result_of
 from redpaxos.transport.base import Transport, TransportClosedError, TransportDownError, TransportError
 
 Key = tuple[str, str]
@@ -118,7 +118,10 @@ class Listener(Protocol):
 class Connection:
     """A client's connection to the cluster. Threads may share it."""
 
-    def __init__(self, transport: Transport, cluster: str, secret: bytes) -> None:
+    def __init__(self, transport: Transport, cluster: str, secret: bytes, timeout: float = TIMEOUT_SECONDS) -> None:
+        self._timeout = checked_seconds("timeout", timeout)
+        # The client calls these before it closes, while it still works.
+        self.before_close: dict[Callable[[], None], None] = {}
         self.name = CLIENT_PREFIX + secrets.token_hex(6)
         self._process = os.getpid()
         self._transport = transport
@@ -151,6 +154,10 @@ class Connection:
     def is_forked(self) -> bool:
         """Whether this process is a fork of the one that made the connection. It then has a copy, and no thread that receives answers."""
         return os.getpid() != self._process
+
+    def seconds(self, timeout: float | None) -> float:
+        """Return a call's time limit: its own `timeout`, or else the client's. Raises RejectedError if it is no number of seconds."""
+        return self._timeout if timeout is None else checked_seconds("timeout", timeout)
 
     def check_process(self) -> None:
         """Raise RejectedError in a fork. Nodes would take its messages for the parent's, and the parent's next ones for repetitions."""

@@ -19,6 +19,9 @@ T = TypeVar("T")
 FOREVER_SECONDS = 1e9
 """Stands for infinity, because no queue accepts such a long timeout."""
 
+TIMEOUT_SECONDS = 10.0
+"""How long a call waits for the cluster, unless the call or its client says otherwise."""
+
 YIELD_TO_LOOP: ContextVar[Callable[[Future[Any], float | None], None] | None] = ContextVar(
     "redpaxos.rpc.futures.YIELD_TO_LOOP", default=None
 )

@@ -1,7 +1,8 @@
 """Check and encode what users pass to the key-value store, and decode what it answers."""
 
 import reprlib
-from typing import TypeVar
+from datetime import timedelta
+from typing import TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -42,19 +43,21 @@ def checked_key(key: str) -> str:
     return key
 
 
-def checked_value(value: bytes | str) -> bytes:
+def checked_value(value: object) -> bytes:
     """Return the value as bytes, text as UTF-8. Raises RejectedError if it is neither."""
     try:
         encoded = value.encode() if isinstance(value, str) else value
     except UnicodeEncodeError as error:
         raise RejectedError(f"the value is not text: {error}") from error
     if not isinstance(encoded, bytes | bytearray | memoryview):
-        raise RejectedError(f"a value is bytes or text, found {reprlib.repr(encoded)}")
-    return encoded
+        advice = "write str(value), and read int(item.value)" if type(value) is int else "write json.dumps(value), for example"
+        raise RejectedError(f"a value is bytes or text, found {reprlib.repr(value)}: {advice}")
+    return cast(bytes, encoded)
 
 
 def with_ttl(write: Put | CompareAndSet, ttl: object) -> Expiring:
     """Return the write with a time to live. Raises RejectedError if that is no number of seconds that a key can have."""
+    ttl = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
     if isinstance(ttl, bool) or not isinstance(ttl, int | float) or not 0 < ttl <= LONGEST_TTL_SECONDS:
         raise RejectedError(f"ttl is a number of seconds above 0, at most 100 years, found {reprlib.repr(ttl)}")
     return Expiring(write, float(ttl))

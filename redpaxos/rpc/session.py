@@ -14,21 +14,20 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import Any, TypeVar, assert_never
+from typing import TypeVar
 
-from msgspec import Struct
-
-from redpaxos.errors import CLOSED, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.errors import CLOSED, NotDoneError, RejectedError
 from redpaxos.paxos.client.operation import OperationOutcome
 from redpaxos.paxos.client.session import ClientSession
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.messages.local import Expired
-from redpaxos.paxos.messages.wire import Call, CallDeclined, LeaderInfo, OutcomeKind, Results, WireMessage
+from redpaxos.paxos.messages.wire import Call, CallDeclined, LeaderInfo, Results, WireMessage
 from redpaxos.paxos.settings import CALL_SETTINGS, CallSettings
 from redpaxos.rpc.connection import LOCATED, SESSION_ANSWERS, Connection
 from redpaxos.rpc.futures import InterruptibleFuture, result_of
+from redpaxos.rpc.outcomes import Request, settle
 from redpaxos.transport.base import PayloadTooLargeError, TransportDownError, TransportError
 
 T = TypeVar("T")
@@ -38,20 +37,6 @@ _WAITING_BYTES = 16 * 1024 * 1024
 _OPERATION_BYTES = FRAME_BYTES // 2
 _DEADLINE_COUNT = 1024
 _FOREVER_SECONDS = 3600.0
-
-
-class Request(Struct, frozen=True):
-    """An operation, and the future that its caller waits for."""
-
-    machine: str
-    body: bytes
-    reply: InterruptibleFuture[Any]
-    # Converts the operation's result for the caller.
-    decode: Callable[[bytes], Any]
-    # In seconds from the call.
-    timeout: float
-    # By the monotonic clock.
-    deadline: float
 
 
 class _Settling(threading.local):
@@ -69,6 +54,12 @@ class Session:
         # What the cluster keeps as long as this session lasts, with its revision. While there is any, the session is kept alive.
         self.ephemerals = self._client_session.ephemerals
         self.require_release = connection.require_release
+        self.seconds = connection.seconds
+        self.before_close = connection.before_close
+        self.client_name = connection.name
+        # A session with this number lasts at least until heard_at(number) + ttl, by the monotonic clock.
+        self.heard_at = self._client_session.heard_at
+        self.ttl = settings.expiry_seconds
         # New operations for the session's thread. They are added without the lock, so that callers do not delay answers.
         self._inbox: deque[Request] = deque()
         # About the size of the inbox, since threads may change it at the same time. It has no meaning while the inbox is empty.
@@ -195,6 +186,7 @@ class Session:
             raise
 
     def _send_alone(self, request: Request) -> Effects:
+        self._client_session.now = time.monotonic()
         self._start_request(request)
         return self._client_session.flush()
 
@@ -308,6 +300,7 @@ class Session:
         return min([*self._timers.values(), self._deadlines[0][0] if self._deadlines else time.monotonic() + _FOREVER_SECONDS])
 
     def _pass_time(self, now: float) -> None:
+        self._client_session.now = now
         for timer in [name for name, due in self._timers.items() if due <= now]:
             del self._timers[timer]
             self._apply(self._client_session.handle(self._connection.name, Expired(timer)))
@@ -339,7 +332,7 @@ class Session:
         is_nested, self._settling.is_active = self._settling.is_active, True
         try:
             for request, outcome in settled:
-                _settle(request, outcome, self._connection)
+                settle(request, outcome, self._connection)
         finally:
             self._settling.is_active = is_nested
         if self._inbox and not is_nested:
@@ -359,26 +352,3 @@ class Session:
             except TransportError:
                 # The message may have been sent. If not, the resend timer repeats it.
                 continue
-
-
-def _settle(request: Request, outcome: OperationOutcome, connection: Connection) -> None:
-    """Set the operation's result or error."""
-    future = request.reply
-    match outcome.kind:
-        case OutcomeKind.DONE:
-            try:
-                future.finish(request.decode(outcome.body), None)
-            except Exception as error:
-                future.set_exception(error)
-        case OutcomeKind.REJECTED:
-            future.set_exception(RejectedError(outcome.body.decode(errors="replace")))
-        case OutcomeKind.NOT_DONE:
-            reason = (
-                outcome.body.decode(errors="replace")
-                or f"no leader accepted it within {request.timeout} s: {connection.why_silent('are a quorum and Redis in reach')}"
-            )
-            future.set_exception(NotDoneError(reason))
-        case OutcomeKind.UNKNOWN:
-            future.set_exception(OutcomeUnknownError("no answer came in time: the operation may have been executed, or may be later", ""))
-        case _:
-            assert_never(outcome.kind)

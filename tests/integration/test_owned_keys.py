@@ -32,6 +32,9 @@ class Answering:
         self.result: KeyValueResult = DONE
         self.decoders: list[Callable[[bytes], KeyValueResult]] = []
 
+    def seconds(self, timeout: float | None) -> float:
+        return 10.0
+
     def call(self, machine: str, body: bytes, decode: Callable[[bytes], KeyValueResult], *, timeout: float) -> KeyValueResult:
         """Return the result."""
         return decode(encode(self.result))

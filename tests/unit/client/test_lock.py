@@ -1,6 +1,8 @@
 """A lock's queue, with the real state machine and no cluster."""
 
+import time
 from concurrent.futures import Future
+from types import SimpleNamespace
 
 from redpaxos.locks import Lock
 from redpaxos.paxos.machines.kv.messages import Range, decode_result, encode
@@ -13,6 +15,10 @@ class Store:
     def __init__(self, machine, session):
         self._machine = machine
         self._session = session
+        self.session = SimpleNamespace(ttl=10.0, heard_at=lambda number: time.monotonic())
+
+    def seconds(self, timeout):
+        return 10.0
 
     def hand_in(self, command, reply, timeout):
         self._machine.enter_session(self._session)

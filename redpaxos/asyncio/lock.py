@@ -1,0 +1,115 @@
+"""Let tasks use a lock, or anything else that is built on one."""
+
+import asyncio
+import inspect
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Self
+from weakref import ref
+
+from redpaxos import locks
+from redpaxos.asyncio.bridge import AsyncMethod, AsyncWrapper, run_in_greenlet
+from redpaxos.locks.lock import Threads
+from redpaxos.paxos.machines.kv.messages import Condition
+
+_callbacks: set["asyncio.Future[object]"] = set()
+"""The callbacks that are running as tasks, to which their loops refer only weakly."""
+
+
+class _Tasks(Threads):
+    """Tell the callers of a lock apart by their tasks."""
+
+    def current(self) -> Hashable:
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:  # A thread without an event loop reads a property.
+            return None
+        # Weakly, so that a task whose loop was closed can be collected, and then releases what it holds.
+        return None if task is None else ref(task)
+
+    def bind(self, on_lost: Callable[[], object]) -> Callable[[], object]:
+        loop = asyncio.get_running_loop()
+
+        def call_soon() -> None:
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(_call, on_lost)
+
+        return call_soon
+
+
+def _call(on_lost: Callable[[], object]) -> None:
+    if inspect.isawaitable(result := on_lost()):
+        _callbacks.add(task := asyncio.ensure_future(result))
+        task.add_done_callback(_callbacks.discard)
+
+
+class Event(AsyncWrapper[locks.Event]):
+    """An event that is set once, with the methods of `asyncio.Event` that a waiting task needs.
+
+    Its `wait` takes a time limit too::
+
+        while not await lock.lost.wait(5):
+            await refresh()
+    """
+
+    wait = AsyncMethod(locks.Event.wait)
+
+    def is_set(self) -> bool:
+        """Return whether the event is set."""
+        return self._wrapped.is_set()
+
+    def __bool__(self) -> bool:
+        return self.is_set()
+
+
+class Lock(AsyncWrapper[locks.Lock]):
+    """A lock that tasks may share, as they share one of `asyncio`. All is as in `redpaxos.locks.Lock`.
+
+    `on_lost` may be a coroutine function::
+
+        async with cluster.lock("invoices", wait=5, on_lost=asyncio.current_task().cancel) as lock:
+            await cluster.kv.txn([lock.guard], [Put("invoice/7", b"paid")])
+    """
+
+    acquire = AsyncMethod(locks.Lock.acquire)
+    holds = AsyncMethod(locks.Lock.holds)
+    owned = AsyncMethod(locks.Lock.owned)
+    locked = AsyncMethod(locks.Lock.locked)
+    release = AsyncMethod(locks.Lock.release)
+    claims = AsyncMethod(locks.Lock.claims)
+
+    def __init__(self, behind: locks.Lock) -> None:
+        super().__init__(behind)
+        behind.callers = _Tasks()
+
+    @property
+    def name(self) -> str:
+        """Return the name of the lock."""
+        return self._wrapped.name
+
+    @property
+    def token(self) -> int:
+        """Return the fencing token, which is higher than that of every earlier holder; 0 while the lock is not held."""
+        return self._wrapped.token
+
+    @property
+    def guard(self) -> Condition:
+        """Return a condition for `kv.txn()` that is true only while the lock is held. Raises RejectedError before it is acquired."""
+        return self._wrapped.guard
+
+    @property
+    def lost(self) -> Event:
+        """Return an event that is set when the holder has to stop, before the cluster can give the lock to another."""
+        return Event(self._wrapped.lost)
+
+    def release_nowait(self) -> None:
+        """Release the lock if it is held, without waiting for an answer. This does not tell whether it was lost."""
+        self._wrapped.release_nowait()
+
+    async def __aenter__(self) -> Self:
+        await run_in_greenlet(self._wrapped.__enter__)
+        return self
+
+    async def __aexit__(self, *error: Any) -> None:
+        await run_in_greenlet(partial(self._wrapped.__exit__, *error))
