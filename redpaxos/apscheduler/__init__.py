@@ -1,0 +1,9 @@
+"""APScheduler 3 on several hosts: the schedulers share one timetable, and no run is started twice.
+
+job_store  hands each run that is due to one scheduler
+timetable  keeps the jobs in the key-value store
+"""
+
+from redpaxos.apscheduler.job_store import JobStore
+
+__all__ = ["JobStore"]
