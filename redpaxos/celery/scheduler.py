@@ -6,7 +6,7 @@ The key-value store has when each task was last sent, and the next host goes on 
 sends the task, and only while the lock is held. So no run is sent twice, even by a host that was frozen or suspended.
 
 - While the broker is away or refuses a task, which was then certainly not sent, beat tries again.
-- If the connection to the broker breaks while a task is on its way, or beat dies after the note, nobody can know whether the task was
+- If the connection to the broker breaks while a task is on its way, or beat dies after the note, beat cannot know whether the task was
   sent. It is then not sent again before it is next due.
 """
 
@@ -26,7 +26,9 @@ from celery.schedules import schedstate
 from celery.signals import after_task_publish
 
 import redpaxos
-from redpaxos.celery.task_notes import CLOCK_ERROR, TaskNotes
+from redpaxos.celery.notes import Notes
+from redpaxos.celery.task_notes import TaskNotes
+from redpaxos.celery.timetables import CLOCK_ERROR
 from redpaxos.client import Client
 
 # Celery's handler of SIGTERM makes a scheduler if there is none yet. It may interrupt one that is about to connect. So connect() must have
@@ -41,7 +43,7 @@ _SIGN_SECONDS = 1.0
 _log = getLogger(__name__)
 
 
-class _Entry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
+class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
     """A task of the schedule. It is handed to the broker in one attempt, because a second one could send it twice."""
 
     @wraps(ScheduleEntry.__init__)  # type: ignore[misc]
@@ -57,9 +59,15 @@ class _Entry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
 
 
 class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
-    """The scheduler for `celery beat -S`. It finds the cluster and the lock in the environment, as `redpaxos lock run` sets it."""
+    """Send the tasks of `beat_schedule` from one of many hosts, each run at most once.
 
-    Entry = _Entry
+    It finds the cluster and the lock in the environment, as `redpaxos lock run beat -- celery -A shop beat` sets it. Name it with
+    `-S redpaxos.celery:Scheduler`, or in the settings::
+
+        app.conf.beat_scheduler = "redpaxos.celery:Scheduler"
+    """
+
+    Entry = TaskEntry
     _cluster: Client | None = None  # None until it is connected. Celery may close the scheduler before.
     _ticked_at: datetime
     _reaches_broker = True
@@ -75,7 +83,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         self._cluster = redpaxos.connect(url, cluster=cluster, secret=secret)
         after_task_publish.connect(self._note_published)
         try:
-            self._notes = TaskNotes(self._cluster.kv, self._cluster.guard(lock, int(token)), lock)
+            self._open(Notes(self._cluster.kv, self._cluster.guard(lock, int(token)), lock))
             self.install_default_entries(self.schedule)
             self.update_from_dict(self.app.conf.beat_schedule)
             self._resume()
@@ -95,9 +103,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         watchdog_file = os.environ.get("REDPAXOS_WATCHDOG_FILE")
         if watchdog_file and self._reaches_broker:
             Path(watchdog_file).touch()
-        if self._now() < self._ticked_at - CLOCK_ERROR:
-            # The clock was ahead, and Celery would wait until it shows that time again.
-            self._resume()
+        self._follow_changes()
         self._ticked_at = self._now()
         pause: float = super().tick(*arguments, **options)
         if pause > 0:
@@ -113,7 +119,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         except Exception as error:
             return self._retry_later(entry, error)
         self._reaches_broker = True
-        if not self._notes.write(entry.name, self.app.now()):
+        if not self._note_sent(entry):
             raise SystemExit(f"{entry.name} is not sent: the lock was lost")
         self._is_published = False
         try:
@@ -122,20 +128,39 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
             # Celery may also fail after that, while it publishes an event about the task.
             if self._is_published or not self._was_refused(error):
                 raise
-            self._notes.write(entry.name, entry.last_run_at)
+            self._note_refused(entry)
             return self._retry_later(entry, error)
 
     def _note_published(self, **signal: Any) -> None:
         self._is_published = True
 
+    def _open(self, notes: Notes) -> None:
+        self._task_notes = TaskNotes(notes)
+
+    def _note_sent(self, entry: Any) -> bool:
+        """Note that the task is sent now. Returns False if the lock was lost."""
+        return self._task_notes.write(entry.name, self.app.now())
+
+    def _note_refused(self, entry: Any) -> None:
+        """Take that note back."""
+        self._task_notes.write(entry.name, entry.last_run_at)
+
+    def _follow_changes(self) -> None:
+        if self._was_clock_ahead():
+            self._resume()
+
+    def _was_clock_ahead(self) -> bool:
+        """Return whether the clock was put back. Celery would wait until it shows the former time again."""
+        return self._now() < self._ticked_at - CLOCK_ERROR
+
     def _resume(self) -> None:
         """Let the time of each task count from when it was last sent, by whichever host."""
         self._ticked_at = self._now()
-        if not self._notes.resume(self.schedule, self.app.timezone, self._ticked_at):
+        if not self._task_notes.resume(self.schedule, self.app.timezone, self._ticked_at):
             raise SystemExit("beat does not start: the lock was lost")
-        self._heap = None  # Celery plans anew.
+        self._heap = None  # Celery plans again.
 
-    def _retry_later(self, entry: _Entry, error: Exception) -> None:
+    def _retry_later(self, entry: TaskEntry, error: Exception) -> None:
         """Let the task be due again, which the broker has certainly not got."""
         reason = " ".join(str(error).split())
         _log.error("task %.100s was not sent, and is tried again in %d s: %s", entry.name, _RETRY_SECONDS, reason)

@@ -89,6 +89,7 @@ class Job:
         self._encode, self._decode = encode, decode
         self._start: Note | None = None  # The note with which this caller has last tried to start.
         self.has_started = False  # Whether this caller has begun the work.
+        self.was_replaced = False  # Whether another caller took the job over during the work.
 
     def run(self, work: Callable[[], T]) -> T:
         """Return the stored result, or do the work."""
@@ -189,6 +190,7 @@ class Job:
             self._note.replace(last, self._rules.keep)
         self._note.release()
         if self._note.known != last:
+            self.was_replaced = True
             raise LockLostError(f"the lock of {self._key!r} was lost, and another caller took the job over: this result is dropped")
 
     def _result_in(self, note: Note) -> Any:

@@ -1,0 +1,109 @@
+"""Schedule the tasks in the tables of django-celery-beat on any number of hosts. Each run of a task is sent at most once.
+
+    redpaxos lock run beat -- celery -A shop beat -S redpaxos.celery:DatabaseScheduler
+
+It sends as `Scheduler` does: it notes the run in the cluster while it holds the lock, and then hands the task to the broker. The row
+gets its `last_run_at` after that. Before each task it checks whether the tables were edited.
+"""
+
+import time
+from datetime import datetime
+from typing import Any
+
+from celery.schedules import crontab
+
+from redpaxos.celery.notes import Notes
+from redpaxos.celery.row_notes import RowEntry, RowNotes
+from redpaxos.celery.scheduler import Scheduler
+
+_REREAD_SECONDS = 300.0
+"""How often beat reads the rows in any case, because `QuerySet.update()` and SQL leave no sign of an edit."""
+
+
+class DatabaseScheduler(Scheduler):
+    """Send the tasks of django-celery-beat's tables from one of many hosts, each run at most once.
+
+    It takes the place of django-celery-beat's own scheduler, and is started like `Scheduler`. Name it with
+    `-S redpaxos.celery:DatabaseScheduler`, or in Django's settings::
+
+        CELERY_BEAT_SCHEDULER = "redpaxos.celery:DatabaseScheduler"
+    """
+
+    max_interval = 5.0  # So an edit counts after five seconds at the latest.
+    _edited_at: datetime  # The last edit of the tables before the rows were read.
+    _reread_at = 0.0  # When the rows are read again in any case, on the monotonic clock.
+    _is_sent = False  # Whether the broker may have got the task of this tick.
+
+    def install_default_entries(self, data: Any) -> None:
+        """Write Celery's own task into its row, as django-celery-beat does."""
+        if self.app.conf.result_expires:
+            cleanup = {"task": "celery.backend_cleanup", "schedule": crontab("0", "4"), "options": {"expire_seconds": 12 * 3600}}
+            self.update_from_dict({"celery.backend_cleanup": cleanup})
+
+    def update_from_dict(self, tasks: dict[str, Any]) -> None:
+        """Write tasks of the settings into their rows."""
+        for name, fields in tasks.items():
+            self._tables.add(name, fields, self.app)
+
+    def apply_entry(self, entry: RowEntry, producer: Any = None) -> None:
+        """Send a task that is due, and show that in its row."""
+        self._is_sent = False
+        super().apply_entry(entry, producer)
+        if not self._is_sent:
+            return
+        if entry.row.is_one_off:
+            self._retire(entry)
+        elif sent_at := self._row_notes.since(entry.row):
+            with self._tables.logging_errors():
+                self._tables.count_run(entry.row, sent_at)
+
+    def _open(self, notes: Notes) -> None:
+        from redpaxos.celery import tables
+
+        self._tables = tables
+        self._row_notes = RowNotes(notes)
+        # Before the tasks of the settings are written, which counts as an edit.
+        self._edited_at = tables.last_edit()
+
+    def _note_sent(self, entry: RowEntry) -> bool:
+        self._is_sent = True
+        return self._row_notes.write_sent(entry.row, self._now())
+
+    def _note_refused(self, entry: RowEntry) -> None:
+        self._is_sent = False
+        self._row_notes.take_back()
+
+    def _follow_changes(self) -> None:
+        """Read the rows again if they may have changed, or if the clock was put right."""
+        with self._tables.logging_errors():
+            edited_at = self._tables.last_edit()
+            if edited_at != self._edited_at or time.monotonic() >= self._reread_at or self._was_clock_ahead():
+                self._edited_at, self._reread_at = edited_at, 0.0
+                self._resume()
+
+    def _resume(self) -> None:
+        """Schedule the enabled rows, each from when it was last sent, by whichever host."""
+        rows = self._tables.read(self.app)
+        self._reread_at = time.monotonic() + _REREAD_SECONDS
+        now = self._ticked_at = self._now()
+        entries = [RowEntry(app=self.app, row=row, **row.task) for row in rows if row.task]
+        if not self._row_notes.resume(rows, entries, self.app.timezone, now, self._edited_at):
+            raise SystemExit("beat stops: the lock was lost")
+        self.schedule = {entry.name: entry for entry in entries}
+        self._heap = None
+        for entry in entries:
+            if self._row_notes.is_spent(entry.row):
+                self._retire(entry)
+            elif entry.row.expires_at and entry.row.expires_at <= now:
+                with self._tables.logging_errors():
+                    self._tables.disable_expired(entry.row)
+
+    def _retire(self, entry: RowEntry) -> None:
+        """Disable a one-off row that was sent. Until that is done, its note keeps it from being sent again."""
+        del self.schedule[entry.name]
+        self._heap = None
+        with self._tables.logging_errors():
+            if self._tables.disable_spent(entry.row, self._row_notes.since(entry.row)):
+                self._row_notes.forget(entry.row)
+                return
+        self._reread_at = time.monotonic() + self.max_interval

@@ -1,0 +1,52 @@
+"""Compare and evaluate the timetables of Celery's entries alike on all hosts."""
+
+import re
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta, tzinfo
+from hashlib import blake2b
+from logging import getLogger
+from typing import Any
+
+CLOCK_ERROR = timedelta(minutes=1)
+"""The clocks of two hosts may differ by this much. What the faster one has sent must not be due again on the other."""
+_ADDRESS = re.compile(r" at 0x[0-9a-f]+")
+
+_log = getLogger(__name__)
+
+
+def timetable_of(entry: Any, zone: tzinfo) -> str:
+    """Return the digest of an entry's timetable. Celery pickles the same arguments, so they do not change with its version."""
+    return digest((entry.schedule.__reduce__()[:2], str(zone)))
+
+
+def zone_of(entry: Any, zone: tzinfo) -> tzinfo:
+    """Return the time zone in which Celery evaluates the entry's timetable.
+
+    Celery adds days to the time of the last run. With the offset of another zone or season the sum would be an hour off.
+    """
+    return (entry.schedule.nowfun and entry.default_now().tzinfo) or zone
+
+
+def is_ahead(name: Any, sent_at: datetime, now: datetime) -> bool:
+    """Return whether the note is from a host whose clock was wrong, and log that."""
+    is_in_future = sent_at.astimezone(UTC) > now + CLOCK_ERROR
+    if is_in_future:
+        _log.warning("task %.100s was last sent at %s, which is in the future: it counts as sent now", name, sent_at)
+    return is_in_future
+
+
+def is_due(entry: Any) -> bool:
+    """Return whether the entry is due now."""
+    with suppress(Exception):  # Beat itself reports a timetable that cannot be evaluated.
+        return bool(entry.is_due()[0])
+    return False
+
+
+def aware(time: datetime) -> datetime:
+    """Return the time with its zone, which is UTC if it has none, as in Celery."""
+    return time if time.tzinfo else time.replace(tzinfo=UTC)
+
+
+def digest(value: Any) -> str:
+    """Return a short digest of what the value looks like, which is the same in every process."""
+    return blake2b(_ADDRESS.sub("", repr(value)).encode(), digest_size=8).hexdigest()
