@@ -43,7 +43,7 @@ oldest: $(VENV)-oldest/.ready ## Run the transports' tests with the oldest redis
 	@$(VENV)-oldest/bin/python -m pytest --quiet -n $(WORKERS) --dist loadfile tests/transport
 
 site: $(VENV)/.ready-dev ## Build the documentation with its API reference in build/site
-	@$(BIN)/sphinx-build --quiet --fail-on-warning docs build/site
+	@$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs . build/site
 
 prove: $(VENV)/.ready-dev ## Before a release, hours: everything that looks for faults; stopped, it goes on where it was
 	@$(BIN)/python -m tests.prove

@@ -43,7 +43,11 @@ class Observer:
             "leader": health.leader,
             "facts": facts,
             "figures": {"time": time.time(), "slots": end_slot, **figures},
-            "warnings": [*_unheard(nodes, reports, health.leader), *(f"{trouble.node}: {trouble.text}" for trouble in troubles)],
+            "warnings": [
+                *_unheard(nodes, reports, health.leader),
+                *_unreachable(nodes),
+                *(f"{trouble.node}: {trouble.text}" for trouble in troubles),
+            ],
             "nodes": [
                 {"node": name, "servers": servers_of(own), "warnings": [trouble.kind for trouble in troubles if trouble.node == name]}
                 for name, own in nodes.items()
@@ -73,9 +77,16 @@ def _unheard(nodes: dict[str, list[Report]], reports: list[Report], leader: str)
         elif not own:
             yield (
                 f"{name} does not answer: is it running, and does it reach Redis with this cluster's name and secret? "
-                f"If it is gone for good, see `redpaxos member --help`"
+                "If it is gone for good, use redpaxos member replace"
             )
         elif refusal := refusal_of(name, reports):
             yield f"{name}: {refusal}"
         elif leader and any(report.get("leader") == "" for report in own):
             yield f"{name} does not hear the leader {leader}: if that lasts, check that they share a Redis server"
+
+
+def _unreachable(nodes: dict[str, list[Report]]) -> Iterator[str]:
+    """Name each Redis server that some node does not reach."""
+    missed = [(server["address"], name) for name, own in nodes.items() for server in servers_of(own) if server["problem"]]
+    for address in sorted({address for address, _ in missed}):
+        yield f"Redis {address} is unreachable for {', '.join(name for other, name in missed if other == address)}"

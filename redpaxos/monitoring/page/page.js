@@ -13,9 +13,10 @@ const numberText = (number, digits = 0) => number.toLocaleString("en", { maximum
 const samples = { rate: [], read: [] };
 let former = null;
 
-// Text that stays the same is not touched, so that it can be selected and copied.
+// Invisible characters are shown as the terminal shows them. Text that stays the same is not touched, so that it can be copied.
 function setText(element, text) {
-  if (element.textContent !== text) element.textContent = text;
+  const shown = text.replace(/[\p{Cc}\p{Cf}]/gu, (character) => `\\x${character.codePointAt(0).toString(16).padStart(2, "0")}`);
+  if (element.textContent !== shown) element.textContent = shown;
 }
 
 // Give the parent one child for each item. A kind is a tag, or # and the id of a template.
