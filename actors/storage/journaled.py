@@ -22,7 +22,7 @@ from redpaxos.actors.storage.base import StoreDamagedError
 from redpaxos.actors.storage.database import CheckResult, Database
 from redpaxos.actors.storage.error_messages import as_storage_error
 from redpaxos.actors.storage.guard import Guard, Mark
-from redpaxos.actors.storage.journal import JOURNAL_BYTES, Journal
+from redpaxos.actors.storage.journal import JOURNAL_BYTES, SECTOR_BYTES, Journal
 from redpaxos.actors.storage.opening import journal_of, open_database
 from redpaxos.actors.storage.schema import Row
 from redpaxos.actors.storage.sqlite import SqliteStorage
@@ -33,8 +33,9 @@ from redpaxos.paxos.storage.releases import RELEASE
 
 _WAITING_COUNT = 1024
 # A move begins when 1/_MOVES of the journal was written, and is synced when 1/_SYNCED_MOVES was written since the last synced one.
-_MOVES = 32
-_SYNCED_MOVES = 16
+# Each move writes the upper pages of the database's trees again, so few and large ones cost less.
+_MOVES = 8
+_SYNCED_MOVES = 4
 _GROUP_COUNT = 8192
 _WRITTEN_ONCE = frozenset((Learned, PeerStore))
 
@@ -55,7 +56,7 @@ class JournalStorage(SqliteStorage):
         # About how many bytes they take in the journal, and how many rows in the database.
         self._waiting_bytes = self._waiting_count = 0
         self._waiting_groups: set[str] = set()
-        # The bytes written to the journal since the last synced move.
+        # About how much of the journal was written since the last synced move.
         self._unsynced_bytes = 0
         # The results of learned_end() for recently used groups.
         self._ends: dict[str, tuple[int, int]] = {}
@@ -129,7 +130,7 @@ class JournalStorage(SqliteStorage):
     def _add_waiting(self, records: Sequence[Record], size: int) -> None:
         """Keep records in memory until they are moved to the database, and count them."""
         self._waiting += records
-        self._unsynced_bytes += size
+        self._unsynced_bytes += max(size, SECTOR_BYTES)
         self._waiting_bytes += size
         self._waiting_count += 1
         for record in records:

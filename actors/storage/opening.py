@@ -35,13 +35,16 @@ from redpaxos.actors.storage.schema import (
 from redpaxos.paxos.storage.records import Record
 from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, release_of_store, store_format
 
-# The write-ahead log is moved into the database at the first size. After that, its file is cut to the second size.
+# The write-ahead log is moved into the database at this size. Without a journal the actor waits for that, so it has to be quick.
 CHECKPOINT_BYTES = 512 * 1024
+JOURNALED_CHECKPOINT_BYTES = 2 * 1024 * 1024
+# After that, its file is cut to this size.
 _LOG_BYTES = 16 * 1024 * 1024
 _CACHE_KIBIBYTES = 16 * 1024
 _HEADER_BYTES = 100
 
 # SQLite's own lock excludes other processes too, and keeps the log's index out of shared memory. Reads check each page's cells.
+# Some builds of SQLite write zeros over every page that they free, which would write each truncated value twice more.
 _PRAGMAS = f"""
     PRAGMA locking_mode = EXCLUSIVE;
     PRAGMA synchronous = FULL;
@@ -50,6 +53,7 @@ _PRAGMAS = f"""
     PRAGMA cell_size_check = ON;
     PRAGMA journal_size_limit = {_LOG_BYTES};
     PRAGMA cache_size = -{_CACHE_KIBIBYTES};
+    PRAGMA secure_delete = FAST;
     PRAGMA temp_store = MEMORY;
 """
 
@@ -71,7 +75,7 @@ def open_database(path: Path, cluster: str, node: str, *, journal_bytes: int, be
             _create_if_missing(path, cluster, node, guard, JOURNALED_PAGE_BYTES if journal_bytes else PAGE_BYTES)
             _check_header(path)
             checkpointed_count = _checkpointed_count(path)
-            connection = _connect_to_existing(path)
+            connection = _connect_to_existing(path, JOURNALED_CHECKPOINT_BYTES if journal_bytes else CHECKPOINT_BYTES)
             undo.callback(connection.close)
             # SQLite does this for its log, but does not report a failure.
             sync_entries(path.parent)
@@ -167,12 +171,12 @@ def _refuse_short_log(path: Path, owner: Owner, guard: Guard, missing_write: int
     raise damaged(path, f"{path.name}-wal that ends at write {owner.write_count}", "also the later writes that the database has from it")
 
 
-def _connect_to_existing(path: Path) -> sqlite3.Connection:
+def _connect_to_existing(path: Path, checkpoint_bytes: int) -> sqlite3.Connection:
     """Connect to an existing database, with an exclusive lock and a write-ahead log."""
     connection = _connect(path, "rw")
     try:
         (page_bytes,) = connection.execute("PRAGMA page_size").fetchone()
-        connection.executescript(f"{_PRAGMAS} PRAGMA wal_autocheckpoint = {CHECKPOINT_BYTES // page_bytes}")
+        connection.executescript(f"{_PRAGMAS} PRAGMA wal_autocheckpoint = {checkpoint_bytes // page_bytes}")
         connection.execute("BEGIN IMMEDIATE")
         connection.execute("COMMIT")
     except BaseException:

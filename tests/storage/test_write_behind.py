@@ -13,7 +13,7 @@ from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.opening import open_database
 from redpaxos.actors.storage.write_behind import WriteBehind
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.storage.records import Promised, Record, Truncated
+from redpaxos.paxos.storage.records import Promised, Record, Truncated, Voted
 from tests.storage.samples import learned
 
 
@@ -98,3 +98,11 @@ def test_a_truncation_does_not_make_the_owner_wait_for_the_database(tmp_path: Pa
         store.write([Truncated("log", 3)], sync=False)
         store.write([learned(4, 1)], sync=False)
         assert store.learned_end("log") == (5, 1)
+
+
+def test_a_truncation_writes_far_less_than_it_deletes(database: Database) -> None:
+    votes = [Voted("log", slot, Ballot(1, "n1"), b"v" * 64 * 1024) for slot in range(24)]
+    database.commit(votes, database.owner, sync=False)
+    database.checkpoint()
+    database.commit([Truncated("log", 24)], database.owner, sync=False)
+    assert 0 < database.path.with_name("a.sqlite3-wal").stat().st_size < 24 * 64 * 1024 / 4

@@ -149,7 +149,7 @@ def say(line: str) -> None:
 
 def write_or_die(directory: Path, run: Run, incarnation: Incarnation, seed: int) -> None:
     """Open the store, write, and close it or die."""
-    opening.CHECKPOINT_BYTES = run.checkpoint_bytes
+    opening.CHECKPOINT_BYTES = opening.JOURNALED_CHECKPOINT_BYTES = run.checkpoint_bytes
     if run.page_bytes is not None:
         vars(opening).update(PAGE_BYTES=run.page_bytes, JOURNALED_PAGE_BYTES=run.page_bytes)
     store = open_store(directory, run, incarnation.kind)
