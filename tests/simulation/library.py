@@ -24,15 +24,15 @@ from tests.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.virtual_threads import VirtualThreads
 
-_USER = "user-"
+USER = "user-"
 _USER_COUNT = 3
 _TTL_SECONDS = 1.0
 _PAUSE_SECONDS = 0.05
 _TIMEOUT_SECONDS = 2.0
 
 
-class LibrarySimulation(Simulation):
-    """A simulated run with real clients."""
+class ClientSimulation(Simulation):
+    """A simulated run in which threads may use real clients, whose endpoints have names that begin with `USER`."""
 
     def __init__(self, plan: Plan) -> None:
         # The users' requests must fit. All other limits stay as they were drawn.
@@ -41,8 +41,6 @@ class LibrarySimulation(Simulation):
         )
         super().__init__(replace(plan, clients=(), settings=settings))
         self.threads = VirtualThreads(self.world, lambda error: self.invariants.fail("no thread of a client fails", repr(error)))
-        self.chronicle = Chronicle()
-        self.users = [User(self, f"{_USER}{number}") for number in range(_USER_COUNT)]
         self._inspect_before, self.network.inspect = self.network.inspect, self._inspect
         # The operations that were sent, since a repeated one counts once.
         self._asked: set[tuple[int, int]] = set()
@@ -50,7 +48,7 @@ class LibrarySimulation(Simulation):
     def _inspect(self, endpoint: Endpoint, channel: str, payload: bytes) -> object:
         """Tell the checkers which commands and operations the clients send."""
         seen = self._inspect_before(endpoint, channel, payload)
-        if endpoint.name.startswith(_USER) and isinstance(seen, Envelope):
+        if endpoint.name.startswith(USER) and isinstance(seen, Envelope):
             for group, message in ((letter.group, letter.message) for letter in seen.letters):
                 if isinstance(message, Submit):
                     for command in message.commands:
@@ -65,6 +63,19 @@ class LibrarySimulation(Simulation):
             if (run.session, number) not in self._asked:
                 self._asked.add((run.session, number))
                 self.invariants.note_operation(run.machine, body)
+
+    def run(self) -> Result:
+        with self.threads.in_place():
+            return super().run()
+
+
+class LibrarySimulation(ClientSimulation):
+    """A simulated run in which real clients use all features, and record their answers."""
+
+    def __init__(self, plan: Plan) -> None:
+        super().__init__(plan)
+        self.chronicle = Chronicle()
+        self.users = [User(self, f"{USER}{number}") for number in range(_USER_COUNT)]
 
     def _begin(self) -> None:
         super()._begin()
@@ -181,9 +192,7 @@ class User:
 
 def run(seed: int) -> Result:
     """Run the cluster and faults of this seed with real clients."""
-    simulation = LibrarySimulation(plan_of(seed))
-    with simulation.threads.in_place():
-        return simulation.run()
+    return LibrarySimulation(plan_of(seed)).run()
 
 
 def try_some(first: int, end: int) -> Ended:

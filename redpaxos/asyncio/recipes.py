@@ -1,0 +1,227 @@
+"""Let tasks use the recipes of `redpaxos.recipes`. Each class has the methods of the one with its name there."""
+
+from functools import partial
+from typing import Any, Self, TypeVar, Unpack
+
+from redpaxos import recipes
+from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
+from redpaxos.asyncio.lock import Event, Lock
+from redpaxos.kv import Condition
+from redpaxos.locks import Claim, LockOptions
+from redpaxos.recipes import factories
+
+__all__ = ["Barrier", "Counter", "Ids", "Party", "Queue", "QueueItem", "ReadWriteLock", "Semaphore", "SharedLock"]
+
+_Client = TypeVar("_Client", bound=factories.RecipeFactories)
+
+
+class SharedLock(Lock):
+    """A lock that may have several holders: a semaphore, or a side of a read-write lock.
+
+    It can list them::
+
+        print([claim.holder for claim in await cluster.read_write_lock("prices").read.holders()])
+    """
+
+    _wrapped: recipes.Semaphore | recipes.ReadLock | recipes.WriteLock
+
+    async def holders(self, *, timeout: float | None = None) -> list[Claim]:
+        """Return the claims that hold it, the oldest first. claims() also has those that wait."""
+        return await run_in_greenlet(partial(self._wrapped.holders, timeout=timeout))
+
+
+class Semaphore(SharedLock):
+    """A lock for up to `permits` holders.
+
+    Tasks may share it, and each gets one permit::
+
+        async with cluster.semaphore("exports", 3):
+            await export()
+    """
+
+    _wrapped: recipes.Semaphore
+
+    @property
+    def permits(self) -> int:
+        """Return how many holders this caller allows."""
+        return self._wrapped.permits
+
+
+class ReadWriteLock(AsyncWrapper[recipes.ReadWriteLock]):
+    """Two locks, `read` and `write`.
+
+    Many tasks hold the first, or one holds the second::
+
+        async with cluster.read_write_lock("prices").read:
+            await quote()
+    """
+
+    holders = AsyncMethod(recipes.ReadWriteLock.holders)
+
+    def __init__(self, behind: recipes.ReadWriteLock) -> None:
+        super().__init__(behind)
+        self.name, self.read, self.write = behind.name, SharedLock(behind.read), SharedLock(behind.write)
+
+
+class QueueItem(AsyncWrapper[recipes.QueueItem]):
+    """An item that this worker has claimed.
+
+    An `async with` calls done() at its end, or gives the item back after an exception::
+
+        async with await mails.get() as item:
+            await send(item.value)
+    """
+
+    done = AsyncMethod(recipes.QueueItem.done)
+    release = AsyncMethod(recipes.QueueItem.release)
+
+    def __init__(self, behind: recipes.QueueItem) -> None:
+        super().__init__(behind)
+        self.id, self.value, self.attempt, self.token, self.guard = behind.id, behind.value, behind.attempt, behind.token, behind.guard
+
+    @property
+    def lost(self) -> Event:
+        """Return an event that is set before another worker can claim the item."""
+        return Event(self._wrapped.lost)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: Any) -> None:
+        await run_in_greenlet(partial(self._wrapped.__exit__, *error))
+
+
+class Queue(AsyncWrapper[recipes.Queue]):
+    """A queue of items, first in and first out for each priority.
+
+    A task that is cancelled in get() leaves no claim::
+
+        await mails.put("to ann")
+        item = await asyncio.wait_for(mails.get(), 5)
+    """
+
+    put = AsyncMethod(recipes.Queue.put)
+    size = AsyncMethod(recipes.Queue.size)
+
+    def __init__(self, behind: recipes.Queue) -> None:
+        super().__init__(behind)
+        self.name = behind.name
+
+    async def get(self, *, timeout: float | None = None) -> QueueItem:
+        """Claim the first free item, and return it. Raises EmptyError if none was free within `timeout` seconds."""
+        return QueueItem(await run_in_greenlet(partial(self._wrapped.get, timeout=timeout)))
+
+
+class Counter(AsyncWrapper[recipes.Counter]):
+    """A whole number that starts at 0.
+
+    An addition returns the new value::
+
+        left = await cluster.counter("seats").add(-1)
+    """
+
+    add = AsyncMethod(recipes.Counter.add)
+    value = AsyncMethod(recipes.Counter.value)
+
+    def __init__(self, behind: recipes.Counter) -> None:
+        super().__init__(behind)
+        self.name = behind.name
+
+
+class Ids(AsyncWrapper[recipes.Ids]):
+    """The numbers 1, 2, 3 and so on.
+
+    Each goes to one caller::
+
+        number = await cluster.ids("invoices").next()
+    """
+
+    next = AsyncMethod(recipes.Ids.next)
+
+    def __init__(self, behind: recipes.Ids) -> None:
+        super().__init__(behind)
+        self.name = behind.name
+
+
+class Barrier(AsyncWrapper[recipes.Barrier]):
+    """A point that `parties` callers pass together, again and again.
+
+    A task that is cancelled counts as one that died::
+
+        await cluster.barrier("start", 8).wait(timeout=60)
+    """
+
+    wait = AsyncMethod(recipes.Barrier.wait)
+
+    def __init__(self, behind: recipes.Barrier) -> None:
+        super().__init__(behind)
+        self.name, self.parties = behind.name, behind.parties
+
+
+class Party(AsyncWrapper[recipes.Party]):
+    """The processes that are here, and this one's place among them.
+
+    A member may follow the others::
+
+        async with cluster.party("workers", holder="10.0.0.7:8000") as party:
+            async for members in party.observe():
+                print(members)
+    """
+
+    join = AsyncMethod(recipes.Party.join)
+    leave = AsyncMethod(recipes.Party.leave)
+    members = AsyncMethod(recipes.Party.members)
+    observe = AsyncIteration(recipes.Party.observe)
+
+    def __init__(self, behind: recipes.Party) -> None:
+        super().__init__(behind)
+        self.name = behind.name
+
+    @property
+    def lost(self) -> Event:
+        """Return an event that is set before the others can see this member go. Then call join() again."""
+        return Event(self._wrapped.lost)
+
+    @property
+    def guard(self) -> Condition:
+        """Return a condition for `kv.txn()` that is true only while this member is here. Raises RejectedError before join()."""
+        return self._wrapped.guard
+
+    async def __aenter__(self) -> Self:
+        await self.join()
+        return self
+
+    async def __aexit__(self, *error: Any) -> None:
+        await run_in_greenlet(partial(self._wrapped.__exit__, *error))
+
+
+class RecipeFactories(AsyncWrapper[_Client]):
+    """The methods of a client for tasks that make recipes, with the arguments that they have in the client for threads."""
+
+    def semaphore(self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> Semaphore:
+        """Return the semaphore of this name, which admits `permits` holders at a time."""
+        return Semaphore(self._wrapped.semaphore(name, permits, holder=holder, ttl=ttl, **options))
+
+    def read_write_lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> ReadWriteLock:
+        """Return the lock of this name for many readers or one writer."""
+        return ReadWriteLock(self._wrapped.read_write_lock(name, holder=holder, ttl=ttl, **options))
+
+    def queue(self, name: str, *, ttl: float = 10.0) -> Queue:
+        """Return the queue of this name."""
+        return Queue(self._wrapped.queue(name, ttl=ttl))
+
+    def counter(self, name: str) -> Counter:
+        """Return the counter of this name."""
+        return Counter(self._wrapped.counter(name))
+
+    def ids(self, name: str) -> Ids:
+        """Return the source of ids with this name."""
+        return Ids(self._wrapped.ids(name))
+
+    def barrier(self, name: str, parties: int, *, ttl: float = 10.0) -> Barrier:
+        """Return the barrier of this name for `parties` callers."""
+        return Barrier(self._wrapped.barrier(name, parties, ttl=ttl))
+
+    def party(self, name: str, *, holder: str = "", ttl: float = 10.0) -> Party:
+        """Return the party of this name, not joined yet."""
+        return Party(self._wrapped.party(name, holder=holder, ttl=ttl))

@@ -1,0 +1,20 @@
+"""Recipes on the key-value store. A client makes them: `cluster.semaphore(...)`, `cluster.queue(...)` and so on.
+
+semaphore        a number of holders at a time
+read_write_lock  many readers or one writer
+queue            items that workers claim, and that come back if a worker dies
+counters         a counter, and ids that are given only once
+barrier          callers wait until all have arrived
+party            the members that are alive
+factories        the methods of the client that make them
+keys             names the keys of a recipe, and waits for a change to them
+"""
+
+from redpaxos.recipes.barrier import Barrier
+from redpaxos.recipes.counters import Counter, Ids
+from redpaxos.recipes.party import Party
+from redpaxos.recipes.queue import EmptyError, Queue, QueueItem
+from redpaxos.recipes.read_write_lock import ReadLock, ReadWriteLock, WriteLock
+from redpaxos.recipes.semaphore import Semaphore
+
+__all__ = ["Barrier", "Counter", "EmptyError", "Ids", "Party", "Queue", "QueueItem", "ReadLock", "ReadWriteLock", "Semaphore", "WriteLock"]

@@ -1,0 +1,98 @@
+"""Let callers wait until a number of them have arrived, and then let these pass together.
+
+Each waiting caller has a place, which ends with its session. One more key, the gate, has the revision of the last place that has passed.
+A caller that counts enough places beyond the gate moves the gate behind them. A caller that gives up writes the gate too, so that no count
+made before can open it.
+"""
+
+import time
+
+from redpaxos.errors import NotDoneError, OutcomeUnknownError
+from redpaxos.kv import Condition, Delete, Item, KeyValueStore, Operation, Put, Subject
+from redpaxos.recipes.keys import await_change, checked_count, deadline_of, prefix_of
+from redpaxos.recipes.party import Place
+
+
+class Barrier:
+    """A point that `parties` callers pass together, again and again; `client.barrier` makes one. Threads may share it.
+
+    >>> from concurrent.futures import ThreadPoolExecutor
+    >>> with ThreadPoolExecutor(3) as threads:
+    ...     list(threads.map(cluster.barrier("start", 3).wait, [10, 10, 10]))
+    [None, None, None]
+
+    A caller that dies stops counting after `ttl` seconds. If callers disagree about `parties`, the largest number among them counts.
+    """
+
+    def __init__(self, store: KeyValueStore, name: str, parties: int) -> None:
+        prefix = prefix_of("barrier", name)
+        self._gate, self._places = f"{prefix}gate", f"{prefix}place/"
+        self._store = store
+        self.name = name
+        self.parties = checked_count("parties", parties)
+
+    def wait(self, timeout: float | None = None) -> None:
+        """Return when `parties` callers wait, this one included. `timeout` limits the wait for them; by default there is no limit.
+
+        Raises NotDoneError if the caller has left and was not counted. Raises OutcomeUnknownError if it may have been counted: it was away
+        for longer than `ttl`, or the cluster was away when the time was over.
+        """
+        deadline = deadline_of(timeout)
+        place = Place(self._store, self.name, self._places, str(self.parties))
+        try:
+            try:
+                place.acquire()
+            except NotDoneError as error:
+                raise self._in_doubt(str(error)) from error
+            if not self._has_passed(place, deadline):
+                raise NotDoneError(f"fewer than {self.parties} callers came to barrier {self.name!r} within {timeout} s")
+        finally:
+            place.release_nowait()
+
+    def _has_passed(self, place: Place, deadline: float) -> bool:
+        """Wait until the gate is behind the place. Return False if the caller has left before that."""
+        while True:
+            try:
+                if (outcome := self._step(place, deadline)) is not None:
+                    return outcome
+            except (NotDoneError, OutcomeUnknownError) as error:
+                if not place.token or time.monotonic() >= deadline or self._store.is_closed:
+                    raise self._in_doubt(str(error)) from error
+
+    def _step(self, place: Place, deadline: float) -> bool | None:
+        """Read the keys once, and pass, open, leave or wait. Return None if the keys have to be read again."""
+        # The gate is read first: a place that is still there afterwards was there when the gate was moved.
+        found = self._store.ls(self._gate)
+        items = list(self._store.items(self._places))
+        gate = found.items[0] if found.items else Item(self._gate, b"0", 0, 0, 0)
+        passed = int(gate.value)
+        if place.token not in (item.revision for item in items):
+            place.release_nowait()
+            raise OutcomeUnknownError("the caller lost its place", "")
+        if place.token <= passed:
+            return True
+        if last := _last_of_group([item for item in items if item.revision > passed]):
+            self._write(gate, last)
+        elif time.monotonic() < deadline:
+            await_change(self._store, self._gate, found.revision, deadline)
+        elif self._write(gate, passed, Delete(place.guard.key)):
+            return False
+        return None
+
+    def _write(self, gate: Item, passed: int, *more: Operation) -> bool:
+        """Write the gate, and return True, unless it has changed since it was read."""
+        unchanged = Condition(gate.key, Subject.REVISION, "=", gate.revision)
+        return self._store.txn([unchanged], [Put(gate.key, b"%d" % passed), *more]).succeeded
+
+    def _in_doubt(self, reason: str) -> OutcomeUnknownError:
+        return OutcomeUnknownError(f"barrier {self.name!r} may have counted this caller, and may have opened: {reason}", "")
+
+
+def _last_of_group(waiting: list[Item]) -> int:
+    """Return the revision of the place that completes the first group, or 0 if too few callers wait."""
+    needed = 0
+    for count, item in enumerate(waiting, 1):
+        needed = max(needed, int(item.value))
+        if count >= needed:
+            return item.revision
+    return 0

@@ -1,0 +1,91 @@
+"""Count in the key-value store: a number that callers add to, and ids that are given only once."""
+
+import reprlib
+import time
+from contextlib import suppress
+
+from redpaxos.errors import NotDoneError, RejectedError
+from redpaxos.kv import Found, Get, Item, KeyValueStore, Put
+from redpaxos.recipes.keys import is_whole, prefix_of
+from redpaxos.rpc.futures import InterruptibleFuture, result_of
+from redpaxos.rpc.kv_messages import expect
+from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM
+
+_FIRST_PAUSE_SECONDS = 0.002
+_LAST_PAUSE_SECONDS = 1.0
+
+
+class Counter:
+    """A whole number that starts at 0; `client.counter` makes one. Threads may share it.
+
+    >>> seats = cluster.counter("seats")
+    >>> seats.add(10), seats.add(-3), seats.value()
+    (10, 7, 7)
+    """
+
+    def __init__(self, store: KeyValueStore, name: str) -> None:
+        self._key = prefix_of("counter", name)
+        self._store = store
+        self.name = name
+
+    def value(self, *, timeout: float | None = None) -> int:
+        """Return the sum of all additions that were done before the call."""
+        return _number(self._store.get(self._key, timeout=timeout))
+
+    def add(self, amount: int = 1, *, timeout: float | None = None) -> int:
+        """Add `amount`, which may be negative, and return the new value.
+
+        Raises NotDoneError if nothing was added within `timeout` seconds, and OutcomeUnknownError if the amount may have been added.
+        """
+        if not is_whole(amount):
+            raise RejectedError(f"amount is a whole number, found {reprlib.repr(amount)}")
+        seconds = self._store.seconds(timeout)
+        deadline, pause_seconds = time.monotonic() + seconds, _FIRST_PAUSE_SECONDS
+        while True:
+            before = self._store.get(self._key, timeout=seconds)
+            value = _number(before) + amount
+            if self._store.cas(self._key, str(value), revision=before.revision if before else 0, timeout=seconds).succeeded:
+                return value
+            if time.monotonic() >= deadline:
+                raise NotDoneError(f"nothing was added to counter {self.name!r}: for {seconds} s other callers changed it first")
+            # Without a pause, each addition would make all other callers try again.
+            _pause(min(SYSTEM_RANDOM.uniform(0.0, pause_seconds), deadline - time.monotonic()))
+            pause_seconds = min(4 * pause_seconds, _LAST_PAUSE_SECONDS)
+
+
+class Ids:
+    """The numbers 1, 2, 3 and so on, each for one caller; `client.ids` makes them. Threads may share them.
+
+    >>> invoices = cluster.ids("invoices")
+    >>> invoices.next(), invoices.next()
+    (1, 2)
+    """
+
+    def __init__(self, store: KeyValueStore, name: str) -> None:
+        self._key = prefix_of("ids", name)
+        self._store = store
+        self.name = name
+
+    def next(self, *, timeout: float | None = None) -> int:
+        """Return an id that is higher than every id given before the call. It takes one command, however many callers there are.
+
+        After NotDoneError or OutcomeUnknownError call it again. The second may leave a gap.
+        """
+        # The store counts the writes of a key.
+        counted = self._store.txn([], [Put(self._key, b""), Get(self._key)], timeout=timeout)
+        return expect(counted.results[1], Found).items[0].version
+
+
+def _number(item: Item | None) -> int:
+    if item is None:
+        return 0
+    try:
+        return int(item.value)
+    except ValueError as error:
+        raise RejectedError(f"the key {item.key!r} of a counter has {reprlib.repr(item.value)}, expected a whole number") from error
+
+
+def _pause(seconds: float) -> None:
+    """Sleep, or let other tasks run."""
+    with suppress(TimeoutError):
+        result_of(InterruptibleFuture(), max(0.0, seconds))

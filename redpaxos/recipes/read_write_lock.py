@@ -1,0 +1,87 @@
+"""Give a lock to many readers or to one writer, in the order of asking.
+
+Readers and writers share one queue of claims. A writer waits for all claims ahead, and a reader for the writers ahead. So a reader that
+comes later does not pass a waiting writer, and neither kind starves. Hunt and others, "ZooKeeper" (2010), section 2.4.
+"""
+
+from collections.abc import Iterator
+from typing import Unpack
+
+from redpaxos.kv import Item, KeyValueStore
+from redpaxos.locks import Claim, Lock, LockOptions
+
+
+class _Side(Lock):
+    """One side of a read-write lock. The values of its claims begin with `MODE`."""
+
+    ROOT = "rwlock/"
+    MODE: bytes
+
+    def __init__(self, store: KeyValueStore, name: str, holder: str = "", **options: Unpack[LockOptions]) -> None:
+        super().__init__(store, name, holder, **options)
+        self._value = self.MODE + self._value
+
+    def holders(self, *, timeout: float | None = None) -> list[Claim]:
+        """Return the claims that hold the lock: those of readers, or that of one writer. claims() also has those that wait."""
+        readers: list[Claim] = []
+        for item in self._store.items(self._prefix, timeout=timeout):
+            if not _reads(item):
+                return readers or [self._to_claim(item)]
+            readers.append(self._to_claim(item))
+        return readers
+
+    @staticmethod
+    def _to_claim(item: Item) -> Claim:
+        return Claim(item.value.partition(b" ")[2].decode(errors="replace"), item.revision)
+
+
+class ReadLock(_Side):
+    """The side of a read-write lock that many callers hold together. It has the methods of Lock.
+
+    >>> with cluster.read_write_lock("prices").read as reader:
+    ...     reader.locked()
+    False
+    """
+
+    NOUN = "read lock"
+    MODE = b"read "
+
+    def _obstacle(self, ahead: Iterator[Item]) -> str | None:
+        return next((item.key for item in ahead if not _reads(item)), None)
+
+
+class WriteLock(_Side):
+    """The side of a read-write lock that one caller holds alone. It has the methods of Lock.
+
+    >>> with cluster.read_write_lock("prices", holder="ann").write as writer:
+    ...     [claim.holder for claim in writer.holders()]
+    ['ann']
+    """
+
+    NOUN = "write lock"
+    MODE = b"write "
+
+
+class ReadWriteLock:
+    """Two locks, `read` and `write`; `client.read_write_lock` makes them. Threads may share them.
+
+    >>> prices = cluster.read_write_lock("prices")
+    >>> with prices.read:
+    ...     prices.read.locked(), prices.write.locked()
+    (False, True)
+
+    A caller that holds one side has to release it before it acquires the other. Otherwise it waits for itself.
+    """
+
+    def __init__(self, store: KeyValueStore, name: str, holder: str = "", **options: Unpack[LockOptions]) -> None:
+        self.read = ReadLock(store, name, holder, **options)
+        self.write = WriteLock(store, name, holder, **options)
+        self.name = name
+
+    def holders(self, *, timeout: float | None = None) -> list[Claim]:
+        """Return the claims that hold the lock: those of readers, or that of one writer."""
+        return self.read.holders(timeout=timeout)
+
+
+def _reads(item: Item) -> bool:
+    return item.value.startswith(ReadLock.MODE)

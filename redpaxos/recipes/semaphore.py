@@ -1,0 +1,65 @@
+"""Let a number of callers hold a permit at a time, in the order of asking.
+
+A semaphore is a queue of claims, as a lock is. Each claim has the number of permits that its caller believes in. It is a claim's turn when
+fewer claims are ahead of it than the smallest of these numbers. So no holder ever sees more holders than it allows.
+"""
+
+from collections.abc import Iterator
+from os.path import commonprefix
+from typing import Unpack
+
+from redpaxos.kv import Item, KeyValueStore
+from redpaxos.locks import Claim, Lock, LockOptions
+from redpaxos.recipes.keys import checked_count
+
+
+class Semaphore(Lock):
+    """A lock for up to `permits` holders; `client.semaphore` makes one. It has the arguments and methods of Lock.
+
+    >>> with cluster.semaphore("exports", 2, holder="ann"), cluster.semaphore("exports", 2, holder="bob") as second:
+    ...     [claim.holder for claim in second.holders()], second.locked()
+    (['ann', 'bob'], True)
+
+    Threads may share it, and each gets one permit. A permit ends with its holder, as a lock does. If callers disagree about `permits`,
+    the smallest number among the holders and the next caller counts.
+    """
+
+    ROOT = "semaphore/"
+    NOUN = "semaphore"
+
+    def __init__(self, store: KeyValueStore, name: str, permits: int, holder: str = "", **options: Unpack[LockOptions]) -> None:
+        super().__init__(store, name, holder, **options)
+        self.permits = self._lookahead = checked_count("permits", permits)
+        self._value = b"%d %b" % (permits, self._value)
+
+    def holders(self, *, timeout: float | None = None) -> list[Claim]:
+        """Return the claims that have a permit, the oldest first. claims() also has those that wait."""
+        holders: list[Claim] = []
+        allowed: int | None = None
+        for item in self._store.items(self._prefix, timeout=timeout):
+            allowed = min(allowed or _permits_of(item), _permits_of(item))
+            if len(holders) >= allowed:
+                break
+            holders.append(self._to_claim(item))
+        return holders
+
+    def _obstacle(self, ahead: Iterator[Item]) -> str | None:
+        allowed = self.permits
+        keys: list[str] = []
+        for item in ahead:
+            keys.append(item.key)
+            allowed = min(allowed, _permits_of(item))
+            if len(keys) >= allowed:
+                # One of these has to go. Few other keys begin as they all do, so a release wakes few callers.
+                return commonprefix(keys)  # noqa: RUF071 - keys are no paths.
+        return None
+
+    @staticmethod
+    def _to_claim(item: Item) -> Claim:
+        return Claim(item.value.partition(b" ")[2].decode(errors="replace"), item.revision)
+
+
+def _permits_of(item: Item) -> int:
+    """Return the number of permits in a claim, or 1 if another program has written the key."""
+    number = item.value.partition(b" ")[0]
+    return max(1, int(number)) if number.isdigit() else 1
