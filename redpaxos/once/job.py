@@ -94,7 +94,7 @@ class Job:
     def run(self, work: Callable[[], T]) -> T:
         """Return the stored result, or do the work."""
         with ExitStack() as at_the_end:
-            at_the_end.callback(self._note.abandon)
+            at_the_end.callback(self._note.lock.release_nowait)
             if (done := self._begin()) is not None:
                 return cast(T, self._result_in(done))
             try:
@@ -110,7 +110,7 @@ class Job:
         from redpaxos.asyncio.bridge import run_in_greenlet
 
         with ExitStack() as at_the_end:
-            at_the_end.callback(self._note.abandon)
+            at_the_end.callback(self._note.lock.release_nowait)
             if (done := await run_in_greenlet(self._begin)) is not None:
                 return cast(T, self._result_in(done))
             try:

@@ -69,10 +69,6 @@ class LockedNote:
         with suppress(RedpaxosError):
             self.lock.release()
 
-    def abandon(self) -> None:
-        """Release the lock, if it is held, without waiting for an answer: as a `with` does that ends with an error."""
-        self.lock.__exit__(NotDoneError, NotDoneError(), None)
-
     def _if_unchanged(self, writes: list[Operation]) -> bool:
         outcome = self._until_answered([self.lock.guard, Condition(self.key, Subject.VALUE, "=", self._value)], writes)
         if not outcome.succeeded:

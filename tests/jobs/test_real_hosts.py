@@ -1,0 +1,248 @@
+"""Real workers, beats and schedulers on real nodes, killed and frozen. `make test` has one round of each fault, `make prove` many."""
+
+import json
+import os
+import sqlite3
+import sys
+import time
+from collections import Counter
+from contextlib import closing, suppress
+from functools import partial
+from itertools import cycle, islice
+from pathlib import Path
+from signal import SIGCONT, SIGKILL, SIGSTOP
+
+import pytest
+from celery import Celery
+
+from redpaxos.redis_server import start_child
+from tests.integration.cluster import Cluster, eventually
+from tests.servers import RedisServer
+
+pytestmark = [pytest.mark.server, pytest.mark.processes]
+
+PATIENCE_SECONDS = 120
+CELERY = ("-m", "celery", "-A", "tests.jobs.shop.tasks")
+WORKER = (*CELERY, "worker", "--without-mingle", "--without-gossip", "--without-heartbeat", "--concurrency")
+BEAT = ("-m", "redpaxos", "lock", "run", "beat", "--ttl", "2", "--", sys.executable, *CELERY, "beat", "--pidfile", "", "-S")
+
+
+def rounds(quick, long):
+    return pytest.mark.parametrize("round_count", [quick, pytest.param(long, marks=pytest.mark.prove)])
+
+
+class Hosts:
+    """The processes of one test, and their broker."""
+
+    def __init__(self, cluster, broker, directory):
+        self.broker = broker
+        self.environment = {
+            **os.environ,
+            "PYTHONPATH": str(Path(__file__).parents[2]),
+            "DJANGO_SETTINGS_MODULE": "tests.jobs.shop.settings",
+            "REDPAXOS_CLUSTER": cluster.name,
+            "REDPAXOS_REDIS": cluster.server.url,
+            "SHOP_BROKER": broker.url,
+            "SHOP_DATABASE": str(directory / "shop.sqlite3"),
+        }
+        self.processes = []
+
+    def start(self, *arguments):
+        self.processes.append(start_child([sys.executable, *arguments], sys.stderr.fileno(), environment=self.environment))
+        return self.processes[-1]
+
+    def end(self):
+        for process in self.processes:
+            send(SIGKILL, -process.pid)
+            process.wait()
+
+    def hear(self, list_name):
+        """Return the next thing that a process has told."""
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while (told := self.broker.cli("BLPOP", list_name, 1)) is None:
+            assert time.monotonic() < deadline, f"nothing came in {list_name}"
+        return json.loads(told[1])
+
+    def edit(self, edits):
+        self.broker.cli("RPUSH", "edits", json.dumps(edits))
+        self.hear("edited")
+
+    def deliver(self, task, key, count):
+        """Put the same message into the queue several times."""
+        with Celery(broker=self.broker.url, set_as_current=False) as app:
+            for _ in range(count):
+                app.send_task(task, [key], task_id=key)
+
+    def finish(self, key, pid):
+        self.broker.cli("RPUSH", f"finish/{key}/{pid}", 1)
+
+
+def send(signal, *pids):
+    """Send a signal to processes, or to the group of a negative id."""
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal)
+
+
+def has_ended(pid):
+    with suppress(FileNotFoundError, ProcessLookupError):
+        return "zombie" in Path(f"/proc/{pid}/status").read_text()
+    return True
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with RedisServer() as server, Cluster(server, tmp_path_factory.mktemp("cluster")) as nodes:
+        nodes.start()
+        yield nodes
+
+
+@pytest.fixture
+def client(cluster):
+    with cluster.client() as client:
+        cluster.settle(client)
+        client.kv.delete_prefix("")
+        yield client
+
+
+@pytest.fixture
+def hosts(cluster, client, tmp_path):
+    with RedisServer() as broker:
+        running = Hosts(cluster, broker, tmp_path)
+        yield running
+        running.end()
+
+
+def test_forked_workers_connect_themselves_and_share_one_run(hosts):
+    assert hosts.start("-m", "tests.jobs.shop.forks").wait(PATIENCE_SECONDS) == 0
+    results = [hosts.hear("results") for _ in range(4)]
+    assert results == [results[0]] * 4
+
+
+@pytest.mark.prove
+def test_a_result_is_stored_though_all_nodes_were_killed_during_the_work(hosts, cluster):
+    hosts.start(*WORKER, "1")
+    hosts.deliver("raise", "job", 2)
+    worker = hosts.hear("started/job")
+    cluster.kill(*cluster.members)
+    hosts.finish("job", worker)
+    assert hosts.broker.cli("BLPOP", "ended/job", 3) is None
+    cluster.start()
+    assert hosts.hear("ended/job") == hosts.hear("ended/job") == worker
+
+
+@rounds(1, 10)
+def test_tasks_that_are_delivered_twice_run_once_though_workers_are_killed_and_frozen(hosts, cluster, client, round_count):
+    """Four tasks at once: each kind of task with each fault."""
+    hosts.start(*WORKER, "8")
+    for number in range(round_count):
+        jobs = {f"{number}-{task}-{fault.name}": (task, fault) for task in ("repeat", "raise") for fault in (SIGKILL, SIGSTOP)}
+        for key, (task, _) in jobs.items():
+            hosts.deliver(task, key, 2)
+        first = {key: hosts.hear(f"started/{key}") for key in jobs}
+        assert not any(hosts.broker.cli("LLEN", f"started/{key}") for key in jobs), "one at a time"
+        for key, (_, fault) in jobs.items():
+            send(fault, first[key])
+        if number % 3 == 1:
+            cluster.kill_leader(client)
+        for key, (task, fault) in jobs.items():
+            if task == "repeat":
+                second = hosts.hear(f"started/{key}")
+                hosts.finish(key, second)
+                expected = [second, second]
+            else:
+                # The frozen worker was not replaced, so its late result counts.
+                expected = ["WorkerDiedError", "WorkerDiedError" if fault == SIGKILL else first[key]]
+            ended = [hosts.hear(f"ended/{key}")]
+            hosts.finish(key, first[key])
+            send(SIGCONT, first[key])
+            assert [*ended, hosts.hear(f"ended/{key}")] == expected
+            assert hosts.broker.cli("LLEN", f"started/{key}") == 0
+
+
+@pytest.mark.prove
+@pytest.mark.parametrize("task", ["repeat", "raise"])
+def test_a_task_comes_again_when_its_whole_host_dies(hosts, task):
+    hosts.environment["SHOP_VISIBILITY_SECONDS"] = "1"
+    host = hosts.start(*WORKER, "1")
+    hosts.deliver(task, "job", 1)
+    hosts.hear("started/job")
+    send(SIGKILL, -host.pid)
+    hosts.start(*WORKER, "1")
+    expected = "WorkerDiedError"
+    if task == "repeat":
+        hosts.finish("job", expected := hosts.hear("started/job"))
+    assert hosts.hear("ended/job") == expected
+
+
+@rounds(1, 30)
+def test_no_row_is_sent_twice_though_beats_are_frozen_and_killed_while_they_send(hosts, round_count):
+    hosts.start("-m", "tests.jobs.shop.admin")
+    hosts.start(*WORKER, "1")
+    hosts.edit({})
+    for _ in range(2):
+        hosts.start(*BEAT, "redpaxos.celery:DatabaseScheduler")
+    received, due = Counter(), set()
+
+    def receive_until(is_enough):
+        while not is_enough():
+            received[hosts.hear("received")] += 1
+
+    lock_run, beat = hosts.hear("beats")
+    for number, fault in enumerate(islice(cycle((SIGSTOP, SIGKILL)), round_count)):
+        kinds = islice(cycle(("interval", "crontab", "clocked", "one-off")), 24)
+        rows = {f"{number}/{index}": kind for index, kind in enumerate(kinds)}
+        hosts.edit(rows)
+        receive_until(lambda rows=rows: rows.keys() & received)
+        with closing(sqlite3.connect(hosts.environment["SHOP_DATABASE"], timeout=PATIENCE_SECONDS)) as database:
+            if fault == SIGSTOP:
+                database.execute("BEGIN IMMEDIATE")  # A beat that is frozen inside a write would keep SQLite locked.
+            send(fault, lock_run, beat)
+        hosts.edit({f"{number}/late": "clocked", f"{number}/off": "disabled", **dict.fromkeys(rows, "describe")})
+        (former_lock_run, former), (lock_run, beat) = (lock_run, beat), hosts.hear("beats")
+        # The frozen beat goes on beside its successor, and has to find out by itself.
+        send(SIGCONT, former)
+        eventually(partial(has_ended, former), PATIENCE_SECONDS)
+        send(SIGCONT, former_lock_run)
+        # Only the run that was noted when the fault came may be missing.
+        receive_until(lambda rows=rows, number=number: len(rows.keys() - received) <= 1 and f"{number}/late" in received)
+        due |= {*rows, f"{number}/late"}
+        if number < round_count - 1:
+            hosts.start(*BEAT, "redpaxos.celery:DatabaseScheduler")
+    hosts.edit({"end": "clocked"})
+    receive_until(lambda: "end" in received)
+    assert set(received.values()) == {1}
+    assert set(received) - due == {"end"}
+    print(f"{len(due)} runs, {round_count} faults, {len(due - set(received))} left out")  # noqa: T201
+
+
+@rounds(2, 60)
+def test_no_run_starts_twice_though_schedulers_are_frozen_and_killed(hosts, cluster, client, round_count):
+    runs = []
+
+    def await_runs(count, but_not=None):
+        """Return the process that has started the last of so many more runs."""
+        while count:
+            runs.append(hosts.hear("runs"))
+            count -= runs[-1][0] != but_not
+        return runs[-1][0]
+
+    for _ in range(3):
+        hosts.start("-m", "tests.jobs.shop.scheduler")
+    for _ in range(3):
+        hosts.hear("schedulers")
+    busy = await_runs(4)
+    for number, fault in enumerate(islice(cycle((SIGSTOP, SIGKILL)), round_count)):
+        send(fault, busy)
+        await_runs(4, but_not=busy)
+        send(SIGCONT, busy)
+        if fault == SIGKILL and number < round_count - 1:
+            hosts.start("-m", "tests.jobs.shop.scheduler")
+            hosts.hear("schedulers")
+        if number % 10 == 5:
+            cluster.kill_leader(client)
+        busy = await_runs(4, but_not=busy)
+    started = Counter((job, time) for _, job, time in runs)
+    assert set(started.values()) == {1}
+    times = sorted(time for job, time in started if job == "often")
+    print(f"{len(runs)} runs, {round_count} faults, {(times[-1] - times[0]) // 125 + 1 - len(times)} left out")  # noqa: T201
