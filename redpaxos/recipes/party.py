@@ -23,7 +23,7 @@ class Place(Lock):
     def _obstacle(self, ahead: Iterator[Item]) -> None:
         return None
 
-    def _owner(self) -> None:
+    def _caller(self) -> None:
         """All threads share the one place."""
 
 

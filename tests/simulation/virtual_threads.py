@@ -4,6 +4,7 @@ The library's threads wait only on a queue.SimpleQueue (redpaxos/rpc/futures.py)
 the queues, locks, clock and random numbers. The code of the library itself is unchanged.
 """
 
+import os
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -22,7 +23,7 @@ from greenlet import GreenletExit, getcurrent, greenlet
 import redpaxos
 from redpaxos.simulation.world.world import World
 
-_LIBRARY = ("client", "kv", "leader", "locks", "once", "recipes", "rpc")
+_LIBRARY = ("client", "kv", "locks", "once", "recipes", "rpc")
 
 
 @cache
@@ -123,6 +124,9 @@ class VirtualThreads:
                 Thread=partial(_Thread, self),
             ),
             "secrets": SimpleNamespace(token_hex=lambda size: f"{chance.getrandbits(8 * size):0{2 * size}x}", randbits=chance.getrandbits),
+            # The default name of a holder is in its messages.
+            "os": SimpleNamespace(**vars(os) | {"getpid": lambda: 1}),
+            "socket": SimpleNamespace(gethostname=lambda: "host"),
             "SimpleQueue": partial(_Queue, self),
             "SYSTEM_RANDOM": Random(chance.getrandbits(60)),
         }
