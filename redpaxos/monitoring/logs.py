@@ -2,6 +2,7 @@
 
 import json
 import logging
+import re
 import threading
 from datetime import UTC, datetime
 from typing import TextIO
@@ -10,6 +11,8 @@ _LINE = "%(asctime)s %(levelname)s %(message)s"
 _BURST_SECONDS = 10.0
 # So many different troubles are counted at a time. Others are written each time.
 _TROUBLE_COUNT = 100
+# Each client draws a name, so a thousand of them with a wrong secret would be a thousand troubles.
+_CLIENT_NAME = re.compile(r"client-[0-9a-f]+")
 
 
 class JsonLines(logging.Formatter):
@@ -53,7 +56,7 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
             self.handleError(record)
 
     def _write_or_count(self, record: logging.LogRecord) -> None:
-        text = record.getMessage()
+        text = _CLIENT_NAME.sub("", record.getMessage())
         if text in self._bursts:
             self._bursts[text] = record, self._bursts[text][1] + 1
             return

@@ -75,8 +75,9 @@ def _unheard(nodes: dict[str, list[Report]], reports: list[Report], leader: str)
         if not own and reasons:
             yield f"{name} does not answer, and the others refused its last message: {reasons[0]}"
         elif not own:
+            hint = " Some messages came with another secret." if any("signature" in report["refused"] for report in reports) else ""
             yield (
-                f"{name} does not answer: is it running, and does it reach Redis with this cluster's name and secret? "
+                f"{name} does not answer: is it running, and does it reach Redis with this cluster's name and secret?{hint} "
                 "If it is gone for good, use redpaxos member replace"
             )
         elif refusal := refusal_of(name, reports):

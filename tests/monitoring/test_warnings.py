@@ -7,6 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from redpaxos.locks import Claim
+from redpaxos.monitoring.lock_table import LockTable
 from redpaxos.monitoring.logs import FoldingHandler, JsonLines
 from redpaxos.monitoring.monitor import Monitor
 from redpaxos.monitoring.troubles import troubles_in
@@ -89,3 +91,23 @@ def test_a_burst_is_its_first_line_and_one_with_the_count():
     handler.end_bursts()
     lines = [json.loads(line) for line in stream.getvalue().splitlines()]
     assert [(line["message"], line["count"]) for line in lines] == [("same\nagain", 1), ("other", 1), ("same\nagain", 999)]
+
+
+def test_the_same_trouble_with_many_clients_is_one_burst():
+    stream = io.StringIO()
+    handler = FoldingHandler(stream)
+    for sender in ("n2", "n3", *(f"client-{number:012x}" for number in range(50))):
+        handler.handle(logging.LogRecord("redpaxos", logging.WARNING, "", 0, "refused %s", (sender,), None))
+    handler.end_bursts()
+    lines = [line.partition("refused ")[2] for line in stream.getvalue().splitlines()]
+    assert lines == ["n2", "n3", "client-000000000000", "client-000000000031 (repeated: 49)"]
+
+
+def test_a_lock_is_held_for_as_long_as_its_token_was_seen(monkeypatch):
+    table = LockTable()
+
+    def held_for(now, token):
+        monkeypatch.setattr("redpaxos.monitoring.lock_table.time", SimpleNamespace(monotonic=lambda: now))
+        return table.of([("job", [Claim("a", token)])])["rows"][0][-1]
+
+    assert [held_for(0, 1), held_for(239, 1), held_for(240, 2), held_for(245, 2)] == ["", "≥ 3 min", "", "≥ 5 s"]
