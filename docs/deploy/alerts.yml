@@ -6,7 +6,7 @@ groups:
         expr: max by (job) (redpaxos_is_leader) == 0 or absent(redpaxos_is_leader)
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "No node leads, so nothing is written. `redpaxos status` says who is missing."}
+        annotations: {summary: "No node leads, so nothing is written. `redpaxos status` names the missing members."}
       - alert: RedpaxosNodeDown
         expr: up{job="redpaxos"} == 0 or redpaxos_has_leader == 0
         for: 2m

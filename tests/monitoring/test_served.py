@@ -7,10 +7,11 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.monitoring.nodes import ask, logged
+from tests.monitoring.nodes import address_of, ask, logged
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
@@ -48,13 +49,24 @@ def test_metrics_follow_the_cluster(served):
     eventually(lambda: sum(metrics(cluster, node)["redpaxos_is_leader"] for node in MEMBERS) == 1)
 
 
-def test_the_manual_has_each_metric_and_event_and_the_alerts_use_only_these(served):
+def test_the_manual_has_each_metric_and_event_and_alerts_and_dashboard_use_only_these(served):
     cluster, _ = served
     names = set(re.findall(r"# TYPE redpaxos_(\w+)", ask(cluster, "n1", "/metrics")[1]))
     events = {line["event"] for node in MEMBERS for line in logged(cluster, node)}
     assert {"starting", "elected", "following"} <= events
     assert [name for name in names | events if f"`{name}`" not in MANUAL] == []
-    assert set(re.findall(r"redpaxos_(\w+)", (ROOT / "docs/deploy/alerts.yml").read_text())) <= names
+    for file in ("alerts.yml", "grafana.json"):
+        assert set(re.findall(r"redpaxos_(\w+)", (ROOT / "docs/deploy" / file).read_text())) <= names | {"sync_seconds_bucket"}
+
+
+def test_the_probes_of_kubernetes_and_compose_hold_for_a_node_that_works(served):
+    cluster, _ = served
+    for path in re.findall(r"httpGet: {path: (.+?),", (ROOT / "docs/deploy/kubernetes.yaml").read_text()):
+        eventually(lambda path=path: ask(cluster, "n1", path) == (200, "ok\n"))
+    _, *check = yaml.safe_load((ROOT / "docker/compose.yaml").read_text())["x-node"]["healthcheck"]["test"]
+    check[-1] = check[-1].replace("9400", address_of(cluster, "n1").partition(":")[2])
+    eventually(lambda: subprocess.run(check, check=False).returncode == 0)
+    assert subprocess.run([word.replace("/ready", "/none") for word in check], check=False).returncode == 1
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,120 @@
+# Three nodes to start from. Build docker/Dockerfile, push the image to your registry, and name it below. Then:
+#
+#   head -c 32 /dev/urandom | base64 > secret
+#   kubectl create secret generic redpaxos --from-file=secret --from-literal=redis="redis://a:6379 redis://b:6379"
+#   kubectl apply -f kubernetes.yaml
+#
+# Clients talk to Redis, not to these pods. They need the same servers, cluster name and secret.
+apiVersion: v1
+kind: Service
+metadata:
+  name: redpaxos
+  labels: {app.kubernetes.io/name: redpaxos}
+spec:
+  clusterIP: None
+  # Prometheus should also find a node that is in trouble.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: redpaxos}
+  ports:
+    - {name: http, port: 9400, targetPort: http}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: redpaxos
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: redpaxos}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: redpaxos
+spec:
+  serviceName: redpaxos
+  # This number does not change the members, and no autoscaler may: see docs/members.md.
+  replicas: 3
+  # After an outage no pod should wait for another, since any two are a quorum.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {app.kubernetes.io/name: redpaxos}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: redpaxos}
+    spec:
+      # Services whose names begin with "redpaxos" would set variables that look like options.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: redpaxos}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: redpaxos}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: node
+          image: registry.example/redpaxos:latest
+          args: [node, run, --http, "0.0.0.0:9400", --log-format, json]
+          # Commands read these too: kubectl exec redpaxos-0 -- redpaxos status
+          env:
+            - name: REDPAXOS_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: REDPAXOS_REDIS
+              valueFrom:
+                secretKeyRef: {name: redpaxos, key: redis}
+            - {name: REDPAXOS_CLUSTER, value: main}
+            - {name: REDPAXOS_MEMBERS, value: "redpaxos-0,redpaxos-1,redpaxos-2"}
+            - {name: REDPAXOS_DATA_DIR, value: /var/lib/redpaxos}
+            - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}
+          ports:
+            - {name: http, containerPort: 9400}
+          # /live answers while the stores are opened, so a long start needs no startup probe.
+          livenessProbe:
+            httpGet: {path: /live, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          # No limit on CPU: a leader that is throttled misses its heartbeats. Memory grows with the key-value store.
+          resources:
+            requests: {cpu: 500m, memory: 512Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/redpaxos}
+            - {name: secret, mountPath: /etc/redpaxos, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: secret
+          secret: {secretName: redpaxos, defaultMode: 288} # 0440
+        - name: tmp
+          emptyDir: {}
+  # Use a block device, and never restore one of these volumes from a snapshot.
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}

@@ -1,0 +1,124 @@
+"""The files to start from, held against the product: its options, variables, paths and ports."""
+
+import configparser
+import json
+import os
+import shlex
+import shutil
+import subprocess
+from pathlib import Path
+
+import click
+import pytest
+import yaml
+
+from redpaxos.cli import cli
+
+ROOT = Path(__file__).parents[2]
+DEPLOY = ROOT / "docs/deploy"
+KINDS = {found["kind"]: found for found in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())}
+POD = KINDS["StatefulSet"]["spec"]["template"]
+SERVICES = yaml.safe_load((ROOT / "docker/compose.yaml").read_text())["services"]
+# A stand-in for Docker, which has what its variables say. Its build prints the secret.
+DOCKER = """#!/bin/sh
+case "$*" in
+    "compose version"*) echo "$COMPOSE" ;;
+    "buildx version") echo "$BUILDX" ;;
+    version*) echo "$TROUBLE"; test -z "$TROUBLE" ;;
+    *" build") echo "secret $REDPAXOS_PIP_SECRET"; cat "${REDPAXOS_PIP_SECRET:-/dev/null}" ;;
+esac
+"""
+
+
+def options_of(arguments, environment, monkeypatch):
+    """Return what `redpaxos node run` makes of a command line. Fails for an option or a variable that it does not know."""
+    assert arguments[:2] == ["node", "run"]
+    run = cli.commands["node"].commands["run"]
+    assert set(environment) <= {parameter.envvar for parameter in run.params}
+    monkeypatch.setattr(os, "environ", environment)
+    return run.make_context("run", arguments[2:], parent=click.Context(cli)).params
+
+
+def test_the_pods_are_the_members_and_keep_their_data_on_the_claim(monkeypatch):
+    stateful_set, (container,) = KINDS["StatefulSet"], POD["spec"]["containers"]
+    options = options_of(container["args"], {each["name"]: each.get("value", "given") for each in container["env"]}, monkeypatch)
+    assert options["members"] == tuple(f"{stateful_set['metadata']['name']}-{number}" for number in range(stateful_set["spec"]["replicas"]))
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    assert options["data_dir"] == mounts[stateful_set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"]]
+    assert options["secret_file"] == f"{mounts['secret']}/secret"
+    assert options["http"] == f"0.0.0.0:{container['ports'][0]['containerPort']}"
+    assert f"USER {POD['spec']['securityContext']['runAsUser']}:" in (ROOT / "docker/Dockerfile").read_text()
+
+
+def test_the_budget_and_the_service_find_the_pods_and_a_quorum_stays():
+    budget = KINDS["PodDisruptionBudget"]["spec"]
+    assert budget["selector"]["matchLabels"] == KINDS["Service"]["spec"]["selector"] == POD["metadata"]["labels"]
+    assert budget["maxUnavailable"] < KINDS["StatefulSet"]["spec"]["replicas"] / 2
+
+
+@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
+def test_compose_gives_each_node_its_own_volume_and_both_servers(node, monkeypatch):
+    service = SERVICES[node]
+    options = options_of(service["command"], service["environment"], monkeypatch)
+    assert options["node_name"] == node
+    assert node in options["members"]
+    assert service["volumes"] == [f"{node}:/var/lib/redpaxos"]
+    assert options["redis"][0].split() == [f"redis://{server}:6379" for server in service["depends_on"]]
+    assert len(service["depends_on"]) == 2
+    assert f"/{options['http'].partition(':')[2]} " in service["healthcheck"]["test"][-1]
+
+
+def test_the_unit_keeps_the_data_in_its_state_directory(tmp_path, monkeypatch):
+    unit = configparser.ConfigParser(interpolation=None)
+    unit.read(DEPLOY / "redpaxos@.service")
+    (tmp_path / "config.toml").write_text('cluster = "demo"\nmembers = ["n1", "n2", "n3"]')
+    _, *arguments = shlex.split(unit["Service"]["ExecStart"].replace("/etc/redpaxos", str(tmp_path)))
+    assert options_of(arguments, {}, monkeypatch)["data_dir"] == f"%S/{unit['Service']['StateDirectory']}"
+
+
+def test_the_panels_of_the_dashboard_do_not_cover_each_other():
+    places = [panel["gridPos"] for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"]]
+    cells = [(place["x"] + x, place["y"] + y) for place in places for x in range(place["w"]) for y in range(place["h"])]
+    assert len(cells) == len(set(cells))
+    assert max(x for x, _ in cells) < 24
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
+def test_prometheus_takes_the_alerts_and_the_queries_of_the_dashboard(tmp_path):
+    queries = [target["expr"] for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"] for target in panel["targets"]]
+    rules = [{"record": f"panel{number}", "expr": query.replace("$__rate_interval", "1m")} for number, query in enumerate(queries)]
+    (tmp_path / "panels.yml").write_text(json.dumps({"groups": [{"name": "panels", "rules": rules}]}))
+    subprocess.run(["promtool", "check", "rules", DEPLOY / "alerts.yml", tmp_path / "panels.yml"], check=True)
+
+
+def make_up(tmp_path, **variables):
+    (tmp_path / "docker").write_text(DOCKER)
+    (tmp_path / "docker").chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:{os.defpath}", "COMPOSE": "2.29.1"} | variables
+    return subprocess.run([ROOT / "docker/up"], env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize(
+    ("variables", "need"),
+    [
+        ({"COMPOSE": ""}, "Compose v2"),
+        ({"COMPOSE": "1.29.2"}, "Compose v2"),
+        ({"COMPOSE": "5.0.0"}, "BuildKit"),
+        ({"COMPOSE": "5.0.0", "BUILDX": "github.com/docker/buildx v0.13.1 788433"}, "found 0.13.1"),
+        ({"TROUBLE": "permission denied"}, "permission denied"),
+        ({"PIP_CONF": "/nowhere"}, "/nowhere"),
+    ],
+)
+def test_make_up_says_what_it_needs_before_it_builds(tmp_path, variables, need):
+    result = make_up(tmp_path, **variables)
+    assert (result.returncode, result.stdout) == (2, "")
+    assert need in result.stderr
+
+
+def test_make_up_passes_mirror_and_authority_as_one_secret_and_leaves_no_copy(tmp_path):
+    (tmp_path / "our ca.pem").write_text("-----BEGIN CERTIFICATE-----\n")
+    (tmp_path / "pip.conf").write_text(f"[global]\r\ncert = {tmp_path}/our ca.pem\r\nindex-url = https://mirror.example")
+    result = make_up(tmp_path, PIP_CONF=str(tmp_path / "pip.conf"), COMPOSE="5.0.0", BUILDX="github.com/docker/buildx v0.30.1 9e66234")
+    assert result.returncode == 0
+    assert "index-url = https://mirror.example\n-----BEGIN CERTIFICATE-----\n" in result.stdout
+    assert not Path(result.stdout.split()[1]).exists()
