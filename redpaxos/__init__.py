@@ -8,12 +8,16 @@
             cluster.kv.txn([lock.guard], [Put("invoice/42", b"paid")])  # carried out only while the lock is held
 
 For users
-    client         proposes values, decides decrees, reads the log
+    client/        the client, which makes all the rest
     kv             the key-value store
-    locks/         locks with fencing tokens
+    locks/         locks with fencing tokens, and leaders
+    recipes/       a semaphore, a read-write lock, a queue, counters, a barrier, a party
     machine        calls a state machine of your own
     asyncio/       the same for asyncio
+    redis/         replaces the lock of redis-py
     celery/        a scheduler for Celery's beat
+    once           runs a function once for each key
+    apscheduler    a job store that several schedulers share
     decisions      the result of a proposal
     errors         the errors, by what became of a request
     node           runs a node
@@ -24,7 +28,6 @@ Inside
     rpc/           sends a client's requests and receives the answers
     backup/        writes a backup, and restores it
     membership     adds or replaces a member
-    environment    finds the cluster that the environment names
     config         the configuration file
     redis_server   starts a Redis server for the demo and the tests
     monitoring/    a node's metrics, probes, page and early warnings
@@ -106,23 +109,11 @@ def connect(
     A forked process cannot use the client, and has to connect itself. Raises AddressError if the URL, the name or the environment is
     invalid, RejectedError if the secret or the timeout is, and NotDoneError if an ACL of Redis refuses the client's channel.
     """
-    from redpaxos.client import Client
-    from redpaxos.environment import Target
-    from redpaxos.transport.base import TransportError, TransportUrlError
-    from redpaxos.transport.open import open_transport
+    from redpaxos.client.environment import Target, read_options
 
-    target = Target.find(url, cluster, secret, timeout)
-    try:
-        transport = open_transport(target.servers)
-    except TransportUrlError as error:
-        raise AddressError(str(error)) from error
-    except TransportError as error:
-        raise NotDoneError(str(error)) from error
-    try:
-        return Client(transport, target.cluster, secret=target.secret, timeout=target.timeout)
-    except TransportError as error:
-        transport.close()
-        raise NotDoneError(str(error)) from error
+    # A program that names both may use another cluster than its environment, whose secret must not apply then.
+    options = read_options() if url is None or cluster is None else {}
+    return Target.find(options, url, cluster, secret, timeout).connect()
 
 
 if not TYPE_CHECKING:  # A type checker would take every misspelled name for a lazy one.

@@ -8,24 +8,28 @@
 No call takes a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting at once: it leaves the queue for a lock, and
 any other request of it may be done, now or later.
 
-    lock    a lock for tasks
-    bridge  awaits the calls of the client for threads
+    lock     a lock for tasks
+    leader   runs a coroutine on one of many processes
+    recipes  the semaphore, the queue and the other recipes for tasks
+    bridge   awaits the calls of the client for threads
 """
 
 import asyncio
 import threading
-from collections.abc import AsyncGenerator, Callable, Generator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from functools import partial
 from typing import Any, NoReturn, Self, Unpack
 
 import redpaxos
 from redpaxos import client, kv, locks, machine
 from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper
-from redpaxos.asyncio.lock import Lock
+from redpaxos.asyncio.leader import Leader, Term
+from redpaxos.asyncio.lock import Event, Lock
+from redpaxos.asyncio.recipes import RecipeFactories
 from redpaxos.errors import NotAwaitedError, RejectedError
 from redpaxos.transport.open import Servers
 
-__all__ = ["Client", "KeyValueStore", "Lock", "MachineClient", "connect"]
+__all__ = ["Client", "Event", "KeyValueStore", "Leader", "Lock", "MachineClient", "Term", "connect"]
 
 
 class KeyValueStore(AsyncWrapper[kv.KeyValueStore]):
@@ -59,8 +63,8 @@ class MachineClient(AsyncWrapper[machine.MachineClient]):
     ask = AsyncMethod(machine.MachineClient.ask)
 
 
-class Client(AsyncWrapper[client.Client]):
-    """A client (redpaxos/client.py) for any number of tasks. It wraps a client for threads, and shares its connection."""
+class Client(RecipeFactories[client.Client]):
+    """A client (redpaxos/client/) for any number of tasks. It wraps a client for threads, and shares its connection."""
 
     propose = AsyncMethod(client.Client.propose)
     decide = AsyncMethod(client.Client.decide)
@@ -75,6 +79,7 @@ class Client(AsyncWrapper[client.Client]):
     begin_log_at = AsyncMethod(client.Client.begin_log_at)
     forget = AsyncMethod(client.Client.forget)
     decrees = AsyncIteration(client.Client.decrees)
+    observe = AsyncIteration(client.Client.observe)
     guard = AsyncMethod(client.Client.guard)
     transfer_lead = AsyncMethod(client.Client.transfer_lead)
     status = AsyncMethod(client.Client.status)
@@ -92,6 +97,10 @@ class Client(AsyncWrapper[client.Client]):
     def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[locks.LockOptions]) -> Lock:
         """Return the lock of this name, not acquired yet. See client.Client.lock()."""
         return Lock(self._wrapped.lock(name, holder=holder, ttl=ttl, **options))
+
+    def lead(self, name: str, work: Callable[[Term], Awaitable[object]], *, holder: str = "", ttl: float = 10.0) -> Leader:
+        """Campaign for leadership in a task, and run `work(term)` whenever this process leads. At a loss the work is cancelled."""
+        return Leader(self._wrapped._store(ttl), name, work, holder)  # noqa: SLF001 - the client that this wraps.
 
     def machine(self, name: str) -> MachineClient:
         """Return a client of the state machine that the nodes run under this name."""

@@ -9,7 +9,7 @@ from typing import Any, Self
 from weakref import ref
 
 from redpaxos import locks
-from redpaxos.asyncio.bridge import AsyncMethod, AsyncWrapper, run_in_greenlet
+from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
 from redpaxos.locks.lock import Threads
 from redpaxos.paxos.machines.kv.messages import Condition
 
@@ -78,6 +78,7 @@ class Lock(AsyncWrapper[locks.Lock]):
     locked = AsyncMethod(locks.Lock.locked)
     release = AsyncMethod(locks.Lock.release)
     claims = AsyncMethod(locks.Lock.claims)
+    observe = AsyncIteration(locks.Lock.observe)
 
     def __init__(self, behind: locks.Lock) -> None:
         super().__init__(behind)

@@ -29,7 +29,7 @@ LOCKS = "lock/"
 """Begins the keys of all locks."""
 _MARK = "/#"
 """Separates a lock's name from the revision of a claim."""
-_NAME_LENGTH = 1000
+NAME_LENGTH = 1000
 """With a longer name, the key of a claim would have too many characters."""
 _CHECK_SECONDS = 10.0
 """How often a waiting caller checks that it still has its place in the queue."""
@@ -72,6 +72,28 @@ class ClaimQueue:
     def claims(self, *, timeout: float | None = None) -> list[Claim]:
         """Return the claims: first the holder's, then those of the callers that wait, in order."""
         return list(map(self._to_claim, self._store.items(self._prefix, timeout=timeout)))
+
+    def observe(self, *, timeout: float | None = None) -> Iterator[Claim | None]:
+        """Yield the holder's claim, or None if there is none: first the present one, and then at each change.
+
+        A holder that came and went between two looks is left out. Raises NotDoneError if the first answer takes `timeout` seconds, and when
+        the client is closed. Otherwise it waits for a cluster that is away.
+        """
+        page = self._store.ls(self._prefix, limit=1, timeout=timeout)
+        while True:
+            holder = page.items[0] if page.items else None
+            yield None if holder is None else self._to_claim(holder)
+            while [item.key for item in page.items] == ([] if holder is None else [holder.key]):
+                try:
+                    with suppress(HistoryLostError):
+                        next(
+                            self._store.watch(self._prefix if holder is None else holder.key, page.revision + 1, timeout=_CHECK_SECONDS),
+                            None,
+                        )
+                    page = self._store.ls(self._prefix, limit=1, timeout=timeout)
+                except NotDoneError:
+                    if self._store.is_closed:
+                        raise
 
     def _obstacle(self, ahead: Iterator[Item]) -> str | None:
         """Return None if it is the turn of a claim that has these claims ahead of it, the nearest first.
@@ -215,8 +237,8 @@ def _prefix_of(name: str, root: str, noun: str) -> str:
     """Return the prefix of the keys of all claims to a name. Raises RejectedError if the name is invalid."""
     if not name or not isinstance(name, str):
         raise RejectedError(f"the name of a {noun} is text, found {reprlib.repr(name)}")
-    if len(name) > _NAME_LENGTH:
-        raise RejectedError(f"the name of a {noun} has at most {_NAME_LENGTH} characters, found {len(name)}")
+    if len(name) > NAME_LENGTH:
+        raise RejectedError(f"the name of a {noun} has at most {NAME_LENGTH} characters, found {len(name)}")
     return f"{root}{name}{_MARK}"
 
 

@@ -10,7 +10,16 @@ from contextlib import suppress
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.session import Session
 
-_CLIENT_MODULES = ("redpaxos.client", "redpaxos.rpc.connection", "redpaxos.rpc.log_reader", "redpaxos.rpc.queries", "redpaxos.rpc.session")
+_CLIENT_MODULES = (
+    "redpaxos.client",
+    "redpaxos.client.base",
+    "redpaxos.client.log",
+    "redpaxos.locks.holding",
+    "redpaxos.rpc.connection",
+    "redpaxos.rpc.log_reader",
+    "redpaxos.rpc.queries",
+    "redpaxos.rpc.session",
+)
 """A call that may hold a lock has a frame in one of these modules."""
 
 

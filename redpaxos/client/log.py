@@ -4,160 +4,38 @@ A client has its own name on the transport. It finds a proposer and sends it a c
 once. It repeats the command until an answer comes or the time is over. It raises NotDoneError only if no attempt can still take effect.
 """
 
-import itertools
 import json
 import secrets
-import threading
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Any, Unpack
-from weakref import finalize
+from typing import Any
 
+from redpaxos.client.base import BaseClient
 from redpaxos.decisions import Decision
-from redpaxos.errors import CLOSED, ForgottenError, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.kv import Condition, KeyValueStore
-from redpaxos.locks import Lock, LockOptions, guard_of
-from redpaxos.machine import MachineClient
+from redpaxos.errors import CLOSED, ForgottenError, IdUsedError, NotDoneError, OutcomeUnknownError
 from redpaxos.paxos.client.request import ClientRequest
 from redpaxos.paxos.effects import EVERYONE
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import check_decree, check_machine
+from redpaxos.paxos.json_channels import check_decree
 from redpaxos.paxos.messages.wire import AskReport, Report
-from redpaxos.paxos.settings import CALL_SETTINGS, CallSettings
 from redpaxos.paxos.values import Command, Entry
-from redpaxos.rpc.arguments import checked, checked_id
-from redpaxos.rpc.arguments import to_json as to_json  # noqa: PLC0414 - programs import it from here.
-from redpaxos.rpc.connection import LOCATED, REPORTS, Connection
+from redpaxos.rpc.arguments import checked, checked_id, to_json
+from redpaxos.rpc.connection import REPORTS
 from redpaxos.rpc.forgetting import forget_decrees, list_decrees, trim_log
-from redpaxos.rpc.futures import TIMEOUT_SECONDS, checked_seconds
-from redpaxos.rpc.leader_cache import LeaderCache
+from redpaxos.rpc.futures import checked_seconds
 from redpaxos.rpc.leadership import Leadership
 from redpaxos.rpc.log_entries import LoggedSlot
-from redpaxos.rpc.log_reader import LogReader
 from redpaxos.rpc.outcomes import conclude, to_decision
-from redpaxos.rpc.queries import QueryClient
-from redpaxos.rpc.request_runner import RequestRunner
-from redpaxos.rpc.session import Session
-from redpaxos.rpc.shutdown import close_all, close_unreferenced, interrupts_a_call
-from redpaxos.transport.base import Transport, TransportError
+from redpaxos.transport.base import TransportError
 
-_LONGEST_TTL_SECONDS = 24 * 60 * 60
 _UNKNOWN_COUNT = 10_000
 _STATUS_SECONDS = 3.0
 
 
-class Client:
-    """A client of one cluster; `redpaxos.connect` makes one. Close it when done, or use it in a `with`.
-
-    - Any number of threads may share it. A forked process cannot use it, and has to connect itself.
-    - The client closes `transport`, which belongs to it alone. With `node`, it proposes only to that node and reads the log only there.
-    - If nothing refers to the client any more, nor to its `kv`, locks and machines, it is closed with a ResourceWarning.
-    """
-
-    def __init__(
-        self, transport: Transport, cluster: str, *, secret: bytes = b"", node: str = "", timeout: float = TIMEOUT_SECONDS
-    ) -> None:
-        self._connection = Connection(transport, cluster, secret, timeout)
-        self._node = node  # The only node to ask; empty for any node.
-        self._leader_cache = LeaderCache(node)
-        self._connection.attach(self._leader_cache, LOCATED)
-        self._attempts = itertools.count(secrets.randbits(48))
-        self._unknown_outcomes: dict[tuple[str, str], None] = {}  # Requests with an unknown outcome, by group and id.
-        self._ended = threading.Event()  # Set when the client is closed, so that no pause and no request outlives it.
-        self._kv: KeyValueStore | None = None
-        self._sessions: dict[float, Session] = {}  # By the seconds after which they expire.
-        self._log_reader = LogReader(self._connection, node)
-        self._query_client = QueryClient(self._connection, self._attempts)
-        self._runner = RequestRunner(self._connection, self._leader_cache, self._ended)
-        self._lock = threading.Lock()
-        self._finalizer = finalize(self._query_client, close_unreferenced, self._connection, self._sessions)
-        self._finalizer.atexit = False  # When the interpreter ends, everything ends with it.
-
-    @property
-    def name(self) -> str:
-        """Return the name by which the nodes know this client."""
-        return self._connection.name
-
-    def __enter__(self) -> "Client":
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """Close the client and its transport; idempotent.
-
-        - Requests under way end at once, with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
-        - In a forked process this does nothing, because the transport belongs to the parent.
-        - In a signal handler that interrupted a call of a client, this returns at once. The client closes once that call goes on.
-        """
-        if self._connection.is_forked:
-            return
-        if interrupts_a_call():
-            threading.Thread(target=self.close, name="redpaxos-close").start()
-            return
-        for prepare in list(self._connection.before_close):
-            prepare()
-        with self._lock:
-            self._ended.set()
-            sessions = list(self._sessions.values())
-        self._finalizer.detach()
-        close_all(self._connection, sessions)
-
-    @property
-    def kv(self) -> KeyValueStore:
-        """Return the replicated key-value store, for which all threads share one session."""
-        session, queries = self._machines()
-        with self._lock:
-            if self._kv is None:
-                self._kv = KeyValueStore(session, queries)
-            return self._kv
-
-    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> Lock:
-        """Return the lock of this name, not acquired yet.
-
-        - `holder` is what others see as the lock's holder, by default HOST:PID.
-        - The lock is lost when the client is closed, or when the cluster has not heard from it for `ttl` seconds (at most 86,400).
-        - Locks with the same `ttl` share a session and its thread until the client is closed, so use only a few different values.
-        - `wait`, `blocking`, `blocking_timeout`, `on_lost` and `reentrant` are described in LockOptions.
-
-        Raises RejectedError if an argument is invalid.
-        """
-        return Lock(KeyValueStore(self._session(ttl), self._query_client), name, holder, **options)
-
-    def guard(self, name: str, token: int, *, timeout: float | None = None) -> Condition:
-        """Return a condition for `kv.txn()` that is true while a lock is held with this token.
-
-        Use it if another process holds the lock, as `redpaxos lock run` does for its command; the holder itself has `lock.guard`. Raises
-        LockLostError if the lock is not held with this token, and NotDoneError if there is no answer within `timeout` seconds.
-        """
-        return guard_of(self.kv, name, token, timeout=timeout)
-
-    def machine(self, name: str) -> MachineClient:
-        """Return a client of the state machine that the nodes run under this name. It shares the session of `kv`.
-
-        Raises RejectedError if the name is invalid.
-        """
-        return MachineClient(checked(check_machine, name), *self._machines())
-
-    def _machines(self) -> tuple[Session, QueryClient]:
-        """Return the session and the query client through which this client uses the state machines."""
-        return self._session(CALL_SETTINGS.expiry_seconds), self._query_client
-
-    def _session(self, expiry_seconds: float) -> Session:
-        """Return the session that expires when the cluster has not heard from this client for so long."""
-        self._connection.check_process()
-        if not 0 < checked_seconds("ttl", expiry_seconds) <= _LONGEST_TTL_SECONDS:
-            raise RejectedError(f"ttl is a number of seconds above 0, at most a day, found {expiry_seconds}")
-        with self._lock:
-            if expiry_seconds not in self._sessions:
-                self._sessions[expiry_seconds] = Session(self._connection, self._attempts, CallSettings(expiry_seconds=expiry_seconds))
-            session, ended = self._sessions[expiry_seconds], self._ended.is_set()
-        if ended:
-            session.close()
-        return session
+class LogClient(BaseClient):
+    """The calls of a client that need no session."""
 
     # ---- proposing, deciding and reading the log ---------------------------------------------------------------------------------
 

@@ -6,11 +6,13 @@ from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 from redpaxos.actors.channels import check_name
+from redpaxos.client import Client
 from redpaxos.config import read_config
-from redpaxos.errors import AddressError, RejectedError
+from redpaxos.errors import AddressError, NotDoneError, RejectedError
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.rpc.futures import TIMEOUT_SECONDS, checked_seconds
-from redpaxos.transport.open import Servers
+from redpaxos.transport.base import TransportError, TransportUrlError
+from redpaxos.transport.open import Servers, open_transport
 
 _DEFAULT_REDIS = "redis://localhost:6379"
 _OPTIONS = ("cluster", "redis", "secret_file", "timeout")
@@ -25,11 +27,9 @@ class Target(NamedTuple):
     timeout: float
 
     @classmethod
-    def find(cls, url: "Servers | None", cluster: str | None, secret: bytes | None, timeout: float | None) -> Self:
-        """Complete and check the arguments of connect()."""
+    def find(cls, options: dict[str, Any], url: "Servers | None", cluster: str | None, secret: bytes | None, timeout: float | None) -> Self:
+        """Complete and check the arguments of connect(), with the options that read_options() returns."""
         try:
-            # A program that names both may use another cluster than its environment, whose secret must not apply then.
-            options = read_options() if url is None or cluster is None else {}
             if cluster is None and "cluster" not in options:
                 raise ConfigurationError("the cluster has no name: set REDPAXOS_CLUSTER, or pass cluster=NAME")
             cluster = options["cluster"] if cluster is None else cluster
@@ -44,11 +44,28 @@ class Target(NamedTuple):
             raise RejectedError(f"the secret is bytes, found {type(secret).__name__}")
         return cls(options.get("redis", _DEFAULT_REDIS) if url is None else url, cluster, secret, checked_seconds("timeout", timeout))
 
+    def connect(self) -> Client:
+        """Return a client of the cluster."""
+        try:
+            transport = open_transport(self.servers)
+        except TransportUrlError as error:
+            raise AddressError(str(error)) from error
+        except TransportError as error:
+            raise NotDoneError(str(error)) from error
+        try:
+            return Client(transport, self.cluster, secret=self.secret, timeout=self.timeout)
+        except TransportError as error:
+            transport.close()
+            raise NotDoneError(str(error)) from error
+
 
 def read_options() -> dict[str, Any]:
     """Return the options in the environment, and else in the file that it names. An empty variable counts as not set."""
     file = os.environ.get("REDPAXOS_CONFIG")
-    options = read_config(_path(file)).options() if file else {}
+    try:
+        options = read_config(_path(file)).options() if file else {}
+    except ConfigurationError as error:
+        raise AddressError(str(error)) from error
     return options | {name: value for name in _OPTIONS if (value := os.environ.get(f"REDPAXOS_{name.upper()}"))}
 
 

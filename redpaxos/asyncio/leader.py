@@ -1,0 +1,99 @@
+"""Let one of many processes run a coroutine, and another one when that process fails."""
+
+import asyncio
+import reprlib
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from contextvars import copy_context
+from typing import Self
+
+from msgspec import Struct
+
+from redpaxos import locks
+from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
+from redpaxos.asyncio.lock import Event
+from redpaxos.errors import RejectedError
+from redpaxos.kv import Condition, KeyValueStore
+from redpaxos.rpc.futures import result_of
+
+
+class Term(Struct, frozen=True):
+    """One time of leading, as in `redpaxos.locks.Term`. When `stop` is set, the task of the work is cancelled.
+
+    So the work need not look at it::
+
+        async def index(term):
+            while True:
+                await cluster.kv.txn([term.guard], [Put("indexed", b"…")])
+                await asyncio.sleep(5)
+    """
+
+    token: int
+    guard: Condition
+    stop: Event
+
+
+class Leader(AsyncWrapper[locks.Leader]):
+    """A campaign for leadership in a task, which `client.lead` starts. All is as in `redpaxos.locks.Leader`.
+
+    Stop it when done, or use it in an `async with`::
+
+        async with cluster.lead("indexer", index):
+            await serve()
+    """
+
+    wait = AsyncMethod(locks.Leader.wait)
+    stop = AsyncMethod(locks.Leader.stop)
+    observe = AsyncIteration(locks.Leader.observe)
+
+    def __init__(self, store: KeyValueStore, name: str, work: Callable[[Term], Awaitable[object]], holder: str = "") -> None:
+        if not callable(work):
+            raise RejectedError(f"work is a coroutine function that takes a term, found {reprlib.repr(work)}")
+        self._loop = asyncio.get_running_loop()
+        self._work = work
+        self._context = copy_context()
+        super().__init__(locks.Leader(store, name, self._run_work, holder))
+        self._campaign = self._loop.create_task(run_in_greenlet(self._wrapped.run), name=f"redpaxos-lead-{name}")
+
+    @property
+    def name(self) -> str:
+        """Return the name for which this campaigns."""
+        return self._wrapped.name
+
+    @property
+    def is_leading(self) -> bool:
+        """Return whether the work runs in this process, and was not told to stop."""
+        return self._wrapped.is_leading
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self.stop()
+        # If the cluster is away, it still waits for an answer.
+        self._campaign.cancel()
+
+    def _run_work(self, term: locks.Term) -> None:
+        """Run the work in a task, and wait in the campaign's greenlet until it has ended."""
+
+        async def work() -> None:
+            await self._work(Term(term.token, term.guard, Event(term.stop)))
+
+        def cancel(_: object) -> None:
+            with suppress(RuntimeError):  # The loop is closed.
+                self._loop.call_soon_threadsafe(task.cancel)
+
+        ended: Future[None] = Future()
+        task = self._loop.create_task(work(), context=self._context.copy())
+        task.add_done_callback(lambda _: ended.set_result(None))
+        term.stop.future.add_done_callback(cancel)
+        try:
+            result_of(ended)
+        except asyncio.CancelledError:
+            # The campaign is cancelled. It must not resign while the work runs.
+            self._wrapped.stop(0)
+            result_of(ended)
+            raise
+        if not task.cancelled():
+            task.result()

@@ -1,0 +1,155 @@
+"""One of several candidates leads, is told to stop, and campaigns again."""
+
+import asyncio
+import threading
+from queue import SimpleQueue
+
+import pytest
+
+from redpaxos import RejectedError
+from redpaxos.client import Client
+from redpaxos.transport.memory import MemoryTransport
+from tests.integration.cluster import eventually
+
+TTL = 0.9
+
+
+class Works:
+    """Makes the work of candidates, and notes in order when each begins and ends."""
+
+    def __init__(self, loop):
+        self._loop = loop
+        self._notes = SimpleQueue()
+        self.terms = []
+        self.may_end = threading.Event()
+        self.may_end.set()
+
+    def until_stopped(self, name):
+        def work(term):
+            self._begin(name, term)
+            term.stop.wait()
+            self.may_end.wait(60)
+            self._notes.put(f"{name} ends")
+
+        async def work_until_cancelled(term):
+            self._begin(name, term)
+            try:
+                await asyncio.Event().wait()
+            finally:
+                assert term.stop.is_set()
+                await asyncio.to_thread(self.may_end.wait, 60)
+                self._notes.put(f"{name} ends")
+
+        return work if self._loop is None else work_until_cancelled
+
+    def at_once(self, name, *errors):
+        """Return work that raises these errors, one in each term, and then returns."""
+        errors = list(errors)
+
+        def work(term):
+            self._begin(name, term)
+            if errors:
+                raise errors.pop()
+
+        async def work_in_a_task(term):
+            work(term)
+
+        return work if self._loop is None else work_in_a_task
+
+    def _begin(self, name, term):
+        self.terms.append(term)
+        self._notes.put(f"{name} begins")
+
+    def next(self, count=1):
+        return [self._notes.get(timeout=60) for _ in range(count)]
+
+
+@pytest.fixture
+def works(loop):
+    return Works(loop)
+
+
+def queued(cluster, count):
+    eventually(lambda: len(cluster.lock("job").claims()) == count)
+
+
+def test_the_next_candidate_leads_only_when_the_work_of_a_stopped_one_has_ended(cluster, connect, works):
+    first = cluster.lead("job", works.until_stopped("a"))
+    assert works.next() == ["a begins"]
+    with connect().lead("job", works.until_stopped("b")) as second:
+        queued(cluster, 2)
+        assert (first.is_leading, second.is_leading) == (True, False)
+        works.may_end.clear()
+        assert not first.stop(0.05)
+        assert (first.is_leading, len(works.terms)) == (False, 1)
+        works.may_end.set()
+        assert works.next(2) == ["a ends", "b begins"]
+        assert first.wait(60)
+        assert [cluster.kv.txn([term.guard], []).succeeded for term in works.terms] == [False, True]
+    assert works.next() == ["b ends"]
+    assert not cluster.lock("job").locked()
+
+
+def test_a_leader_that_is_cut_off_stops_before_the_next_begins_and_campaigns_again(cluster, cable, connect, works):
+    with cluster.lead("job", works.until_stopped("a"), ttl=TTL):
+        assert works.next() == ["a begins"]
+        with connect().lead("job", works.until_stopped("b")):
+            cable.is_cut = True
+            assert works.next(2) == ["a ends", "b begins"]
+            cable.is_cut = False
+        assert works.next(2) == ["b ends", "a begins"]
+    tokens = [term.token for term in works.terms]
+    assert tokens == sorted(set(tokens))
+
+
+def test_work_that_fails_is_logged_and_run_again_and_work_that_returns_ends_the_campaign(cluster, works, caplog):
+    leader = cluster.lead("job", works.at_once("a", ZeroDivisionError()), ttl=TTL)
+    assert leader.wait(60)
+    assert works.next(2) == ["a begins", "a begins"]
+    assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [ZeroDivisionError]
+    assert not cluster.lock("job").locked()
+
+
+def test_a_candidate_that_is_stopped_leaves_the_queue_and_never_works(cluster, works):
+    with cluster.lock("job"):
+        with cluster.lead("job", works.at_once("a")) as leader:
+            queued(cluster, 2)
+        assert leader.wait(60)
+        queued(cluster, 1)
+    assert works.terms == []
+
+
+def test_closing_the_client_stops_the_work_first(cluster, connect, works):
+    leader = cluster.lead("job", works.until_stopped("a"), ttl=600)
+    assert works.next() == ["a begins"]
+    with connect().lead("job", works.until_stopped("b")):
+        queued(cluster, 2)
+        cluster.close()
+        assert works.next(2) == ["a ends", "b begins"]
+    assert leader.wait(60)
+
+
+def test_a_campaign_outlasts_a_cluster_that_is_away(connect, cable, works, caplog):
+    cable.is_cut = True
+    with connect(cable, timeout=0.2).lead("job", works.until_stopped("a"), ttl=TTL):
+        eventually(lambda: "keeps trying" in caplog.text)
+        cable.is_cut = False
+        assert works.next() == ["a begins"]
+
+
+def test_observe_yields_each_leader_and_no_candidate(cluster, works):
+    seen = cluster.observe("job")
+    assert next(seen) is None
+    first = cluster.lead("job", works.until_stopped("a"), holder="a")
+    assert next(seen).holder == "a"
+    with cluster.lead("job", works.until_stopped("b"), holder="b") as second:
+        queued(cluster, 2)
+        assert next(second.observe()).holder == "a"
+        first.stop()
+        assert next(seen).holder == "b"
+    assert next(seen) is None
+
+
+def test_the_client_for_threads_refuses_a_coroutine_function(hub):
+    with Client(MemoryTransport(hub), "test") as client, pytest.raises(RejectedError, match=r"redpaxos\.asyncio"):
+        client.lead("job", asyncio.sleep)

@@ -1,0 +1,96 @@
+"""A holder learns that its lock is lost, before another caller has it."""
+
+import threading
+from contextlib import suppress
+from queue import SimpleQueue
+
+import pytest
+
+from redpaxos import LockLostError
+from tests.integration.cluster import eventually
+
+TTL = 0.9
+
+
+def watchers():
+    return [thread for thread in threading.enumerate() if thread.name == "redpaxos-watcher"]
+
+
+def test_a_holder_that_is_cut_off_is_told_before_the_next_one_has_the_lock(cluster, cable, connect):
+    told = threading.Event()
+    lock = cluster.lock("job", ttl=TTL, on_lost=told.set)
+    lock.acquire()
+    cable.is_cut = True
+    assert connect().lock("job").acquire(60)
+    assert told.is_set()
+    assert lock.lost.is_set()
+    cable.is_cut = False
+    with pytest.raises(LockLostError):
+        lock.release()
+    assert lock.lost.wait(0)
+
+
+def test_a_lock_is_not_lost_while_the_cluster_answers(cluster):
+    """Two thirds of the ttl pass without a call."""
+    lost = SimpleQueue()
+    with cluster.lock("job", ttl=1.5, on_lost=lambda: lost.put(None)) as lock:
+        assert not lock.lost.wait(1.2)
+    assert not lock.lost.is_set()
+    assert lost.empty()
+
+
+def test_a_removed_claim_is_noticed_and_the_next_acquisition_begins_afresh(cluster):
+    lock = cluster.lock("job", ttl=TTL)
+    first = lock.lost
+    lock.acquire()
+    cluster.kv.delete_prefix("lock/job/")
+    assert first.wait(60)
+    assert lock.acquire()
+    assert (first.is_set(), lock.lost.is_set()) == (True, False)
+
+
+def test_closing_the_client_loses_its_locks(cluster, threads):
+    told = threading.Event()
+    lock = cluster.lock("job", ttl=600, on_lost=told.set)
+    lock.acquire()
+    waiting = threads.submit(lock.lost.wait, 60)
+    cluster.close()
+    assert lock.lost.is_set()
+    assert told.wait(60)
+    assert waiting.result(60)
+
+
+def test_each_level_of_a_reentrant_lock_is_told_once(cluster):
+    told = SimpleQueue()
+    outer, inner = (cluster.lock("job", reentrant=True, on_lost=lambda name=name: told.put(name)) for name in ("outer", "inner"))
+    with suppress(LockLostError), outer, inner:
+        cluster.kv.delete_prefix("lock/job/")
+        assert not inner.holds()
+    assert {told.get(timeout=60), told.get(timeout=60)} == {"outer", "inner"}
+    assert told.empty()
+
+
+def test_a_callback_may_be_a_coroutine_function_in_asyncio_and_may_release_the_lock(cluster, loop):
+    told = threading.Event()
+
+    def react():
+        lock.release_nowait()
+        told.set()
+
+    async def react_later():
+        told.set()
+
+    lock = cluster.lock("job", on_lost=react if loop is None else react_later)
+    lock.acquire()
+    cluster.kv.delete_prefix("lock/job/")
+    assert not lock.holds()
+    assert told.wait(60)
+
+
+def test_only_locks_that_are_asked_about_are_watched_and_all_by_one_thread(cluster):
+    eventually(lambda: not watchers())
+    locks = [cluster.lock(f"job {number}", ttl=600) for number in range(20)]
+    assert all(lock.acquire() for lock in locks)
+    assert not watchers()
+    assert not any(lock.lost.is_set() for lock in locks)
+    assert len(watchers()) == 1

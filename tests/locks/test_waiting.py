@@ -1,0 +1,143 @@
+"""Locks with the habits of threading and redis-py."""
+
+import threading
+import time
+
+import pytest
+
+from redpaxos import LockLostError, LockTimeoutError, NotDoneError, RejectedError
+from tests.integration.cluster import eventually
+
+
+@pytest.mark.parametrize("options", [{"wait": 0.05}, {"wait": 0}, {"blocking_timeout": 0.05}, {"blocking": False}], ids=str)
+def test_a_with_holds_the_lock_or_raises(cluster, options):
+    with cluster.lock("job", **options) as held:
+        with pytest.raises(LockTimeoutError, match="lock 'job' was not free") as raised, cluster.lock("job", **options):
+            pytest.fail("two holders")
+        assert isinstance(raised.value, NotDoneError)
+        assert isinstance(raised.value, TimeoutError)
+        assert not cluster.lock("job", **options).acquire()
+        assert not cluster.lock("job").acquire(**options)
+        eventually(lambda: len(held.claims()) == 1)
+
+
+def test_a_caller_waits_as_long_as_it_said(cluster):
+    with cluster.lock("job"):
+        started = time.monotonic()
+        assert not cluster.lock("job").acquire(blocking_timeout=0.1)
+        assert time.monotonic() - started >= 0.1
+
+
+@pytest.mark.parametrize("call", [{"blocking": True}, {"wait": 60}], ids=str)
+def test_the_arguments_of_acquire_replace_those_of_the_lock(cluster, threads, call):
+    with cluster.lock("job") as held:
+        waiting = threads.submit(cluster.lock("job", blocking=False).acquire, **call)
+        eventually(lambda: len(held.claims()) == 2)
+    assert waiting.result(60)
+
+
+def test_locked_is_about_any_caller_and_owned_about_this_one(cluster, threads):
+    lock, other = cluster.lock("job"), cluster.lock("job")
+    assert (lock.locked(), lock.owned()) == (False, False)
+    with lock:
+        assert (lock.locked(), lock.owned(), other.locked(), other.owned()) == (True, True, True, False)
+        assert not threads.submit(lock.owned).result(60)
+        assert not lock.acquire(blocking=False)
+    assert (lock.locked(), lock.owned()) == (False, False)
+
+
+def test_callers_may_share_one_object(cluster, threads):
+    lock, inside, tokens = cluster.lock("job"), threading.Lock(), []
+
+    def work():
+        for _ in range(5):
+            with lock:
+                assert inside.acquire(blocking=False)
+                tokens.append(lock.token)
+                inside.release()
+
+    for done in [threads.submit(work) for _ in range(4)]:
+        done.result(60)
+    assert len(tokens) == 20
+    assert tokens == sorted(set(tokens))
+
+
+def test_a_caller_that_lost_a_shared_object_gets_nothing_of_the_next_holder(cluster, threads):
+    lock = cluster.lock("job")
+    lock.acquire()
+    cluster.kv.delete_prefix("lock/job/")
+    assert threads.submit(lock.acquire).result(60)
+    assert not cluster.kv.txn([lock.guard], []).succeeded
+    with pytest.raises(LockLostError):
+        lock.release()
+    assert lock.locked()
+
+
+def test_another_caller_may_use_and_release_a_lock(cluster, threads):
+    lock = cluster.lock("job")
+    lock.acquire()
+    assert threads.submit(lambda: lock.guard).result(60) == lock.guard
+    threads.submit(lock.release).result(60)
+    assert (lock.locked(), lock.token) == (False, 0)
+    assert lock.acquire(0)
+
+
+def test_a_timeout_without_a_wait_keeps_its_meaning_and_is_explained_once(cluster, caplog):
+    lock = cluster.lock("job")
+    for options in ({"wait": 9, "timeout": 60}, {"blocking": False, "timeout": 60}, {}):
+        assert lock.acquire(**options)
+        lock.release()
+    assert caplog.messages == []
+    for name in ("a", "b"):
+        assert cluster.lock(name).acquire(timeout=60)
+    (line,) = caplog.messages
+    assert line.endswith("waits for lock 'a' without a limit: to give up, pass wait=60")
+
+
+def test_a_reentrant_lock_is_held_until_the_outermost_release(cluster):
+    lock = cluster.lock("job", reentrant=True)
+    with lock:
+        token = lock.token
+        with lock, cluster.lock("job", reentrant=True) as inner:
+            assert inner.token == token
+            assert len(lock.claims()) == 1
+        with pytest.raises(ZeroDivisionError), lock:
+            raise ZeroDivisionError
+        assert lock.owned()
+    assert not lock.locked()
+    with pytest.raises(RejectedError, match="not held"):
+        lock.release()
+
+
+def test_a_reentrant_lock_keeps_other_callers_out(cluster, connect, threads):
+    with cluster.lock("job", reentrant=True) as lock:
+        assert not threads.submit(lock.acquire, 0.05).result(60)
+        assert not connect().lock("job", reentrant=True).acquire(0)
+        with pytest.raises(RejectedError, match="not held by this caller"):
+            threads.submit(lock.release).result(60)
+
+
+def test_a_reentrant_lock_that_is_lost_cannot_be_entered_again(cluster):
+    lock = cluster.lock("job", reentrant=True)
+    lock.acquire()
+    cluster.kv.delete_prefix("lock/job/")
+    assert not lock.holds()
+    for use in (lock.acquire, lock.release):
+        with pytest.raises(LockLostError):
+            use()
+    assert lock.acquire()
+
+
+def test_a_mistaken_argument_says_what_to_write(cluster):
+    for make, reason in [
+        (lambda: cluster.lock("job").acquire(False), "write blocking=False"),
+        (lambda: cluster.lock("job", wait=1, blocking_timeout=1), "pass one of them"),
+        (lambda: cluster.lock("job", wait=-1), "wait is a number of seconds"),
+        (lambda: cluster.lock("job").acquire(blocking_timeout="1"), "blocking_timeout is a number of seconds"),
+        (lambda: cluster.lock("job", on_lost=1), "on_lost is a function"),
+        (lambda: cluster.lead("job", None), "work is a"),
+        (lambda: cluster.kv.put("a", 1), r"found 1: write str\(value\)"),
+        (lambda: cluster.kv.put("a", {}), r"write json.dumps\(value\)"),
+    ]:
+        with pytest.raises(RejectedError, match=reason):
+            make()
