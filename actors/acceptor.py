@@ -3,11 +3,13 @@
 from collections.abc import Iterable
 from typing import Any
 
+from redpaxos.actors.active_groups import ActiveGroups
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.wiring import LogLine, Wiring
 from redpaxos.paxos.assembly import assemble_acceptor
 from redpaxos.paxos.consensus.acceptor import Acceptor, first_vote
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, Effects
+from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.admission import Admission, admission_of
 from redpaxos.paxos.messages.local import Message
 from redpaxos.paxos.messages.wire import Accept
@@ -39,7 +41,7 @@ class AcceptorActor(RoleActor):
             not isinstance(message, Accept)
             or not isinstance(admission, Admission)
             or not admission.is_admitted
-            or group in admission.abstains
+            or admission.keeps_out_of(group)
         ):
             return None
         return first_vote(group, source, message, self._wiring.storage)
@@ -56,9 +58,26 @@ class AcceptorActor(RoleActor):
                 LogLine(f"{self._node} acceptor waits to be admitted by {self._admission.needed_count} of {others}", "awaiting_admission")
             )
 
+    def _end_cycle(self) -> None:
+        """End the cycle. If a refresh has written promises and votes, make the acceptors again from the store."""
+        super()._end_cycle()
+        admission = self._admission
+        if isinstance(admission, Admission) and admission.refresh is not None and admission.refresh.has_written:
+            admission.reload(self._wiring.storage)
+            self._log, self._decrees = self.make_role_group(LOG), ActiveGroups()
+
     def report(self) -> dict[str, Any]:
         """Return the log's promise and the store's admission, together with what every actor reports."""
         acceptor = self._log.role(Acceptor)
         answered_by, needed = sorted(self._admission.answered_by), self._admission.needed_count
-        admission = {"admitted": self._admission.is_admitted, "acquainted": answered_by, "acquaintances_needed": needed}
+        admission: dict[str, Any] = {"admitted": self._admission.is_admitted, "acquainted": answered_by, "acquaintances_needed": needed}
+        admission["refreshing"] = isinstance(self._admission, Admission) and self._admission.refresh is not None
+        admission["stores"] = self._member_stores()
         return super().report() | {"promised": acceptor.promised, "chosen_through": acceptor.chosen_through} | admission
+
+    def _member_stores(self) -> dict[str, str]:
+        """Return this acceptor's store, and the one that it remembers of each other member."""
+        members = self._wiring.context.membership
+        known = members.present_stores(self._node, self._wiring.storage.peer_stores())
+        found = {name: known.get(f"{name}/acceptor") or known.get(f"{name}/introduced", "") for name in members.members}
+        return {name: store_id for name, store_id in found.items() if store_id} | {self._node: self._identity.store_id}

@@ -225,6 +225,7 @@ class RoleActor(pykka.ThreadingActor):
             self._rejections.refuse(error.kind, channel, f"{error}, on {channel}")
             if error.kind == "wire version":
                 self._peers.note_version(channel, payload[2])
+            if error.kind in ("wire version", "signature"):
                 self._peers.note_refused(channel, str(error))
         except MembershipChangedError as error:
             self._wiring.restart_with(error.membership)

@@ -12,7 +12,7 @@ from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.consensus.learner import Learner
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.effects import EVERYONE, LEARNERS, Effects
-from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.groups import LOG, decides_members
 from redpaxos.paxos.messages.local import Expired, Message, Stopping
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.replica.executor import verify_snapshot
@@ -63,7 +63,9 @@ class LearnerActor(RoleActor):
 
     def answer_on_fast_path(self, group: str, source: str, message: Message) -> Effects | None:
         """Return what to write for a decree's decision, or None if the decree needs roles."""
-        return learned_at_once(group, source, message, self._wiring.storage) if isinstance(message, Decided) else None
+        if not isinstance(message, Decided) or decides_members(group):
+            return None
+        return learned_at_once(group, source, message, self._wiring.storage)
 
     def report(self) -> dict[str, Any]:
         """Return how far the log is learned and executed, together with what every actor reports."""

@@ -7,6 +7,7 @@ from typing import Any
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.wiring import LogLine, Wiring
 from redpaxos.paxos.groups import is_decree
+from redpaxos.paxos.joining.changes import learned_members
 from redpaxos.paxos.messages.local import (
     Admitted,
     ConflictingVotes,
@@ -14,10 +15,12 @@ from redpaxos.paxos.messages.local import (
     Elected,
     Following,
     LocalMessage,
+    MembersDecided,
     MissingState,
     NeedsSnapshot,
     PauseProposing,
     ReadyToStop,
+    Refreshed,
     ReplicaStarted,
     Restored,
     ResumeProposing,
@@ -40,11 +43,12 @@ _TRANSITIONS: dict[type, str] = {
     MissingState: "state_missing",
     Upgraded: "upgraded",
     StateTransferred: "votes_received",
+    Refreshed: "refreshed",
     NeedsSnapshot: "snapshot_needed",
     Restored: "snapshot_received",
 }
 _CHANGE_COUNT = 10
-NODE_EVENTS = frozenset((*_TRANSITIONS, ReadyToStop, ConflictingVotes))
+NODE_EVENTS = frozenset((*_TRANSITIONS, ReadyToStop, ConflictingVotes, MembersDecided))
 """The types of the local messages that concern the node."""
 
 
@@ -55,7 +59,7 @@ class NodeEvents:
         self._actor_name = actor_name
         self._wiring = wiring
         self._rejections = rejections
-        self._has_retired = self._will_restart = False
+        self._has_retired = self._will_restart = self._has_learned_members = False
         # Whether notify_node() may have anything to tell.
         self.has_news = False
         # The latest terms of leadership: when each began, its leader, and why. Then how many there were.
@@ -71,6 +75,8 @@ class NodeEvents:
         for message in messages:
             if isinstance(message, ReadyToStop):
                 self._has_retired = True
+            elif isinstance(message, MembersDecided):
+                self._has_learned_members = True
             elif isinstance(message, ConflictingVotes):
                 self._rejections.refuse("contradicted", message.ballot.node, f"{group!r}: {message}")
             elif type(message) in _TRANSITIONS and not is_decree(group):
@@ -84,6 +90,10 @@ class NodeEvents:
         if self._has_retired:
             self._has_retired = False
             self._wiring.retired()
+        if self._has_learned_members:
+            self._has_learned_members, context = False, self._wiring.context
+            if (members := learned_members(context.node, context.membership, self._wiring.storage)) != context.membership:
+                self._wiring.restart_with(members)
         if self._will_restart:
             # The roles in memory are outdated. The next incarnation begins with what is on disk.
             self._will_restart = False

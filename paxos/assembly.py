@@ -16,6 +16,7 @@ from redpaxos.paxos.election.transferee import Transferee
 from redpaxos.paxos.errors import RestoreFailedError
 from redpaxos.paxos.groups import decides_members, is_decree
 from redpaxos.paxos.joining.admission import Admission, GuardedRoleGroup
+from redpaxos.paxos.joining.changes import DecisionWatch
 from redpaxos.paxos.joining.state_transfer import StateSource, StateTransfer
 from redpaxos.paxos.json_channels import JsonAnnouncer
 from redpaxos.paxos.machines.port import checked
@@ -50,6 +51,7 @@ def assemble_acceptor(
         roles += [DecreeSource(context, store_reader)]
         # All groups share the store, so only the log's role group handles the messages of its admission.
         roles += [] if admission is None else [admission]
+        roles += [admission.refresh] if isinstance(admission, Admission) and admission.refresh is not None else []
     return RoleGroup(context.node, roles) if admission is None else GuardedRoleGroup(context.node, group, tuple(roles), admission)
 
 
@@ -157,6 +159,7 @@ def _learner_roles(
         Learner(group, context, store_reader, skips_truncated=replica.is_without_state),
         replica,
         LogPageHandler(group, store_reader, context.settings),
+        *([DecisionWatch()] if decides_members(group) else []),
     ], replica
 
 

@@ -14,7 +14,7 @@ PaxosError
 
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
 NEW_CLUSTER_ADVICE = "if a majority of the members is lost, only a new cluster helps (docs/backup.md)"
-REPLACE_ADVICE = f"start a new node, under a new name, with --replaces; {NEW_CLUSTER_ADVICE}"
+REPLACE_ADVICE = f"start a node on an empty directory with --replaces, under this name or a new one; {NEW_CLUSTER_ADVICE}"
 """What to do about a node whose store may have forgotten promises."""
 
 
@@ -30,7 +30,7 @@ class OldCopyError(InvariantViolation):
     """The log store of this node does not remember what the node did. `found` says what gave that away."""
 
     def __init__(self, found: str) -> None:
-        super().__init__(f"{found}: its log store is an old copy. Never start this node again, but {REPLACE_ADVICE}")
+        super().__init__(f"{found}: its log store is an old copy. Never use it again, but {REPLACE_ADVICE}")
 
 
 class StateDiffersError(InvariantViolation):

@@ -32,6 +32,12 @@ def members_group(number: int) -> str:
     return f"{_MEMBERS}{number}"
 
 
+def members_number(group: str) -> int:
+    """Return the number of the membership that the group decides, or 0 for any other group."""
+    digits = group.removeprefix(_MEMBERS)
+    return int(digits) if decides_members(group) and digits.isdecimal() else 0
+
+
 def decides_members(group: str) -> bool:
     """Return whether the group decides a membership."""
     return group.startswith(_MEMBERS)

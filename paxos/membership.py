@@ -1,11 +1,13 @@
 """Membership: which nodes vote.
 
-A member whose disk is lost cannot come back, because it has forgotten its promises. A new node replaces it, under a name that no member
-ever had. A new node can also join as one more member. The members decide each change as a decree, which names the new node and its store.
-A node that hears of the change restarts with the new members. docs/adr/0014 shows why no chosen value is lost.
+A member whose disk is lost has forgotten its promises. So a new store takes its place, under the same name or another one. A node can also
+join as one more member, and a member can be removed. The members decide each change as a decree, which names the new node and its store.
+A node that hears of the change restarts with the new members. docs/design.md#members shows why no chosen value is lost.
+
+A name that returns gets a new *seat*, and shares nothing with its former seats: nodes remember its stores apart, and its rounds are higher.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import msgspec
 from msgspec import Struct
@@ -14,53 +16,100 @@ from redpaxos.paxos.ballot import NodeName, Slot, StoreId
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.quorum import Quorum, majority
 
+SEATS_RELEASE = 3
+"""From this release on, a member can be removed, and a name can return."""
+
+# A campaign raises the highest round of its group by one at most, and waits for a disk. No group has so many in one membership.
+_ROUNDS_PER_MEMBERSHIP = 10**9
+
 
 class Membership(Struct, frozen=True, gc=False):
-    """The members by name, in order. `number` is 0 at first and grows with every new member."""
+    """The members by name, in order. `number` is 0 at first and grows with every change."""
 
     number: Slot = 0
     members: tuple[NodeName, ...] = ()
-    # The name and acceptor store of each member that came later. No other store is ever admitted under that name.
+    # The name and acceptor store of each member that came later. No other store is ever admitted in that seat.
     newcomers: tuple[tuple[NodeName, StoreId], ...] = ()
-    # Names of replaced members, which are never used again.
+    # The name of each member that was replaced or removed, in that order. A name that returned may be here several times.
     former: tuple[NodeName, ...] = ()
+    # Whether the last change removed a member. Then the others refresh their votes (paxos/joining/refresh.py).
+    has_shrunk: bool = False
 
     @property
     def quorum(self) -> Quorum:
         """Return the quorum: more than half of the members."""
         return majority(self.members, self.number)
 
+    @property
+    def transfer_count(self) -> int:
+        """Return how many members together know all that was chosen. After a removal, that takes a whole quorum."""
+        return self.quorum.prepare_count if self.has_shrunk else self.quorum.transfer_count
+
+    @property
+    def returned(self) -> frozenset[str]:
+        """Return the members whose name an earlier member had."""
+        return frozenset(self.members).intersection(self.former)
+
+    @property
+    def needed_release(self) -> int:
+        """Return the first release whose nodes understand these members."""
+        return SEATS_RELEASE if self.has_shrunk or self.returned else 1
+
     def store_of(self, name: str) -> str:
         """Return the acceptor store of a member that came later, or an empty string for any other node."""
         return dict(self.newcomers).get(name, "")
+
+    def seat_of(self, name: str) -> str:
+        """Return the name or, for a member that returned, the name with the number of its former seats: n3+1. No node has such a name."""
+        return f"{name}+{self.former.count(name)}" if name in self.returned else name
+
+    def used_round(self, name: str) -> int:
+        """Return a round above all that a former member of this name has used, or 0 if there was none. So no ballot is used twice."""
+        return self.number * _ROUNDS_PER_MEMBERSHIP if name in self.former else 0
+
+    def present_stores(self, node: str, recorded: Mapping[str, str]) -> dict[str, str]:
+        """Return the stores that `node` has recorded, by names such as n3/log, without those of the other members' former seats."""
+        present = dict(recorded)
+        for name in self.returned - {node}:
+            present = {store: store_id for store, store_id in present.items() if not store.startswith(f"{name}/")}
+            seat = self.seat_of(name)
+            present |= {name + store.removeprefix(seat): store_id for store, store_id in recorded.items() if store.startswith(f"{seat}/")}
+            present[f"{name}/acceptor"] = self.store_of(name)
+        return present
 
     def follows(self, earlier: "Membership") -> bool:
         """Return whether these members came after `earlier`. Other members may belong to another cluster of the same name."""
         return self.number > earlier.number and {*earlier.members} <= {*self.members, *self.former}
 
     def succeeds(self, earlier: "Membership") -> bool:
-        """Return whether these members differ from `earlier` by one new member. No decree may change more."""
+        """Return whether these members differ from `earlier` by one change. No decree may change more."""
         name, store_id = self.newcomers[-1] if self.newcomers else ("", "")
-        lost = {*earlier.members} - {*self.members}
+        lost = "".join(self.former[len(earlier.former) :][:1])
         try:
-            return len(lost) < 2 and earlier.joined(name, store_id, self.number, lost="".join(lost)) == self
+            return self == (
+                earlier.without(lost, self.number) if self.has_shrunk else earlier.joined(name, store_id, self.number, lost=lost)
+            )
         except ConfigurationError:
             return False
 
     def joined(self, name: str, store_id: str, number: int, *, lost: str = "") -> "Membership":
         """Return the members after `name` replaced `lost`, or joined if none is lost. Raise ConfigurationError if it may not."""
-        if self.members == (lost,):
-            raise ConfigurationError(f"{lost} is the only member: no other node knows what was chosen")
-        if name in self.members:
-            raise ConfigurationError(f"{name} is a member, with another store. If its disk is lost, start the node under a new name")
-        if name in self.former:
-            raise ConfigurationError(f"{name} was a member. Start the node under a name that no member ever had")
-        if lost and lost not in self.members:
-            raise ConfigurationError(f"{lost} is no member, so it cannot be replaced. The members are {self.shown}")
-        members = tuple(sorted({*self.members, name} - {lost}))
-        newcomers = tuple(newcomer for newcomer in self.newcomers if newcomer[0] != lost)
-        former = (*self.former, lost) if lost else self.former
-        return Membership(number, members, (*newcomers, (name, store_id)), former)
+        if name in self.members and name != lost:
+            raise ConfigurationError(f"{name} is a member, with another store. If its disk is lost, start it with --replaces {name}")
+        rest = self._leaving(lost, "replaced") if lost else self
+        return Membership(number, tuple(sorted((*rest.members, name))), (*rest.newcomers, (name, store_id)), rest.former)
+
+    def without(self, name: str, number: int) -> "Membership":
+        """Return the members after `name` was removed. Raise ConfigurationError if it may not be."""
+        return msgspec.structs.replace(self._leaving(name, "removed"), number=number, has_shrunk=True)
+
+    def _leaving(self, name: str, how: str) -> "Membership":
+        if self.members == (name,):
+            raise ConfigurationError(f"{name} is the only member: no other node knows what was chosen")
+        if name not in self.members:
+            raise ConfigurationError(f"{name} is no member, so it cannot be {how}. The members are {self.shown}")
+        members = tuple(member for member in self.members if member != name)
+        return Membership(self.number, members, tuple(pair for pair in self.newcomers if pair[0] != name), (*self.former, name))
 
     @property
     def shown(self) -> str:
@@ -85,3 +134,9 @@ def decode_members(text: bytes | str) -> Membership | None:
     except msgspec.MsgspecError:
         return None
     return found if found.members else None
+
+
+def successor(earlier: Membership, number: int, decided: bytes | str) -> Membership | None:
+    """Return the members that the decree of this number has made. Any other value uses up the number, and changes no members."""
+    found = decode_members(decided)
+    return found if found is not None and found.number == number and found.succeeds(earlier) else None

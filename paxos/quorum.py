@@ -32,7 +32,7 @@ class Quorum(Struct, frozen=True):
         """Return how many other members must have registered a store before it may vote.
 
         Two sets of so many members share more members than may have lost their disks. So one of them remembers the first store of a node,
-        and a second store is never admitted. docs/adr/0005 has the count.
+        and a second store is never admitted. docs/design.md#lost-disks has the count.
         """
         size = len(self.members)
         spare = size - max(self.prepare_count, self.accept_count)

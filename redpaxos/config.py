@@ -34,6 +34,8 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     priority: int | UnsetType = UNSET
     replaces: str | UnsetType = UNSET
     joins: bool | UnsetType = UNSET
+    waits: bool | UnsetType = UNSET
+    rejoins: bool | UnsetType = UNSET
     storage: str | UnsetType = UNSET
     machines: list[str] | str | UnsetType = UNSET
     secret_file: str | UnsetType = UNSET

@@ -4,7 +4,7 @@ Each actor remembers one store for every actor of another node. Messages from an
 that lost its disk may have forgotten promises. The node is told, and stops if too few members accept its store.
 
 If another process uses this actor's own store, the directory was copied. Each process makes promises that the other does not know, so
-neither store may be used again. docs/adr/0005 has the reasons; paxos/joining/admission.py decides which stores are remembered.
+neither store may be used again. docs/design.md#lost-disks has the reasons; paxos/joining/admission.py decides which stores are remembered.
 """
 
 from collections import Counter
@@ -87,8 +87,8 @@ class Peers:
         self._storage = storage
         # Numbers the frames that this actor sends.
         self._sequence_counter = sequence_counter
-        # The id of each remembered store, by node and store name, such as n1/log. An id never changes.
-        self.known = storage.peer_stores()
+        # The id of each remembered store, by node and store name, such as n1/log. An id changes only with the member's seat.
+        self.known = context.membership.present_stores(context.node, storage.peer_stores())
         self._releases = context.releases
         self._releases.cluster = recorded_release(self.known)
         # The release as which each recent client spoke last.
@@ -204,6 +204,8 @@ class Peers:
         if envelope.source != self._node and not should_remember_store(envelope.store, messages, self._store):
             return ()
         self.known[store] = envelope.store_id
+        if envelope.source != self._node:
+            store = f"{self._membership.seat_of(envelope.source)}/{envelope.store}"
         return (PeerStore(store, envelope.store_id),)
 
     def _check_own_store(self, channel: str, envelope: Envelope) -> None:

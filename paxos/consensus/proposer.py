@@ -79,8 +79,8 @@ class Proposer:
         self._is_decree = is_decree(group)
         self._end_slot = 1 if self._is_decree else END_SLOT
         self.phase: Idle | Preparing | Leading = Idle()
-        # No ballot of this node has a higher round, in any incarnation.
-        self.round_used = store_reader.round_used(group)
+        # No ballot of this node has a higher round, in any incarnation, nor one of a former member of its name.
+        self.round_used = max(store_reader.round_used(group), context.membership.used_round(context.node))
         # The next campaign goes above this ballot.
         self.refused_by = ZERO
         # Refusals in a row, which determine the back-off.

@@ -1,5 +1,7 @@
-"""How a new store or a new member gets the right to vote.
+"""How a new store or a new member gets the right to vote, and how members change.
 
 admission       a store may vote once enough members have registered it
 state_transfer  what a new member learns from the others before it votes
+refresh         what the members learn from each other after a removal
+changes         which change of the members may be proposed, and which were decided
 """

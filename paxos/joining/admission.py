@@ -2,8 +2,8 @@
 
 An emptied disk looks like a first start, but it may have forgotten promises that others count on. So a new store asks all acceptors to
 register it. Each acceptor registers the first store of every member, and never another one. `Quorum.admits` asks for so many acceptors
-that two stores of one member are never both admitted (docs/adr/0005; ladder 8 in docs/protocol.md). An admitted store stays admitted, so
-a restart waits for no answers. A restart before the admission keeps the answers that came.
+that two stores of one member are never both admitted (docs/design.md#lost-disks; ladder 8 in docs/protocol.md). An admitted store stays
+admitted, so a restart waits for no answers. A restart before the admission keeps the answers that came.
 
 Nodes remember from which store a member's votes and promises came, and ignore any other. They do not remember a store for what it says
 before its admission. So an emptied disk that was started by mistake does not shut out the admitted one.
@@ -14,6 +14,8 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, merge_effects, sending, sending_local
+from redpaxos.paxos.groups import members_number
+from redpaxos.paxos.joining.refresh import Refresh
 from redpaxos.paxos.joining.state_transfer import StateTransfer
 from redpaxos.paxos.messages.local import Admitted, Begin, Expired, Message
 from redpaxos.paxos.messages.membership import AskState, Members, RegisterStore, StoreMismatch, StoreRegistered
@@ -21,7 +23,7 @@ from redpaxos.paxos.messages.replicas import AskSnapshot
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, Heartbeat, Prepare, Probe, Report
 from redpaxos.paxos.role_group import Role, RoleGroup
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import ABSTAINS, ADMITTED, PeerStore
+from redpaxos.paxos.storage.records import ABSTAINS, ADMITTED, REFRESHED, PeerStore
 
 AdmissionMessage = Begin | Expired | RegisterStore | StoreRegistered
 
@@ -52,22 +54,37 @@ class Admission:
 
     handles = get_args(AdmissionMessage)
 
-    def __init__(self, context: NodeContext, store_reader: StoreReader, store_id: str) -> None:
+    def __init__(self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False) -> None:
         self._node = context.node
         self._quorum = context.quorum
+        self._membership = context.membership
         self._settings = context.settings
         self._store_id = store_id
         # The first store of each acceptor that asked to be registered, by name. It never changes.
-        self._known = store_reader.peer_stores()
+        self._known = context.membership.present_stores(context.node, store_reader.peer_stores())
         # Whether this store may promise and vote. Once true, it stays true.
         self.is_admitted = self._known.get(ADMITTED) == store_id
         # Groups in which this store never promises or votes. It got votes there for two values at one ballot when it replaced a lost
         # member.
-        self.abstains = frozenset(name.removeprefix(ABSTAINS) for name in self._known if name.startswith(ABSTAINS))
+        self.abstains = _abstentions(self._known)
         # The other members that have registered this store.
         self.answered_by = {other for other in self._quorum.members if self._known.get(_REGISTERED_BY + other) == store_id}
         self.needed_count = context.quorum.admit_count
         self._pause_seconds = context.settings.ask_seconds
+        # What the store has yet to learn, after a member was removed.
+        is_stale = context.membership.has_shrunk and f"{REFRESHED}{context.quorum.number}" not in self._known
+        self.refresh = Refresh(context, store_reader, store_id, has_replica=has_replica) if is_stale else None
+
+    def keeps_out_of(self, group: str) -> bool:
+        """Return whether the store takes no part in this group: it abstains, or has to refresh before it decides on the next members."""
+        return group in self.abstains or (self.refresh is not None and members_number(group) > self._quorum.number)
+
+    def reload(self, store_reader: StoreReader) -> None:
+        """Take note of what the refresh has written."""
+        self.abstains = _abstentions(store_reader.peer_stores())
+        if self.refresh is not None:
+            self.refresh.has_written = False
+            self.refresh = None if self.refresh.is_over else self.refresh
 
     def handle(self, source: str, message: AdmissionMessage) -> Effects:
         """Ask to be registered, or register another store."""
@@ -100,10 +117,10 @@ class Admission:
         """Register another member's store before telling it so. Refuse a second store of that member."""
         if source == self._node or source not in self._quorum.members:
             return NOTHING
-        name = f"{source}/introduced"
-        known = self._known.setdefault(name, message.store_id)
+        known = self._known.setdefault(f"{source}/introduced", message.store_id)
         if known != message.store_id:
             return sending(source, StoreMismatch(ACCEPTOR_STORE, known, message.store_id))
+        name = f"{self._membership.seat_of(source)}/introduced"
         effects = Effects(persist=(PeerStore(name, known),), send=(Send(source, StoreRegistered(known)),))
         # The sender has just started, and may have missed this store's request.
         missed = not self.is_admitted and source not in self.answered_by
@@ -127,9 +144,13 @@ class Admission:
         )
 
 
+def _abstentions(known: Iterable[str]) -> frozenset[str]:
+    return frozenset(name.removeprefix(ABSTAINS) for name in known if name.startswith(ABSTAINS))
+
+
 def admission_of(context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False) -> Admission | StateTransfer:
     """Return what has to happen before the store may vote. A member that came later first learns the state of the others."""
-    admission = Admission(context, store_reader, store_id)
+    admission = Admission(context, store_reader, store_id, has_replica=has_replica)
     is_founder = context.quorum.number == 0
     return admission if is_founder or admission.is_admitted else StateTransfer(context, store_reader, store_id, has_replica=has_replica)
 
@@ -140,7 +161,7 @@ class GuardedRoleGroup(RoleGroup):
     def __init__(self, node: str, group: str, roles: tuple[Role, ...], admission: Admission | StateTransfer) -> None:
         super().__init__(node, roles)
         self._admission = admission
-        self._abstains = isinstance(admission, Admission) and group in admission.abstains
+        self._abstains = isinstance(admission, Admission) and admission.keeps_out_of(group)
         # The last pre-vote of each candidate, which is answered after the admission. So an election that is under way need not ask again.
         self._probes: dict[str, Probe] = {}
 

@@ -2,8 +2,8 @@
 
 A new acceptor has promised nothing and voted for nothing. So a quorum with it could miss a value that a quorum with the lost one chose.
 Therefore it first asks members for their promises and votes in every group, and keeps the highest of each. It asks so many that one of
-them was in every such quorum (`Quorum.transfer_count`). They count the new members already, so they ignore proposers that count the
-former ones. Until it has all that, it takes no part. docs/adr/0014 has the argument.
+them was in every such quorum (`Membership.transfer_count`). They count the new members already, so they ignore proposers that count the
+former ones. Until it has all that, it takes no part. docs/design.md#members has the argument.
 
 The new acceptor inherits these votes: it tells proposers of them, but never learners. Slots that members have truncated have no votes. So
 this node's replica needs a snapshot of them before the acceptor may vote.
@@ -47,6 +47,7 @@ class StateSource:
     def __init__(self, context: NodeContext, store_reader: StoreReader) -> None:
         self._node = context.node
         self._quorum = context.quorum
+        self._membership = context.membership
         self._store_reader = store_reader
 
     def handle(self, source: str, message: AskState) -> Effects:
@@ -54,7 +55,7 @@ class StateSource:
         return sending(source, self._page(message)) if source in self._quorum.members else NOTHING
 
     def _page(self, asked: AskState) -> StatePage:
-        known = self._store_reader.peer_stores()
+        known = self._membership.present_stores(self._node, self._store_reader.peer_stores())
         groups: list[GroupState] = []
         votes: list[GroupVote] = []
         group, slot, size = asked.group or self._store_reader.next_group(""), asked.slot, 0
@@ -66,8 +67,7 @@ class StateSource:
             found = self._store_reader.votes(group, slot, END_SLOT, _PAGE_BYTES - size)
             votes += (GroupVote(group, vote.slot, vote.ballot, vote.value) for vote in found)
             size += sum(len(vote.value) + _RECORD_BYTES for vote in found)
-            if found and not is_decree(group):
-                # The group may have more votes.
+            if found and not is_decree(group) and self._store_reader.votes(group, found[-1].slot + 1, END_SLOT, 1):
                 slot = found[-1].slot + 1
             else:
                 group, slot = self._store_reader.next_group(group), 0
@@ -96,9 +96,8 @@ class StateTransfer:
         self._membership = context.membership
         self._store_reader = store_reader
         self._store_id = store_id
-        self.needed_count = context.quorum.transfer_count
-        # Whether the transfer is complete, and this incarnation about to end.
-        self._is_over = False
+        self.needed_count = context.membership.transfer_count
+        self.is_over = False
         # Members whose whole state is here.
         self.answered_by: set[str] = set()
         # The members to ask, the current one first, and the next request to each.
@@ -114,7 +113,7 @@ class StateTransfer:
     def handle(self, source: str, message: StateTransferMessage) -> Effects:
         """Request a page, or keep what it brings."""
         match message:
-            case _ if self._is_over:
+            case _ if self.is_over:
                 return NOTHING
             case SnapshotPage():
                 return self._replica_answered(source, message)
@@ -165,7 +164,10 @@ class StateTransfer:
         if len(self.answered_by) < self.needed_count:
             pause_seconds = self._settings.page_pause_seconds / 2 ** (self._page_count // _PAGES_PER_SPEEDUP)
             return Effects(timers=(StartTimer(NEXT_STATE, pause_seconds),))
-        self._is_over = True
+        self.is_over = True
+        return self._finish()
+
+    def _finish(self) -> Effects:
         admitted = Effects(persist=(PeerStore(ADMITTED, self._store_id),))
         return admitted + sending_local(StateTransferred(tuple(sorted(self.answered_by))))
 
@@ -208,7 +210,8 @@ class StateTransfer:
                 yield Truncated(group, state.truncated_end)
             if state.abstains:
                 yield self._abstain(group)
-            yield from self._new_votes(group, received)
+            truncated_end = self._store_reader.truncated(group)
+            yield from self._new_votes(group, [vote for vote in received if vote.slot >= truncated_end])
 
     def _new_votes(self, group: str, received: list[GroupVote]) -> Iterable[Record]:
         if not received:

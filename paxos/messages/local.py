@@ -256,6 +256,19 @@ class StateTransferred(Struct, frozen=True, gc=False):
         return f"received the acceptor state of {', '.join(self.by)}"
 
 
+class Refreshed(Struct, frozen=True, gc=False):
+    """The refresh reports, once, that the store has the acceptor state of these members. It may decide on the next change."""
+
+    by: tuple[NodeName, ...]
+
+    def __str__(self) -> str:
+        return f"has refreshed its votes with those of {', '.join(self.by)}"
+
+
+class MembersDecided(Struct, frozen=True, gc=False):
+    """The learner of a decree of the members reports that it has the decision."""
+
+
 class PauseProposing(Struct, frozen=True, gc=False):
     """The leadership transfer asks the proposer to propose nothing until ResumeProposing, and to tell when nothing is in flight."""
 
@@ -325,6 +338,8 @@ LocalMessage = (
     | Following
     | Admitted
     | StateTransferred
+    | Refreshed
+    | MembersDecided
     | PauseProposing
     | NothingInFlight
     | ResumeProposing

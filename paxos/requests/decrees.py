@@ -12,6 +12,7 @@ from redpaxos.paxos.batch import decode_batch, entry_at
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.groups import decides_members
+from redpaxos.paxos.joining.changes import objection
 from redpaxos.paxos.json_channels import rejection, repetition
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.local import Executed, Expired, FindDecision, Forget, JsonRequest, Propose, Undecided, Withdraw, Withdrawn
@@ -60,6 +61,7 @@ class DecreeHandler:
     def __init__(self, group: str, context: NodeContext, store_reader: StoreReader, budget: DecreeBudget | None = None) -> None:
         self.group = group
         self._store_reader = store_reader
+        self._context = context
         self._settings = context.settings
         # Members are decided with the default limits, however small users' values must be.
         self._limits = Settings() if decides_members(group) else context.settings
@@ -116,6 +118,8 @@ class DecreeHandler:
             return self._answer(request, entry)
         if reason := rejection_reason(command, self._limits):
             return self._refuse([request], OutcomeKind.REJECTED, reason)
+        if decides_members(self.group) and (reason := objection(self.group, command, self._context, self._store_reader)):
+            return self._refuse([request], OutcomeKind.NOT_DONE, reason)
         known = any(waiting.command == command for waiting in self.requests)
         if not self._has_room(request):
             # The first attempt is answered.

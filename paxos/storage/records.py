@@ -129,6 +129,9 @@ ABSTAINS = "/abstains/"
 ADMITTED = "/admitted"
 """Name of the PeerStore that says that the own store is admitted; no node can have this name."""
 
+REFRESHED = "/refreshed/"
+"""Prefix of a PeerStore's name, followed by the number of a membership in which this acceptor has refreshed its votes."""
+
 COPIED = "/copied"
 """Name of the PeerStore that says that a copy of the own store has taken part, so neither may take part again."""
 

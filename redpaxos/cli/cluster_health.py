@@ -1,6 +1,7 @@
 """Judge from the reports of its nodes whether a cluster can choose a value, and say what is missing if not."""
 
 from collections import Counter
+from collections.abc import Collection
 from typing import Any, NamedTuple
 
 from redpaxos.cli.output import ballot_text, printable
@@ -121,6 +122,38 @@ def awaiting_admission(reports: list[Report]) -> str:
     clauses = [f"{', '.join(nodes)} {'wait' if len(nodes) > 1 else 'waits'} for {awaited}" for awaited, nodes in waiting.items()]
     label = "new member" if any(report["membership"]["number"] for report in reports) else "first start"
     return f"{label}: {', and '.join(clauses)}; if one of these has stopped, its last line says what to do" if clauses else ""
+
+
+def missing_members(reports: list[Report], waiting: Collection[str] = ()) -> dict[str, str]:
+    """Say of each member that takes no part, or that a first start waits for, why. `waiting` are the nodes that wait for a seat."""
+    if not reports:
+        return {}
+    # Of different first members, those of most nodes count.
+    counts = Counter((report["membership"]["number"], tuple(report["members"])) for report in reports if report["kind"] == "acceptor")
+    _, members = max(counts, key=lambda key: (key[0], counts[key]), default=(0, tuple(reports[0]["members"])))
+    others = [report for report in reports if tuple(report["members"]) == members]
+    reasons = {name: _why_missing(name, members, reports, others) for name in members}
+    reasons |= {name: f"it waits on a new disk; if the old one is gone for good, run member replace {name}" for name in waiting}
+    return {name: reasons[name] for name in members if reasons[name]}
+
+
+def _why_missing(name: str, members: tuple[str, ...], reports: list[Report], others: list[Report]) -> str:
+    own = {key: value for report in reports if report["node"] == name for key, value in report.items()}
+    refusals = [printable(report["refused_members"][name]) for report in others if name in report.get("refused_members", ())]
+    if not own:
+        if refusals:
+            return f"it does not answer, and its last message was refused: {refusals[0]}"
+        if any(name in report.get("stores", ()) or "stores" not in report for report in others if report["kind"] == "acceptor"):
+            return "it does not answer; start it on its directory, or replace it if its disk is lost"
+        return "no member has heard from it; start it, and check its name, --cluster and --redis"
+    if "acceptor" not in own["actors"]:
+        return "it runs without the role acceptor"
+    if tuple(own["members"]) != members:
+        return f"it counts the members {','.join(own['members'])}, and others {','.join(members)}"
+    deaf = sorted(report["node"] for report in others if _is_waiting(report) and name not in (report["node"], *report["acquainted"]))
+    if deaf and not own["membership"]["number"]:
+        return f"it answers here, but has not answered {', '.join(deaf)}; if that lasts, check their Redis servers and ACL LOG"
+    return ""
 
 
 def servers_of(reports: list[Report]) -> list[dict[str, str]]:

@@ -62,4 +62,4 @@ def test_nobody_is_told_to_remove_a_directory_on_which_others_rely(store: str, r
     ids=["lost", "copied", "old", "damaged"],
 )
 def test_whoever_is_told_to_replace_a_node_learns_when_that_cannot_work(told: str) -> None:
-    assert "start a new node, under a new name, with --replaces; if a majority of the members is lost, only a new cluster helps" in told
+    assert "with --replaces, under this name or a new one; if a majority of the members is lost, only a new cluster helps" in told

@@ -66,11 +66,11 @@ class Cluster:
         for node in list(self._processes):
             self.kill(node)
 
-    def start(self, *nodes: str, roles: str = "acceptor,proposer,learner") -> None:
+    def start(self, *nodes: str, roles: str = "acceptor,proposer,learner", options: Sequence[str] = ()) -> None:
         """Start these nodes, or all members."""
         for node in nodes or self.members:
             command = ["node", "run", node, "--cluster", self.name, "--members", ",".join(self.members), "--redis", self.url]
-            command += ["--roles", roles, "--data-dir", str(self.directory / node), *self._options]
+            command += ["--roles", roles, "--data-dir", str(self.directory / node), *self._options, *options]
             prefix = self.inside(node)
             start = partial(start_child, [*prefix, sys.executable, "-m", "redpaxos", *command]) if prefix else partial(Fork, command)
             with self.log(node).open("ab") as log:

@@ -36,13 +36,13 @@ HEARSAY = Plan(
     core=("n2", "n3", "z1"),
     clients=(
         ClientPlan("c1", (Request(0.8, "decide", "d", "blue", b"1"),), "n1"),
-        ClientPlan("c2", (Request(3.5, "decide", "d", "red", b"2"),), "n3"),
+        ClientPlan("c2", (Request(3.5, "decide", "d", "red", b"2"),), "n2"),
     ),
-    # n3 does not learn what n1 and n2 decide. Then n1 is lost, and n2 crashes as soon as z1 has joined.
+    # n2 does not learn what n1 and n3 decide. Then n1 is lost, and n3 crashes as soon as z1 has joined.
     faults=(
-        Fault(0.7, "isolated", ("n3", "n1", "n2"), 0.8),
+        Fault(0.7, "isolated", ("n2", "n1", "n3"), 0.8),
         Fault(1.6, REPLACED, ("n1", "z1")),
-        Fault(3.0, "crash", ("n2",), 9.0),
+        Fault(3.0, "crash", ("n3",), 9.0),
     ),
     chaos_seconds=5.0,
     is_admitted=True,

@@ -43,7 +43,8 @@ def test_a_membership_follows_only_earlier_ones_of_its_cluster() -> None:
     [
         (FOUNDERS, "n5", "n4", "n4 is no member"),
         (FOUNDERS, "n1", "n2", "n1 is a member, with another store"),
-        (FOUNDERS.joined("n4", "store-4", 1, lost="n2"), "n2", "n1", "n2 was a member"),
+        (FOUNDERS, "n1", "", "n1 is a member, with another store"),
+        (first_members(("n1",)), "n1", "n1", "n1 is the only member"),
         (first_members(("n1",)), "n2", "n1", "n1 is the only member"),
     ],
 )

@@ -1,8 +1,121 @@
 """`redpaxos member`: list and change the members of a cluster."""
 
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
 import click
+
+from redpaxos.cli.options import Cluster, Text, output_option, timeout_option, with_cluster
+from redpaxos.cli.output import print_json, printable
+
+if TYPE_CHECKING:
+    from redpaxos.membership.steps import MemberCommand
+    from redpaxos.paxos.membership import Membership
+
+_CHANGE_SECONDS = 30.0
+_force_option = click.option("--force", is_flag=True, help="Allow an even number of members, which is no safer than one less.")
 
 
 @click.group()
 def member() -> None:
     """List and change the members."""
+
+
+@member.command("list")
+@with_cluster
+@timeout_option(1.0)
+@output_option
+def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Show the members with their states, and the nodes that wait to become members."""
+    from redpaxos.membership.changes import reported_members
+    from redpaxos.membership.waiting import waiting_stores
+
+    with cluster.connect() as client:
+        reports, waiting = client.status(timeout=timeout), waiting_stores(client)
+    members = reported_members(reports)
+    states = {name: _state(name, members, reports) for name in members.members}
+    if as_json:
+        print_json(_record(cluster, members) | {"states": states, "waiting": list(waiting)})
+        return
+    states |= {name: f"waits for: member {'replace' if name in states else 'add'} {name}" for name in map(printable, waiting)}
+    for name, state in states.items():
+        click.echo(f"{name.ljust(max(map(len, states)))}  {state}")
+
+
+@member.command(short_help="Make nodes that wait members.")
+@click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
+@_force_option
+@with_cluster
+@timeout_option(_CHANGE_SECONDS)
+@output_option
+def add(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Make nodes members that were started with --waits, one after the other. Returns when they vote."""
+    _carry_out(lambda command: command.add(names), names, cluster, timeout, insists=force, as_json=as_json)
+
+
+@member.command(short_help="Remove members for good.")
+@click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
+@_force_option
+@with_cluster
+@timeout_option(_CHANGE_SECONDS)
+@output_option
+def remove(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Remove members for good, one after the other. They may be running, leading or lost. A removed node stops."""
+    _carry_out(lambda command: command.remove(names), names, cluster, timeout, insists=force, as_json=as_json)
+
+
+@member.command(short_help="Let a node that waits take the place of a lost member.")
+@click.argument("old", type=Text())
+@click.argument("new", type=Text(), required=False)
+@with_cluster
+@timeout_option(_CHANGE_SECONDS)
+@output_option
+def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Say that the disk of the member OLD is gone for good, and let the node NEW take its place. Returns when NEW votes.
+
+    NEW was started on an empty directory, with --waits. Without NEW, that node has the name OLD again.
+    """
+    _carry_out(lambda command: command.replace(old, new or old), (old, new or old), cluster, timeout, insists=False, as_json=as_json)
+
+
+def _carry_out(
+    change: "Callable[[MemberCommand], Membership]",
+    names: tuple[str, ...],
+    cluster: Cluster,
+    timeout: float,
+    *,
+    insists: bool,
+    as_json: bool,
+) -> None:
+    from redpaxos.actors.channels import check_name
+    from redpaxos.membership.steps import MemberCommand
+
+    for name in names:
+        check_name("node", name)
+    with cluster.connect() as client:
+        command = MemberCommand(client, timeout, insists=insists)
+        members = change(command)
+    states = {name: _state(name, members, command.reports) for name in members.members}
+    if as_json:
+        print_json(_record(cluster, members) | {"states": states})
+    else:
+        notes = "".join(f"; {name} {state}" for name, state in states.items() if state not in ("leads", "votes"))
+        click.echo(f"the members are {members.shown}{notes}")
+
+
+def _record(cluster: Cluster, members: "Membership") -> dict[str, Any]:
+    return {"cluster": cluster.name, "number": members.number, "members": members.members}
+
+
+def _state(name: str, members: "Membership", reports: list[dict[str, Any]]) -> str:
+    """Say what a member does, by the reports of its actors."""
+    merged = {key: value for report in reports if report["node"] == name for key, value in report.items()}
+    if "admitted" not in merged:
+        return "has no acceptor" if merged and "acceptor" not in merged["actors"] else "does not answer"
+    if merged["membership"]["number"] != members.number or tuple(merged["members"]) != members.members:
+        return "counts other members"
+    if not merged["admitted"]:
+        return "reads the votes of the others" if members.number else "waits for the first start"
+    if merged.get("refreshing"):
+        return "refreshes its votes"
+    return "leads" if merged.get("phase") == "leading" else "votes"

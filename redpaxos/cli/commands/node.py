@@ -6,7 +6,6 @@ import os
 import signal
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,6 +20,7 @@ from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
 
 if TYPE_CHECKING:
+    from redpaxos.membership.seat import SeatFinder
     from redpaxos.monitoring.monitor import Monitor
     from redpaxos.node import MakeStorage, Node, NodeConfig
     from redpaxos.paxos.context import Machines
@@ -34,7 +34,6 @@ _OTHER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
 _POLL_SECONDS = 0.05
 # Python handles a signal that comes just before a wait, or that another thread got, only after that wait. So none may be long.
 _SIGNAL_SECONDS = 0.5
-_JOIN_SECONDS = 1.0
 
 
 class _Running(NamedTuple):
@@ -111,9 +110,11 @@ def node() -> None:
     envvar="REDPAXOS_REPLACES",
     show_envvar=True,
     metavar="MEMBER",
-    help="Take the place of this member, whose disk is lost.",
+    help="Take the place of this member, whose disk is lost. It may be this node's own name.",
 )
 @click.option("--joins", is_flag=True, envvar="REDPAXOS_JOINS", show_envvar=True, help="Join as an additional member.")
+@click.option("--waits", is_flag=True, envvar="REDPAXOS_WAITS", show_envvar=True, help="On a new disk, wait for member add or replace.")
+@click.option("--rejoins", is_flag=True, envvar="REDPAXOS_REJOINS", show_envvar=True, help="On a new disk, take this name's place again.")
 @click.option(
     "--http",
     default="",
@@ -146,6 +147,8 @@ def run(
     priority: int,
     replaces: str,
     joins: bool,
+    waits: bool,
+    rejoins: bool,
     http: str,
     log_format: str,
     cluster: Cluster,
@@ -153,9 +156,12 @@ def run(
 ) -> int:
     """Run the node NAME until SIGTERM or Ctrl-C. It then stops within about a second, and a leader transfers leadership first.
 
-    The node prints one line when it is up, and logs state changes to standard error. If a node has lost its disk, do not start it again:
-    start a node with a new name and --replaces.
+    The node prints one line when it is up, and logs state changes to standard error. A node that has lost its disk needs --waits,
+    --rejoins or --replaces.
     """
+    from redpaxos.actors.storage.base import StorageError
+    from redpaxos.errors import NodeFailedError
+    from redpaxos.membership.seat import SeatFinder, Wish
     from redpaxos.monitoring.logs import FoldingHandler, JsonLines
     from redpaxos.node import STOPS, NodeConfig, disk_stores
 
@@ -170,8 +176,9 @@ def run(
         raise click.UsageError("use either --replaces or --joins: a new node takes the place of a member, or is an additional one")
     path = Path(data_dir if data_dir is not None else f"redpaxos-data/{node_name}")
     has_voted = _has_store(path)
+    wish = Wish(replaces, joins, waits and "acceptor" in roles, rejoins and "acceptor" in roles)
     # A node that has voted may have joined later than --members says; its store has the current members.
-    is_newcomer = bool(replaces) or joins or ("acceptor" in roles and has_voted)
+    is_newcomer = any(wish) or ("acceptor" in roles and has_voted)
     config = NodeConfig(
         node_name, cluster.name, members, roles, cluster.secret, storage, settings_of(context), priority, is_newcomer
     ).checked()
@@ -190,19 +197,15 @@ def run(
         directory,
         extra={"event": "starting"},
     )
-    stores = disk_stores(directory, config)
-    membership = _join(config, cluster, stores, replaces) if replaces or joins else None
-    stop_requested = threading.Event()
-    running = _start_node(config, cluster, stores, membership, stop_requested, machines=machines)
-    monitor.node = running.node
-    _say_up(running, as_json=as_json or log_format == "json")
-    while (membership := _await_end(running)) is not None and not stop_requested.is_set():
-        running = _start_node(config, cluster, stores, membership, stop_requested, machines=machines, former=running.node.replica)
-        monitor.node = running.node
-        # Free the objects of the former incarnation.
-        gc.unfreeze()
-        gc.collect()
-        gc.freeze()
+    seat = SeatFinder(config, wish, disk_stores(directory, config), cluster.connect, cluster.open_transport)
+    while True:
+        try:
+            _serve(config, cluster, seat, monitor, machines, as_json=as_json or log_format == "json")
+            break
+        except (NodeFailedError, StorageError) as error:
+            failed, monitor.node = monitor.node, None
+            if not seat.waits_after(error, failed):
+                raise
     log.info("node %s has stopped", node_name, extra={"event": "stopped"})
     return ExitCode.DONE
 
@@ -228,27 +231,20 @@ def _start_monitor(name: str, cluster: Cluster, http: str) -> "Monitor":
     return monitor
 
 
-def _join(config: "NodeConfig", cluster: Cluster, stores: "MakeStorage", lost: str) -> "Membership":
-    """Wait until a quorum of the members has accepted this node. Returns at once if it is already a member."""
-    from redpaxos.actors.membership import joined_membership
-    from redpaxos.errors import NotDoneError, OutcomeUnknownError
-    from redpaxos.membership import join
-
-    acceptor = stores("acceptor")
-    try:
-        store_id, seat = acceptor.identity.store_id, joined_membership(config.name, acceptor)
-    finally:
-        acceptor.close()
-    while seat is None:
-        try:
-            with cluster.connect() as client:
-                seat = join(client, config.name, store_id, lost=lost)
-        except (NotDoneError, OutcomeUnknownError) as error:
-            logging.getLogger("redpaxos").warning(
-                "node %s is not a member yet, and asks again: %s", config.name, error, extra={"event": "joining"}
-            )
-            time.sleep(_JOIN_SECONDS)
-    return seat
+def _serve(config: "NodeConfig", cluster: Cluster, seat: "SeatFinder", monitor: "Monitor", machines: "Machines", *, as_json: bool) -> None:
+    """Find the node's seat, and run one incarnation after the other, until a signal stops one. Raises what makes one fail."""
+    _on_stop_signals(_leave)
+    stop_requested = threading.Event()
+    running = _start_node(config, cluster, seat.open_store, seat.find(), stop_requested, machines=machines)
+    monitor.node = running.node
+    _say_up(running, as_json=as_json)
+    while (membership := _await_end(running)) is not None and not stop_requested.is_set():
+        running = _start_node(config, cluster, seat.open_store, membership, stop_requested, machines=machines, former=running.node.replica)
+        monitor.node = running.node
+        # Free the objects of the former incarnation.
+        gc.unfreeze()
+        gc.collect()
+        gc.freeze()
 
 
 def _start_node(

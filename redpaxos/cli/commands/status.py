@@ -12,6 +12,7 @@ from redpaxos.cli.cluster_health import (
     assess,
     awaiting_admission,
     cluster_release,
+    missing_members,
     nodes_missing_state,
     refusal_of,
     release_line,
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 _CHECK_SECONDS = 3.0
 _OTHERS_SECONDS = 0.5
+_WAITING_SECONDS = 0.1
 _NO_ANSWER = "no answer"
 # Keys of a report that are about the node, and not about one of its actors.
 _OF_NODE = ("node", "kind", "actors", "members")
@@ -75,6 +77,7 @@ def status(*, node: str, check: bool, watch: bool, node_name: str | None, cluste
         return _show_node(cluster, node, timeout, as_json=as_json)
     with cluster.connect() as client:
         reports = client.status(timeout=timeout)
+        missing = missing_members(reports) and missing_members(reports, _waiting_nodes(client))
     health = assess(reports)
     members = {member for report in reports for member in report["members"]}
     if as_json:
@@ -85,6 +88,7 @@ def status(*, node: str, check: bool, watch: bool, node_name: str | None, cluste
                 **health._asdict(),
                 "members": sorted(members),
                 "silent": silent,
+                "missing": missing,
                 "warnings": [trouble._asdict() for trouble in troubles_in(reports)],
                 "release": cluster_release(reports) if reports else None,
                 "nodes": by_node(reports),
@@ -95,10 +99,18 @@ def status(*, node: str, check: bool, watch: bool, node_name: str | None, cluste
         releases = {report["node"]: report.get("release", 1) for report in reports}
         click.echo("releases: " + ", ".join(f"{name} has {release}" for name, release in releases.items()))
         click.echo(release_line(reports))
+        for name, reason in missing.items():
+            click.secho(f"{name} is missing: {reason}", fg="yellow")
         click.echo(click.style(health.line, fg="green" if health.well else "red"))
     if not health.well and (as_json or not reports):
         say(f"cluster {cluster.name}: {health.line}")
     return ExitCode.DONE if health.well else ExitCode.NOT_DONE
+
+
+def _waiting_nodes(client: "Client") -> list[str]:
+    from redpaxos.membership.waiting import waiting_stores
+
+    return list(waiting_stores(client, _WAITING_SECONDS))
 
 
 def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) -> int:

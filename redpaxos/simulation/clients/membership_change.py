@@ -1,24 +1,31 @@
-"""Let a simulated node become a member, as redpaxos/membership.py does."""
+"""Change the members of a simulated cluster, as redpaxos/membership/changes.py does."""
 
-from collections.abc import Callable, Mapping
+import contextlib
+import itertools
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 
+from redpaxos.paxos.effects import PROPOSERS
+from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
 from redpaxos.paxos.membership import Membership, decode_members, encode_members
 from redpaxos.paxos.messages.codec import Codec
-from redpaxos.paxos.messages.wire import OutcomeKind
+from redpaxos.paxos.messages.wire import FindLeader, OutcomeKind
 from redpaxos.simulation.checkers.invariants import Invariants
 from redpaxos.simulation.clients.client import Client
+from redpaxos.simulation.clients.connection import SimulatedConnection
 from redpaxos.simulation.scenarios.plan import ClientPlan, Request
 from redpaxos.simulation.world.network import Network
 from redpaxos.simulation.world.node import SimulatedNode
 from redpaxos.simulation.world.world import World
+from redpaxos.transport.base import TransportError
 
 _LOOK_SECONDS = 0.02
 _TIMEOUT_SECONDS = 3.0
 
 
 class MembershipChanger:
-    """Have the cluster decide on a new membership with a node, and start the node afterwards."""
+    """Have the cluster decide on new members, and start a new member afterwards."""
 
     def __init__(self, world: World, network: Network, codec: Codec, invariants: Invariants, nodes: Mapping[str, SimulatedNode]) -> None:
         self._nodes = nodes
@@ -26,32 +33,52 @@ class MembershipChanger:
         self._network = network
         self._codec = codec
         self._invariants = invariants
+        self._numbers = itertools.count(1)
 
-    def add_member(self, node: SimulatedNode, lost: str, members: Membership) -> None:
+    def add_member(self, node: SimulatedNode, lost: str, members: Membership, then: Callable[[], None] = lambda: None) -> None:
         """Let a node join the members, or replace a lost one. `members` may be an outdated membership."""
-        self._ask(node, lost, members, members.number + 1)
-
-    def _ask(self, node: SimulatedNode, lost: str, members: Membership, number: int) -> None:
         store_id = node.disk(ACCEPTOR_STORE).store_id
         if members.store_of(node.name) == store_id:
             self._world.note(node.name, f"becomes a member; the members are {members.shown}")
             node.become_member(members)
+            then()
             return
-        joined = members.joined(node.name, store_id, number, lost=lost)
+        joined = members.joined(node.name, store_id, members.number + 1, lost=lost)
         voting = [name for name in joined.members if self._nodes[name].is_up and self._nodes[name].is_admitted]
-        if len(voting) < joined.quorum.transfer_count:
-            self._world.after(_LOOK_SECONDS, lambda: self._ask(node, lost, members, number))
-            return
-        wanted = encode_members(joined)
-        request = Request(self._world.now, "members", str(number), f"members-{store_id}", wanted, _TIMEOUT_SECONDS, until_done=True)
-        client = Client(ClientPlan(f"seat-{node.name}-{number}", (request,)), self._world, self._network, self._codec, self._invariants)
-        client.start()
-        self._await(client, lambda decided: self._ask(node, lost, decided or members, number + 1))
-
-    def _await(self, client: Client, then: Callable[[Membership | None], None]) -> None:
-        """Call `then` with the decided membership, which may be another one than was proposed."""
-        told = client.told[-1] if client.told else None
-        if told is not None and told.outcome is OutcomeKind.DONE:
-            then(decode_members(told.entries[0].value))
+        if len(voting) < joined.transfer_count:
+            self._world.after(_LOOK_SECONDS, lambda: self.add_member(node, lost, members, then))
         else:
-            self._world.after(_LOOK_SECONDS, lambda: self._await(client, then))
+            self._propose(joined, lost, "", lambda decided: self.add_member(node, lost, decided, then))
+
+    def remove_member(self, name: str, members: Membership, proposers: Sequence[str], then: Callable[[], None]) -> None:
+        """Remove a member, and ask these proposers for the decision until a node counts the new members."""
+        if any(node.membership.number > members.number for node in self._nodes.values()):
+            then()
+            return
+        proposer = proposers[members.number % len(proposers)]
+        self._propose(
+            members.without(name, members.number + 1), name, proposer, lambda _: self.remove_member(name, members, proposers, then)
+        )
+
+    def _propose(self, wanted: Membership, leaving: str, proposer: str, then: Callable[[Membership], None]) -> None:
+        """Call `then` with the decided membership, which may be another one than was proposed."""
+        name = f"seat-{next(self._numbers)}"
+        request = Request(self._world.now, "members", str(wanted.number), name, encode_members(wanted), _TIMEOUT_SECONDS, until_done=True)
+        client = Client(ClientPlan(name, (request,), proposer), self._world, self._network, self._codec, self._invariants)
+        client.start()
+
+        def look() -> None:
+            told = client.told[-1] if client.told else None
+            if told is not None and told.outcome is OutcomeKind.DONE and (decided := decode_members(told.entries[0].value)):
+                then(decided)
+                return
+            if wanted.needed_release > self._invariants.group(LOG).reference.release:
+                with contextlib.suppress(TransportError):
+                    self._connection.send(PROPOSERS, LOG, FindLeader(wanted.needed_release, (leaving,)))
+            self._world.after(_LOOK_SECONDS, look)
+
+        look()
+
+    @cached_property
+    def _connection(self) -> SimulatedConnection:
+        return SimulatedConnection("operator", self._network, self._codec, self._world.stream("operator"), lambda *answer: None)

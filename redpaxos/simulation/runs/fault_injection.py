@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
 from redpaxos.paxos.membership import Membership
+from redpaxos.simulation.runs.seat_changes import SEAT_CHANGES
 from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, BURSTS, ERROR, FLIPPED, FULL, JOINED, OUTAGES, REPLACED, SNAPSHOT_LOST
 from redpaxos.simulation.scenarios.partitions import LINKS, Pair, cut_links
 from redpaxos.simulation.scenarios.plan import CHANNELS, LEADER, Fault, Plan
@@ -77,8 +78,8 @@ class Nemesis:
         }
 
     def schedule_faults(self) -> None:
-        """Schedule all faults, and the calm."""
-        for fault in self._plan.faults:
+        """Schedule the calm, and all faults but those of seat_changes.py."""
+        for fault in (fault for fault in self._plan.faults if fault.kind not in SEAT_CHANGES):
             self._world.at(fault.at, partial(self._inject, fault))
         if self._plan.calm_seconds:
             self._world.at(self._plan.chaos_seconds, self.calm)

@@ -28,6 +28,7 @@ from redpaxos.simulation.clients.client import Client
 from redpaxos.simulation.clients.membership_change import MembershipChanger
 from redpaxos.simulation.runs.fault_injection import Nemesis
 from redpaxos.simulation.runs.rounds import RoundNetwork, draw_rounds
+from redpaxos.simulation.runs.seat_changes import SeatChanges
 from redpaxos.simulation.scenarios.limits import limits_in_calm, overridden
 from redpaxos.simulation.scenarios.plan import CHANNELS, ROUNDS, WALK, ClientPlan, Delivery, Plan, Request, shortest_second_of
 from redpaxos.simulation.scenarios.swarm import draw
@@ -103,7 +104,9 @@ class Simulation:
         self.nodes = {node.name: SimulatedNode(node, self.cluster) for node in plan.nodes}
         self.nemesis = Nemesis(plan, self.world, self.network, self.nodes)
         self.nemesis.leader = lambda: observer.leader.node
-        self.nemesis.add_member = MembershipChanger(self.world, self.network, self.cluster.codec, self.invariants, self.nodes).add_member
+        changer = MembershipChanger(self.world, self.network, self.cluster.codec, self.invariants, self.nodes)
+        self.nemesis.add_member = changer.add_member
+        self._seat_changes = SeatChanges(plan, self.cluster, self.nodes, changer)
         self.clients = [Client(client, self.world, self.network, self.cluster.codec, self.invariants) for client in plan.clients]
         self.prober = Client(self._probe(), self.world, self.network, self.cluster.codec, self.invariants)
 
@@ -142,6 +145,7 @@ class Simulation:
         if self.plan.is_admitted:
             admit(self.nodes.values(), self.cluster)
         self.nemesis.schedule_faults()
+        self._seat_changes.start()
         for node in self.nodes.values():
             node.start()
         for client in self.clients:
@@ -169,20 +173,20 @@ class Simulation:
         return ClientPlan(_PROBER, tuple(requests))
 
     def _has_progressed(self) -> bool:
-        """Return whether all probes succeeded and all replicas of the core have learned the whole log."""
-        if not self.prober.is_done or self.prober.told[-1].outcome is not OutcomeKind.DONE:
+        """Return whether all probes and changes of seats succeeded, and all replicas of the core have learned the whole log."""
+        if not self._seat_changes.is_over or not self.prober.is_done or self.prober.told[-1].outcome is not OutcomeKind.DONE:
             return False
         return all(self._is_complete(self.nodes[name]) for name in self.plan.core)
 
     def _is_complete(self, node: SimulatedNode) -> bool:
-        known = node.stores.get("log")
+        known = None if node.is_absent else node.stores.get("log")
         return known is None or (node.is_up and node.has_state and known.learned_end(LOG)[0] >= self.invariants.group(LOG).chosen_through)
 
     def _missing_progress(self) -> str:
         """Describe the probes, and the nodes of the core that are behind."""
         told = ", ".join(f"{one.request.id} {one.outcome.name if one.outcome is not None else 'waits'}" for one in self.prober.told)
         behind = " ".join(name for name in self.plan.core if not self._is_complete(self.nodes[name]))
-        return f"{told}; behind: {behind or 'none'}"
+        return f"{told}; behind: {behind or 'none'}{'' if self._seat_changes.is_over else '; a change of seats has not ended'}"
 
     def _fail_node(self, node: str, error: BaseException) -> None:
         frames = extract_tb(error.__traceback__)

@@ -12,7 +12,7 @@ FLIPPED, FLIP_REFUSED, FLIP_HARMLESS = "flipped bit", "flipped bit refused", "fl
 SNAPSHOT_LOST = "snapshot lost"
 """The loss of a replica's snapshot, when the log may be truncated."""
 
-REPLACED, JOINED = "member replaced", "member added"
+REPLACED, JOINED, REMOVED, RETURNED = "member replaced", "member added", "member removed", "member returned"
 """Changes of the members."""
 
 BURSTS = {
@@ -61,6 +61,8 @@ FAULTS = {
     SNAPSHOT_LOST: "a node restarts without the snapshot of its state machines",
     REPLACED: "a member is lost for good, and a new node replaces it",
     JOINED: "a new node joins the members",
+    REMOVED: "a member is removed, while it runs or after it was lost",
+    RETURNED: "a node takes a seat under a present or former member's name, on empty disks",
     FLIPPED: "a bit of a file flips while its node is down (real stores)",
     # ---- links
     "one way": "the others do not receive what one node sends, but it receives all",
@@ -112,6 +114,7 @@ CONSEQUENCES = {
     "stranger refused": "the peers refused a node because they know another store under its name",
     "calm before the first start was over": "the core was not admitted when the calm began, so all nodes had to start again",
     "former member refused": "a replaced member learned that it is no longer a member, and stopped",
+    "old disk turned up": "a second process started on the old disks of a member that returned",
     "log truncated": "a node truncated its log",
     "state lacked": "a node started without its state, needed slots that were truncated, and got the state of another node",
     "old log found out": "a node detected that its log's store had forgotten something, and stopped",

@@ -25,6 +25,7 @@ from redpaxos.simulation.scenarios.targeted.lost_disk import lose_disk_of_voter
 from redpaxos.simulation.scenarios.targeted.member_replacement import with_replacements
 from redpaxos.simulation.scenarios.targeted.old_backup import roll_back_proposer
 from redpaxos.simulation.scenarios.targeted.real_stores import with_real_stores
+from redpaxos.simulation.scenarios.targeted.seat_changes import with_seat_changes
 from redpaxos.simulation.scenarios.targeted.several_servers import with_several_servers
 from redpaxos.simulation.scenarios.targeted.slow_links import with_slow_links
 from redpaxos.simulation.scenarios.targeted.upgrades import with_releases
@@ -40,7 +41,7 @@ _PARTICIPANT_FAULTS = ("garbage frame", "subscriber cut off")
 def draw(seed: int) -> Plan:
     """Return the plan of this seed."""
     plan = with_slow_links(with_real_stores(with_truncation(with_replacements(with_ephemeral_keys(with_fresh_values(_draw_kind(seed)))))))
-    return with_expiring_keys(with_forgetting(with_releases(with_several_servers(plan))))
+    return with_seat_changes(with_expiring_keys(with_forgetting(with_releases(with_several_servers(plan)))))
 
 
 def _draw_kind(seed: int) -> Plan:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.incoming.peers import PeerStoreMismatchError
-from redpaxos.actors.membership import latest_members
+from redpaxos.actors.membership import NoSeatError, latest_members
 from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.actors.wiring import WAKE, Wiring
 from redpaxos.paxos.context import NodeContext
@@ -321,9 +321,6 @@ class SimulatedNode:
             self._will_restart = False
         if membership.number > self.membership.number:
             self.membership = membership
-        if "acceptor" in self.plan.roles and self.name not in self.membership.members:
-            self._world.fired["former member refused"] += 1
-            self.is_absent = True
         self.start(self._former_replica)
 
     def _failed(self, error: BaseException) -> None:
@@ -336,6 +333,9 @@ class SimulatedNode:
             self._world.fired["stranger refused"] += 1
             if not self._wiped_count and not self.is_rolled_back:
                 self._cluster.on_unexplained_failure(self.name, error)
+        elif isinstance(error, NoSeatError) and self.membership.former.count(self.name):
+            self._world.fired["former member refused"] += 1
+            self.is_absent = True
         elif isinstance(error, StorageError):
             self._world.fired["node stopped by its storage"] += 1
             if not any(disk.is_bad for disk in self.disks.values()):

@@ -154,8 +154,8 @@ MISTAKES = (
     Mistake(
         "a proposer starts again at round 0",
         PROPOSER,
-        "self.round_used = store_reader.round_used(group)",
-        "self.round_used = 0",
+        "max(store_reader.round_used(group), ",
+        "max(0, ",
         "PMS 2.5: no number is used twice",
         UNIT + "test_ballots_do_not_restart_at_the_same_number",
     ),

@@ -4,6 +4,7 @@ lost_disk           a voter loses its disk just after a decision
 old_backup          a proposer runs on an old copy of its log, and forgets what it proposed
 dueling_proposers   several proposers compete
 member_replacement  nodes replace members, or join them
+seat_changes        members are removed, and come back under their names
 log_truncation      nodes miss slots that the others have truncated
 ephemeral_keys      keys that are deleted when their session ends
 expiring_keys       keys with a time to live

@@ -5,12 +5,12 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.paxos.storage.releases import RELEASE
-from redpaxos.simulation.scenarios.fault_kinds import FLIPPED, JOINED, REPLACED, SNAPSHOT_LOST
+from redpaxos.simulation.scenarios.fault_kinds import FLIPPED, JOINED, REMOVED, REPLACED, RETURNED, SNAPSHOT_LOST
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
 
 _RUN_SHARE = 0.04
 # Another lost disk may be one too many, and an old log may contradict what a new member was told.
-_OTHER_LOSSES = frozenset(("wipe", "wrong disk", "old copy", "old log", FLIPPED, SNAPSHOT_LOST))
+_OTHER_LOSSES = frozenset(("wipe", "wrong disk", "old copy", "old log", FLIPPED, SNAPSHOT_LOST, REMOVED, RETURNED))
 _MIN_MEMBER_COUNT = 3
 _LOSS_SHARE = 0.7
 
@@ -21,10 +21,15 @@ def with_replacements(plan: Plan) -> Plan:
     return replacing(plan, chance) if chance.random() < _RUN_SHARE else plan
 
 
+def tolerates_changes(plan: Plan) -> bool:
+    """Return whether the plan's cluster can lose a member, and loses or changes none yet."""
+    is_changing = any(node.comes_later for node in plan.nodes) or any(fault.kind in _OTHER_LOSSES for fault in plan.faults)
+    return not is_changing and len(plan.members) >= _MIN_MEMBER_COUNT
+
+
 def replacing(plan: Plan, chance: Random) -> Plan:
     """Return the plan with one or two new members, or the same plan if it cannot tolerate that."""
-    is_changing = any(node.comes_later for node in plan.nodes)
-    if is_changing or len(plan.members) < _MIN_MEMBER_COUNT or any(fault.kind in _OTHER_LOSSES for fault in plan.faults):
+    if not tolerates_changes(plan):
         return plan
     roles = {node.name: node.roles for node in plan.nodes}
     proposers = {node.name for node in plan.nodes if "proposer" in node.roles and node.priority}

@@ -1,0 +1,57 @@
+"""Changes of the members, as a node's log store sees them: which change may be proposed, and which were decided.
+
+Only a node that counts the latest members proposes the next ones. So the memberships form one chain, and the members of each decide the
+next. A node that learns of a decision restarts with it, and the others hear of it from that node.
+"""
+
+from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import Effects, sending_local
+from redpaxos.paxos.groups import members_group, members_number
+from redpaxos.paxos.membership import Membership, decode_members, successor
+from redpaxos.paxos.messages.local import Executed, MembersDecided
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.values import Command
+
+
+class DecisionWatch:
+    """Tells the node when it has learned a decree of the members."""
+
+    handles = (Executed,)
+
+    def handle(self, source: str, message: Executed) -> Effects:
+        """Report the decision. The node reads it from the store, after this cycle."""
+        return sending_local(MembersDecided())
+
+
+def learned_members(node: str, members: Membership, store_reader: StoreReader) -> Membership:
+    """Return the latest members whose decrees the store has, or `members` if the node has lost its seat by them.
+
+    A member that leaves goes on until another node counts the new members. The others may need its vote to learn the decision.
+    """
+    latest, _ = _follow(members, store_reader)
+    is_seated = node in latest.members and latest.seat_of(node) == members.seat_of(node)
+    return latest if is_seated or node not in members.members else members
+
+
+def objection(group: str, command: Command, context: NodeContext, store_reader: StoreReader) -> str:
+    """Return why this node must not propose these members now, or an empty string."""
+    number, members, wanted = members_number(group), context.membership, decode_members(command.value)
+    if wanted is None or wanted.number != number or number <= members.number:
+        # The value changes no members, or the decree is decided.
+        return ""
+    if _follow(members, store_reader) != (members, number) or not wanted.succeeds(members):
+        return f"members number {number} do not follow those that {context.node} counts, {members.shown}"
+    if wanted.needed_release > context.releases.cluster:
+        return f"this change needs release {wanted.needed_release}, and {context.node} runs as release {context.releases.cluster}"
+    return ""
+
+
+def _follow(members: Membership, store_reader: StoreReader) -> tuple[Membership, int]:
+    """Return the latest members whose decrees the store has, and the first number that it lacks."""
+    number = members.number + 1
+    while learned := store_reader.learned(members_group(number), 0, 1):
+        values = [action.value for action in decode_batch(learned[0].value).actions if isinstance(action, Command)]
+        members = successor(members, number, b"".join(values[:1])) or members
+        number += 1
+    return members, number

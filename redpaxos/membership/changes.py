@@ -1,0 +1,147 @@
+"""Have the members decide one change: a node joins, replaces a member, or is removed.
+
+Each change is a decree of its own (paxos/membership.py). The checks here only keep the cluster able to go on. Safety does not depend on
+them: it is made by the nodes (paxos/joining/).
+"""
+
+import secrets
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from redpaxos.backup.source import connection_of
+from redpaxos.client import Client
+from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError, RejectedError, UndecidedError
+from redpaxos.paxos.effects import PROPOSERS
+from redpaxos.paxos.errors import NEW_CLUSTER_ADVICE, ConfigurationError
+from redpaxos.paxos.groups import LOG, members_group
+from redpaxos.paxos.membership import Membership, encode_members, successor
+from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Query
+from redpaxos.paxos.values import Command
+from redpaxos.rpc.connection import LOCATED
+from redpaxos.transport.base import TransportError
+
+Reports = list[dict[str, Any]]
+
+_ANSWER_SECONDS = 0.2
+
+
+def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: float = 10.0) -> Membership:
+    """Make the node `name`, whose acceptor has this store, a member, and return the new membership. With `lost`, it replaces that member.
+
+    A repeated call changes nothing. Raises RejectedError if the change is not allowed, and NotDoneError or OutcomeUnknownError as
+    Client.decide() does.
+    """
+
+    def propose(members: Membership, reports: Reports) -> Membership:
+        wanted = members.joined(name, store_id, members.number + 1, lost=lost)
+        if any(report["node"] == lost and report["kind"] == "acceptor" for report in reports):
+            raise RejectedError(f"{lost} is running: only a node that is gone for good can be replaced")
+        missing = sorted({*wanted.members} - {name} - voters(reports))
+        if len(missing) > len(wanted.members) - 1 - wanted.transfer_count:
+            # Otherwise new members would wait for each other.
+            raise NotDoneError(f"one of {', '.join(missing)} must run and vote first: new members join one after the other")
+        _require_release(client, wanted, f"a member under the name {name} again", {lost}, timeout)
+        return wanted
+
+    return _change(client, lambda members: members.store_of(name) == store_id, propose, timeout)
+
+
+def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: float = 10.0) -> Membership:
+    """Remove the member `name`, and return the new membership. `then` are members that will be removed next. Raises as join() does."""
+
+    def propose(members: Membership, reports: Reports) -> Membership:
+        wanted = members.without(name, members.number + 1)
+        voting = voters(reports) & {*wanted.members}
+        if not wanted.quorum.accepted(voting):
+            count = f"{len(voting)} of the members {wanted.shown} would vote, but {wanted.quorum.accept_count} have to"
+            raise NotDoneError(f"without {name}, {count}: start {', '.join(sorted({*wanted.members} - voting))} first")
+        if not any(report["kind"] == "proposer" and report["has_state"] and report["node"] != name for report in reports):
+            raise NotDoneError(f"without {name}, no node could lead: start another one with the role proposer first")
+        _require_release(client, wanted, "removing a member", {name, *then}, timeout)
+        return wanted
+
+    return _change(client, lambda members: name in members.former and name not in members.members, propose, timeout)
+
+
+def reported_members(reports: Reports) -> Membership:
+    """Return the latest membership that any node reports. Raises NotDoneError if there are no reports."""
+    if not reports:
+        raise NotDoneError(f"no node answers: are a quorum and Redis in reach, and {CHECK_NAME_AND_SECRET}")
+    # Nodes may have been started with different first members. Those of an acceptor that votes count.
+    latest = max(reports, key=lambda report: (report["membership"]["number"], report.get("admitted", False)))
+    return msgspec.convert(latest["membership"], Membership)
+
+
+def voters(reports: Reports) -> set[str]:
+    """Return the nodes whose acceptors vote. A node that is receiving its state will restart, and does not count."""
+    missing_state = {report["node"] for report in reports if not report.get("has_state", True)}
+    return {report["node"] for report in reports if report.get("admitted")} - missing_state
+
+
+def decided_members(client: Client, reports: Reports, deadline: float) -> Membership:
+    """Return the latest membership that was decided, even if no node has heard of it. Raises NotDoneError if no quorum can tell."""
+    members = reported_members(reports)
+    voting = {report["node"] for report in reports if report.get("admitted")} & {*members.members}
+    if not members.quorum.accepted(voting):
+        count = f"{len(voting)} of the members {members.shown} vote, but {members.quorum.accept_count} have to"
+        raise NotDoneError(f"{count}: start the others; {NEW_CLUSTER_ADVICE}")
+    refreshing = {report["node"] for report in reports if report.get("refreshing")}
+    if not members.quorum.accepted(voting - refreshing):
+        raise NotDoneError(f"after the last removal, {', '.join(sorted(refreshing))} must first read the votes of the others")
+    while (later := _decided(client, members, None, deadline)) is not None:
+        members = later
+    return members
+
+
+def announce(client: Client, members: Membership) -> None:
+    """Ask every proposer for the decree of these members. One that has missed the decision learns it, and restarts with them."""
+    connection = connection_of(client)
+    with connection.listening(LOCATED) as answers, suppress(TransportError):
+        connection.send(PROPOSERS, LOG, FindLeader())
+        for source, answer in answers.until(time.monotonic() + _ANSWER_SECONDS):
+            if isinstance(answer, LeaderInfo):
+                connection.send(source, members_group(members.number), Query(secrets.token_hex(16), 0, answer.incarnation))
+
+
+def _change(
+    client: Client, is_done: Callable[[Membership], bool], propose: Callable[[Membership, Reports], Membership], timeout: float
+) -> Membership:
+    """Propose members until the change is done. Other changes may take numbers meanwhile."""
+    deadline = time.monotonic() + timeout
+    reports = client.status(timeout=min(1.0, timeout))
+    if is_done(members := reported_members(reports)):
+        return members
+    members = decided_members(client, reports, deadline)
+    while not is_done(members):
+        try:
+            wanted = propose(members, reports)
+        except ConfigurationError as error:
+            raise RejectedError(str(error)) from error
+        command = Command(f"members-{secrets.token_hex(16)}", encode_members(wanted))
+        members = _decided(client, members, command, deadline) or members
+    return members
+
+
+def _require_release(client: Client, wanted: Membership, what: str, leaving: set[str], timeout: float) -> None:
+    """Return once the cluster runs as a release that understands these members. It may turn without those that leave."""
+    if wanted.needed_release > 1:
+        connection = connection_of(client)
+        with suppress(TransportError):
+            connection.send(PROPOSERS, LOG, FindLeader(wanted.needed_release, tuple(sorted(leaving))))
+        connection.require_release(wanted.needed_release, what, timeout)
+
+
+def _decided(client: Client, before: Membership, command: Command | None, deadline: float) -> Membership | None:
+    """Return the membership that follows this one, after proposing the command, if there is one. None if nothing was decided."""
+    number = before.number + 1
+    request_id = command.id if command is not None else secrets.token_hex(16)
+    try:
+        decision = client.carry_out(members_group(number), request_id, command, max(0.1, deadline - time.monotonic()))
+    except UndecidedError:
+        return None
+    return successor(before, number, decision.json) or replace(before, number=number)

@@ -1,0 +1,58 @@
+"""Let an operator's command find the nodes that wait to become members.
+
+A node that waits has no actors yet. It answers requests for a report on a channel of its own, so that no other request ever meets it.
+"""
+
+import itertools
+import json
+import threading
+from collections.abc import Collection
+from contextlib import suppress
+
+from redpaxos.actors.channels import Channels
+from redpaxos.actors.storage.base import StoreIdentity
+from redpaxos.client import Client
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
+from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.wire import AskReport, Report
+from redpaxos.transport.base import Transport, TransportError
+
+# No node can have this name.
+_WAITING = "waiting/nodes"
+_ANSWER_SECONDS = 0.3
+
+
+class WaitingNode:
+    """Tells every client that asks the name of this node and the id of its acceptor's store, until the transport is closed."""
+
+    def __init__(self, transport: Transport, store: StoreIdentity, secret: bytes) -> None:
+        # Set when a client has asked. It may have had this node admitted.
+        self.is_asked = threading.Event()
+        self._transport = transport
+        self._store = store
+        self._channels = Channels(store.cluster)
+        self._codec = Codec(store.cluster, secret)
+        self._numbers = itertools.count(1)
+        transport.subscribe(self._channels.incoming(_WAITING), self._answer)
+
+    def _answer(self, channel: str, payload: bytes) -> None:
+        with suppress(MalformedError, TransportError):
+            if Letter(LOG, AskReport()) in self._codec.decode(payload, channel).letters:
+                store = self._store
+                report = Letter(LOG, Report(json.dumps({"node": store.node, "waiting_store": store.store_id}).encode()))
+                sender = store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation
+                target = self._channels.outgoing(Channels.sender(channel), store.node)
+                self._transport.publish(target, self._codec.encode(Envelope(*sender, next(self._numbers), (report,)), target))
+                self.is_asked.set()
+
+
+def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str, Collection[str]]:
+    """Return the acceptor stores of the nodes that wait, by name. Two nodes may have been started under one name."""
+    found: dict[str, set[str]] = {}
+    for report in client.reports(node=_WAITING, timeout=timeout):
+        # Late answers to other requests come here too.
+        if "waiting_store" in report:
+            found.setdefault(report["node"], set()).add(report["waiting_store"])
+    return dict(sorted(found.items()))

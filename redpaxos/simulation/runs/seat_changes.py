@@ -1,0 +1,85 @@
+"""Remove members, and let nodes take seats on empty disks, one change after the other, while other faults go on."""
+
+from collections.abc import Callable
+from functools import partial
+
+from redpaxos.paxos.membership import Membership
+from redpaxos.simulation.clients.membership_change import MembershipChanger
+from redpaxos.simulation.scenarios.fault_kinds import REMOVED, RETURNED
+from redpaxos.simulation.scenarios.plan import Fault, Plan
+from redpaxos.simulation.world.cluster import SimulatedCluster
+from redpaxos.simulation.world.node import SimulatedNode
+
+SEAT_CHANGES = (REMOVED, RETURNED)
+_LOOK_SECONDS = 0.05
+
+
+class SeatChanges:
+    """Carry out the faults REMOVED and RETURNED of a plan. They go on in the calm, where they have to come to an end."""
+
+    def __init__(self, plan: Plan, cluster: SimulatedCluster, nodes: dict[str, SimulatedNode], changer: MembershipChanger) -> None:
+        self._cluster = cluster
+        self._world = cluster.world
+        self._nodes = nodes
+        self._changer = changer
+        self._waiting = [fault for fault in plan.faults if fault.kind in SEAT_CHANGES]
+        self.is_over = not self._waiting
+
+    def start(self) -> None:
+        """Schedule the first change."""
+        if self._waiting:
+            self._go_on()
+
+    def _go_on(self) -> None:
+        members = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
+        if not self._waiting:
+            self.is_over = all(self._nodes[name].is_admitted for name in members.members)
+        elif self._world.now >= self._waiting[0].at and self._begin(self._waiting[0], members):
+            del self._waiting[0]
+            return
+        if not self.is_over:
+            self._world.after(_LOOK_SECONDS, self._go_on)
+
+    def _begin(self, fault: Fault, members: Membership) -> bool:
+        """Begin a change if enough others vote to go on without its node. Return whether it has begun, or never can."""
+        node = self._nodes[fault.targets[0]]
+        others = [self._nodes[name] for name in members.members if name != node.name]
+        proposers = [each.name for each in self._nodes.values() if each is not node and _may_lead(each, members)]
+        needs_all = fault.kind == RETURNED or fault.amount
+        is_possible = fault.kind == RETURNED or node.name in members.members
+        if not is_possible or not proposers or len(others) < (members.quorum.accept_count if needs_all else 1):
+            # The plan was shrunk.
+            self._world.after(0.0, self._go_on)
+            return True
+        needed_count = members.quorum.accept_count if needs_all else len(others) // 2 + 1
+        if sum(other.is_up and other.is_admitted and other.has_state for other in others) < needed_count:
+            return False
+        self._world.fired[fault.kind] += 1
+        self._world.note("nemesis", f"{fault.kind} {node.name}")
+        if fault.kind == RETURNED:
+            self._empty(node, fault)
+            self._changer.add_member(node, node.name if node.name in members.members else "", members, self._go_on)
+        else:
+            self._remove(node, fault, partial(self._changer.remove_member, node.name, members, proposers, self._go_on))
+        return True
+
+    def _empty(self, node: SimulatedNode, fault: Fault) -> None:
+        """Give the node empty disks. With an `amount`, its old ones turn up after `seconds` in another process, which knows no better."""
+        node.crash()
+        old, node.is_absent = SimulatedNode(node.plan, self._cluster), True
+        old.membership, old.disks = node.membership, node.take_out_disks()
+        if fault.amount and old.disks:
+            self._world.fired["old disk turned up"] += 1
+            self._world.after(fault.seconds, partial(old.become_member, old.membership))
+
+    def _remove(self, node: SimulatedNode, fault: Fault, decide: Callable[[], None]) -> None:
+        """Remove a node that goes on meanwhile. With an `amount`, it is lost before, and comes back after `seconds`."""
+        if fault.amount:
+            node.crash()
+            node.is_absent, disks = True, dict(node.disks)
+            self._world.after(fault.seconds, lambda: node.become_member(node.membership) if node.disks == disks else None)
+        decide()
+
+
+def _may_lead(node: SimulatedNode, members: Membership) -> bool:
+    return "proposer" in node.plan.roles and node.plan.priority > 0 and (node.name in members.members or "acceptor" not in node.plan.roles)

@@ -1,0 +1,179 @@
+"""`redpaxos member` with real nodes, which are killed while clients write, and the first start."""
+
+import json
+import shutil
+from contextlib import contextmanager
+
+import pytest
+from click.testing import CliRunner
+
+from redpaxos.cli import cli
+from tests.integration.cluster import Cluster, eventually
+from tests.integration.load import Load, working
+
+pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.timeout(180)]
+
+WAITS, REJOINS = ("--waits",), ("--rejoins",)
+FIVE = ("n1", "n2", "n3", "n4", "n5")
+
+
+def run(cluster, line):
+    result = CliRunner().invoke(cli, [*line.split(), "--cluster", cluster.name, "--redis", cluster.url])
+    return result.exit_code, result.output.strip()
+
+
+def refusal(cluster, line):
+    code, output = run(cluster, line)
+    assert code == 3, output
+    return output
+
+
+def listed(cluster):
+    code, output = run(cluster, "member list -o json")
+    assert code == 0, output
+    return json.loads(output)
+
+
+def await_voters(cluster, number):
+    eventually(lambda: (found := listed(cluster))["number"] == number and {*found["states"].values()} == {"leads", "votes"})
+
+
+def last_line(cluster, node):
+    assert cluster.exit_code(node) == 1
+    return cluster.log(node).read_text().splitlines()[-1]
+
+
+def lose_disk(cluster, node):
+    """Kill a node, and take its directory away. Return where it is now."""
+    cluster.kill(node)
+    return (cluster.directory / node).rename(cluster.directory / f"lost-{len(list(cluster.directory.iterdir()))}")
+
+
+@contextmanager
+def loaded(cluster):
+    """Write to the cluster meanwhile. Afterwards require that no write and no decree was lost."""
+    with cluster.client() as client:
+        eventually(lambda: client.decide("colour", "green"))
+        load = Load(client)
+        with working(load.propose, load.add) as await_more:
+            await_more(3)
+            yield client, await_more
+            await_more(3)
+        load.require_nothing_lost(cluster)
+        assert client.decide("colour", "red", timeout=20).value == "green"
+
+
+def test_a_leader_that_lost_its_disk_comes_back_under_its_name_twice_and_the_old_disk_is_refused(redis_server, tmp_path):
+    """Seven nodes start, and the members change twice."""
+    with Cluster(redis_server, tmp_path, name="again") as cluster:
+        cluster.start(options=WAITS)
+        with loaded(cluster) as (client, await_more):
+            eventually(lambda: client.transfer_lead("n3"))
+            assert "n3 is running" in refusal(cluster, "member replace n3")
+            first_disk = lose_disk(cluster, "n3")
+            cluster.start("n3", options=WAITS)
+            eventually(lambda: "n3 is missing: it waits on a new disk" in run(cluster, "status --timeout 0.3")[1])
+            assert "use member replace n3" in refusal(cluster, "member add n3")
+            assert run(cluster, "member replace n3") == (0, "the members are n1,n2,n3")
+            eventually(lambda: client.transfer_lead("n3"))
+            await_more(3)
+
+            lose_disk(cluster, "n3")
+            cluster.start("n3", options=REJOINS)
+            await_voters(cluster, 2)
+            eventually(lambda: client.transfer_lead("n3"))
+            with Cluster(redis_server, tmp_path / "elsewhere", name="again") as elsewhere:
+                elsewhere.directory.mkdir()
+                first_disk.rename(elsewhere.directory / "n3")
+                elsewhere.start("n3", options=REJOINS)
+                assert "n3 came back on a new disk, and this is the old one" in last_line(elsewhere, "n3")
+            cluster.kill("n1")
+
+
+def test_members_are_added_and_removed_two_at_a_time_and_a_removed_one_stays_out(redis_server, tmp_path):
+    """Seven nodes start, and the members change four times."""
+    with Cluster(redis_server, tmp_path, name="sizes") as cluster:
+        cluster.start()
+        cluster.start("n4", "n5", options=WAITS)
+        with loaded(cluster) as (client, _):
+            eventually(lambda: listed(cluster)["waiting"] == ["n4", "n5"])
+            assert "4 members are no safer than 3" in refusal(cluster, "member add n4")
+            assert run(cluster, "member add n4 n5") == (0, "the members are n1,n2,n3,n4,n5")
+            assert "4 members are no safer than 3" in refusal(cluster, "member remove n1")
+            assert "n9 is no member" in refusal(cluster, "member remove n1 n9")
+            eventually(lambda: client.transfer_lead("n1"))
+            cluster.kill("n2")
+            for _ in range(2):
+                assert run(cluster, "member remove n1 n2") == (0, "the members are n3,n4,n5")
+            assert "n1 is not a member any more, it was removed: the members are n3,n4,n5" in last_line(cluster, "n1")
+            cluster.start("n2", options=REJOINS)
+            assert "n2 is not a member any more" in last_line(cluster, "n2")
+            cluster.kill("n3")
+
+
+def test_a_first_start_survives_a_typo_and_a_crash_and_status_says_who_is_missing(redis_server, tmp_path):
+    """Five nodes start, one after the other."""
+
+    def await_missing(**reasons):
+        def is_so():
+            missing = json.loads(run(cluster, "status --timeout 0.3 -o json")[1].splitlines()[0])["missing"]
+            return missing.keys() == reasons.keys() and all(reasons[name] in missing[name] for name in reasons)
+
+        eventually(is_so)
+
+    with Cluster(redis_server, tmp_path, name="first") as cluster, cluster.client() as client:
+        cluster.start("n3")
+        await_missing(n1="no member has heard from it", n2="no member has heard from it")
+        cluster.start("n2")
+        await_missing(n1="no member has heard from it")
+        cluster.start("n1", options=("--members", "n1,n2,n33"))
+        await_missing(n1="it counts the members n1,n2,n33, and others n1,n2,n3")
+        cluster.kill("n1", "n2")
+        cluster.start("n1")
+        await_missing(n2="it does not answer; start it on its directory")
+        cluster.start("n2")
+        cluster.settle(client)
+        await_missing()
+
+
+@pytest.mark.prove
+def test_a_node_that_starts_empty_before_the_others_waits_once_they_refuse_it(redis_server, tmp_path):
+    """The log is empty, so the cluster turns to release 3 without the lost member."""
+    with Cluster(redis_server, tmp_path, name="early") as cluster, cluster.client() as client:
+        cluster.start(options=REJOINS)
+        eventually(lambda: client.decide("colour", "green"))
+        await_voters(cluster, 0)
+        cluster.kill(*cluster.members)
+        shutil.rmtree(tmp_path / "n2")
+        cluster.start("n2", options=REJOINS)
+        eventually(lambda: run(cluster, "member list --timeout 0.2")[1].splitlines()[1:2] == ["n2  waits for the first start"])
+        cluster.start("n1", "n3", options=REJOINS)
+        await_voters(cluster, 1)
+        assert client.decide("colour", "red", timeout=20).value == "green"
+
+
+@pytest.mark.prove
+def test_a_cluster_shrinks_to_one_member_and_grows_again_under_the_former_names(redis_server, tmp_path):
+    with Cluster(redis_server, tmp_path, FIVE, name="shrinks") as cluster:
+        cluster.configure(snapshot_bytes=1000, kept_log_bytes=1000)
+        cluster.start()
+        with loaded(cluster):
+            await_voters(cluster, 0)
+            cluster.kill("n5")
+            assert "n4 is running" in refusal(cluster, "member replace n4 n6")
+            code, output = run(cluster, "member replace n5 n6 --timeout 1")
+            assert (code, "no node n6 waits" in output) == (4, True)
+            assert run(cluster, "member remove n1 --force") == (0, "the members are n2,n3,n4,n5; n5 does not answer")
+            code, output = run(cluster, "member remove n2 n3 --force --timeout 20")
+            assert (code, "without n3, 1 of the members n4,n5 would vote" in output) == (5, True)
+            assert run(cluster, "member remove n3 n5") == (0, "the members are n4")
+            assert "n4 is the only member" in refusal(cluster, "member remove n4")
+            for node in ("n1", "n2", "n3"):
+                assert "is not a member any more" in last_line(cluster, node)
+            cluster.start("n1", options=("--joins",))
+            assert cluster.exit_code("n1") == 3
+            for node in ("n1", "n2"):
+                shutil.rmtree(tmp_path / node)
+            cluster.start("n1", "n2", options=WAITS)
+            assert run(cluster, "member add n1 n2") == (0, "the members are n1,n2,n4")
+            cluster.kill("n4")
