@@ -62,11 +62,14 @@ class Covered:
     """An object of redpaxos.asyncio that looks like its twin for threads."""
 
     def __init__(self, loop, covered):
-        self._loop, self._covered = loop, covered
+        vars(self).update(_loop=loop, _covered=covered)
 
     def __getattr__(self, name):
         found = self._loop.call(getattr, self._covered, name)
         return partial(self._loop.call, found) if callable(found) else found
+
+    def __setattr__(self, name, value):
+        setattr(self._covered, name, value)
 
     def __enter__(self):
         return self._loop.call(self._covered.__aenter__)

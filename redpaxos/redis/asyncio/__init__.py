@@ -1,0 +1,4 @@
+"""Replace the lock of redis.asyncio by one of a cluster.
+
+lock  in place of redis.asyncio.lock
+"""
