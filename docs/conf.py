@@ -13,10 +13,15 @@ extensions = ["myst_parser", "sphinx.ext.autodoc"]
 myst_heading_anchors = 3
 
 default_role = "code"  # Docstrings write `name` in single backquotes.
-autodoc_default_options = {"members": True, "show-inheritance": False}
+autodoc_default_options = {
+    "inherited-members": True,
+    # These are public for other modules of redpaxos only.
+    "exclude-members": "carry_out, give_back, hand_in, is_closed, keep_alive, seconds, session, why_silent",
+}
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
 autodoc_typehints_format = "short"
+suppress_warnings = ["ref.python"]  # An annotation `Client` fits the class for threads, which is meant, and that for asyncio.
 python_use_unqualified_type_names = True
 python_maximum_signature_line_length = 100
 
@@ -34,6 +39,19 @@ def add_contents(app, name, source):
             source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```\n"
 
 
+def drop_maps(app, kind, name, member, options, lines):  # noqa: PLR0917 - those of Sphinx.
+    """Leave out the map of a package's files, which is for contributors."""
+    if kind == "module":
+        parts = "\n".join(lines).split("\n\n")
+        lines[:] = "\n\n".join(part for part in parts if not re.search(r"^ *\w+/? {2,}[^\s#]", part, re.MULTILINE)).split("\n")
+
+
+def skip_foreign(app, kind, name, member, skip, options):  # noqa: PLR0917 - those of Sphinx.
+    """Leave out what a class inherits from Celery, redis-py or Python."""
+    origin = getattr(member, "fget", None) or getattr(member, "__objclass__", member)
+    return True if kind != "module" and not str(getattr(origin, "__module__", "")).startswith("redpaxos") else None
+
+
 def add_front_page(app, error):
     """Copy the README to where web servers look first."""
     if error is None and app.builder.format == "html":
@@ -41,6 +59,8 @@ def add_front_page(app, error):
 
 
 def setup(app):
-    """Register the two steps above."""
+    """Register the steps above."""
     app.connect("source-read", add_contents)
+    app.connect("autodoc-process-docstring", drop_maps)
+    app.connect("autodoc-skip-member", skip_foreign)
     app.connect("build-finished", add_front_page)

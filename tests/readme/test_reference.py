@@ -8,6 +8,7 @@ from redpaxos.cli import cli
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of
 from redpaxos.config import ConfigFile, read_config
 from redpaxos.paxos.settings import Settings
+from tests.readme.api import REFERENCE
 from tests.readme.pages import PAGES, ROOT, blocks, quoted, read, table
 
 CONFIGURATION, ERRORS, TROUBLESHOOTING = (f"docs/{name}.md" for name in ("configuration", "errors", "troubleshooting"))
@@ -61,6 +62,7 @@ def test_the_configuration_example_is_taken(tmp_path):
 
 def test_every_error_is_explained():
     names = {name for name, kind in inspect.getmembers(errors, inspect.isclass) if issubclass(kind, errors.RedpaxosError)}
+    names |= {name for members in REFERENCE.values() for name in members if name.endswith("Error")} - {"TrialError"}
     assert set(re.findall(r"\w+Error\b", read(ERRORS))) == names
 
 
