@@ -12,6 +12,11 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is down, or hears no leader."}
+      - alert: RedpaxosNodeWaits
+        expr: (up{job="redpaxos"} == 1 unless redpaxos_release) or redpaxos_admitted == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} runs, and takes no part. `redpaxos member list` says what it waits for."}
       - alert: RedpaxosLeaderKeepsChanging
         expr: max by (job) (increase(redpaxos_leader_changes_total[15m])) > 5
         labels: {severity: warning}
