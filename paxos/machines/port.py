@@ -154,7 +154,7 @@ class WatchableMachine(Machine, Protocol):
 
     It returns a `WatchRegistry` of its own::
 
-        def watched(self):
+        def watched(self) -> WatchRegistry:
             self.registry = WaitersByKey(self)
             return self.registry
     """
