@@ -22,6 +22,7 @@ import click
 from redpaxos.cli.commands.backup import backup, restore
 from redpaxos.cli.commands.decree import decree
 from redpaxos.cli.commands.demo import demo
+from redpaxos.cli.commands.elect import elect
 from redpaxos.cli.commands.health import health
 from redpaxos.cli.commands.kv import kv
 from redpaxos.cli.commands.lead import lead
@@ -70,7 +71,7 @@ def cli() -> None:
     """
 
 
-for command in (demo, node, propose, decide, decree, kv, lock, log, status, health, member, lead, backup, restore, sim):
+for command in (demo, node, propose, decide, decree, kv, lock, elect, log, status, health, member, lead, backup, restore, sim):
     cli.add_command(command)
 
 

@@ -1,8 +1,13 @@
 """What users of etcdctl and redis-cli type first does what they mean, or names the command that does."""
 
+import os
+from contextlib import contextmanager
+
 import pytest
 
-from tests.cli.conftest import lines_of, said
+from tests.cli.conftest import CLUSTER, Output, lines_of, said
+from tests.forks import Fork
+from tests.integration.cluster import eventually
 
 pytestmark = pytest.mark.server
 
@@ -32,6 +37,7 @@ def test_lock_runs_a_command_without_the_word_run(cluster, before):
     [
         (("lock", "job"), "use redpaxos elect NAME HOLDER"),
         (("lock", "release", "true"), "redpaxos lock run NAME COMMAND"),
+        (("elect", "chief"), "either HOLDER"),
         (("set", "a", "1"), "Did you mean redpaxos kv set?"),
         (("endpoint", "health"), "Did you mean redpaxos health or redpaxos status?"),
     ],
@@ -56,3 +62,36 @@ def test_health_says_what_is_missing(cluster, tmp_path):
         result = cluster("health", "--timeout", "0.1", "-o", "json", *options)
         assert (result.exit_code, lines_of(result)[0]["well"]) == (4, False)
         assert reason in said(result)
+
+
+@contextmanager
+def elect(server, *arguments):
+    """Run `redpaxos elect` as a process, and yield it with its output."""
+    reading, writing = os.pipe()
+    process = Fork(["elect", *arguments, "--cluster", CLUSTER, "--redis", server.unix_url], writing)
+    os.close(writing)
+    output = Output(os.fdopen(reading, "rb"))
+    try:
+        yield process, output
+    finally:
+        process.kill()
+        process.wait()
+        output.await_end()
+
+
+def test_one_candidate_leads_after_the_other_and_a_listener_sees_each(cluster, redis_server):
+    with elect(redis_server, "-l", "chief") as (_, seen):
+        seen.await_text("chief has no leader\n")
+        with elect(redis_server, "chief", "a", "--ttl", "60") as (first, of_first):
+            of_first.await_text("a leads chief, token ")
+            seen.await_text("a leads chief")
+            with elect(redis_server, "chief", "b", "--ttl", "6", "-o", "json") as (second, of_second):
+                eventually(lambda: "chief  b waits" in cluster("lock", "list").stdout)
+                assert of_second.read_text() == ""
+                first.terminate()
+                assert first.wait(20) == 0
+                of_second.await_text('{"lock":"chief","holder":"b","token":')
+                seen.await_text("b leads chief")
+                cluster("kv", "del", "--prefix", "lock/chief/")
+                assert second.wait(30) == 5
+                of_second.await_text("'b' has lost the leadership of 'chief'")

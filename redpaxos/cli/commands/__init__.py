@@ -6,6 +6,7 @@ decree   lists and forgets decrees
 log      prints, follows and trims the log
 kv       the key-value store
 lock     runs a command under a lock, and lists locks
+elect    holds a lock as a leader, or prints who does
 lead     transfers leadership
 member   lists and changes the members
 status   prints the reports of the nodes

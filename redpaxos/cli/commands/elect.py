@@ -1,0 +1,65 @@
+"""`redpaxos elect`: become the one leader among several processes, or print who leads."""
+
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+import click
+
+from redpaxos.cli.options import Cluster, Name, Seconds, Text, output_option, timeout_option, with_cluster
+from redpaxos.cli.output import print_json, printable
+from redpaxos.errors import LockLostError
+
+if TYPE_CHECKING:
+    from redpaxos.locks import Claim
+
+
+@click.command(short_help="Lead the election NAME until stopped, or print who leads.")
+@click.argument("name", type=Name(may_be_empty=False))
+@click.argument("holder", type=Text(may_be_empty=False), required=False)
+@click.option("-l", "--listen", is_flag=True, help="Do not campaign: print who leads, now and at each change.")
+@click.option("--ttl", type=Seconds(), default=10.0, show_default=True, help="Another leads if this process is silent for so long.")
+@with_cluster
+@timeout_option(10.0)
+@output_option
+def elect(*, name: str, holder: str | None, listen: bool, ttl: float, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Campaign as HOLDER in the election NAME. Print one line when elected, and lead until SIGTERM or Ctrl-C.
+
+    The election is the lock NAME, so `redpaxos lock` and `cluster.lead()` in Python take part in it too. If leadership is lost, this
+    exits with 5, before another can lead. To run a command only while leading, use `redpaxos lock NAME --holder HOLDER COMMAND`.
+    To choose the leader of the cluster itself, use `redpaxos lead transfer`.
+    """
+    from redpaxos.locks import Claim
+
+    if listen == (holder is not None):
+        raise click.UsageError("use either HOLDER, to campaign under that name, or --listen")
+    with _ended_by_sigterm(), cluster.connect() as client:
+        if holder is None:
+            for claim in client.observe(name, timeout=timeout):
+                _print_leader(name, claim, as_json=as_json)
+            return
+        # Closing the client gives the lock back.
+        lock = client.lock(name, holder=holder, ttl=ttl)
+        lock.acquire(float("inf"), timeout=timeout)
+        _print_leader(name, Claim(holder, lock.token), as_json=as_json)
+        lock.lost.wait()
+        raise LockLostError(f"{holder!r} has lost the leadership of {name!r}")
+
+
+def _print_leader(name: str, claim: "Claim | None", *, as_json: bool) -> None:
+    if as_json:
+        print_json({"lock": name, "holder": claim and claim.holder, "token": claim and claim.token})
+    else:
+        click.echo(printable(f"{name} has no leader" if claim is None else f"{claim.holder} leads {name}, token {claim.token}"))
+
+
+@contextmanager
+def _ended_by_sigterm() -> Iterator[None]:
+    """Let SIGTERM leave the `with` in order, with exit code 0."""
+    former = signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(0))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, former)
