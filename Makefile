@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet install
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test check lint oldest site prove mutate bench bench-peers up down clean
+.PHONY: help demo test check lint oldest site prove mutate bench bench-peers up replace down clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -64,6 +64,11 @@ bench-peers: $(VENV)/.ready-dev ## The same beside etcd, ZooKeeper and others; i
 
 up: ## Start three nodes and two Redis servers in Docker; PIP_CONF=FILE names a package mirror
 	@docker/up
+
+replace: ## After one of them has lost its volume: NODE=n3 takes its place again, empty
+	@case "$(NODE)" in n1 | n2 | n3) ;; *) echo "Name the node whose volume is gone for good: make replace NODE=n3"; exit 2 ;; esac
+	@$(COMPOSE) up --detach --no-build n1 n2 n3
+	@$(COMPOSE) exec -T $(NODE) redpaxos member replace $(NODE)
 
 down: ## Stop them; the nodes' disks are kept
 	@$(COMPOSE) down

@@ -24,6 +24,7 @@ x-environment: &environment
   REDPAXOS_CLUSTER: demo
   REDPAXOS_MEMBERS: n1,n2,n3
   REDPAXOS_REDIS: redis://redis:6379 redis://redis2:6379
+  REDPAXOS_WAITS: "1"
 
 # One image for every service that runs our command line: n1 builds it.
 x-redpaxos: &redpaxos

@@ -80,6 +80,8 @@ spec:
                 secretKeyRef: {name: redpaxos, key: redis}
             - {name: REDPAXOS_CLUSTER, value: main}
             - {name: REDPAXOS_MEMBERS, value: "redpaxos-0,redpaxos-1,redpaxos-2"}
+            # A pod with a new, empty volume takes its old place. Never give it the old volume back.
+            - {name: REDPAXOS_REJOINS, value: "1"}
             - {name: REDPAXOS_DATA_DIR, value: /var/lib/redpaxos}
             - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}
           ports:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from redpaxos.client import Client
-from redpaxos.errors import NotDoneError, RedpaxosError
+from redpaxos.errors import NodeFailedError, NotDoneError, RedpaxosError
 from redpaxos.monitoring.overview import Observer
 from redpaxos.monitoring.troubles import Trouble, troubles_in
 from redpaxos.node import Node
@@ -129,5 +129,9 @@ class Monitor:
 
 
 def _has_ended(node: Node) -> bool:
-    """Return whether this incarnation has stopped, or stops in order to restart. Raises NodeFailedError if it has failed."""
-    return node.next_membership is not None or node.wait(0.0)
+    """Return whether this incarnation has stopped, or stops in order to restart."""
+    try:
+        return node.next_membership is not None or node.wait(0.0)
+    except NodeFailedError:
+        # The process ends by itself, or waits to become a member again.
+        return True

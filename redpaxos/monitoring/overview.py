@@ -1,18 +1,20 @@
 """Gather the state of a whole cluster, which the page and `status --watch` show alike."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
-from redpaxos.cli.cluster_health import Report, assess, refusal_of, release_line, servers_of
+from redpaxos.cli.cluster_health import Report, assess, missing_members, refusal_of, release_line, servers_of
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError
 from redpaxos.locks import locks_of
+from redpaxos.membership.waiting import waiting_stores
 from redpaxos.monitoring.lock_table import LockTable
 from redpaxos.monitoring.tables import leader_table, node_table, table
 from redpaxos.monitoring.troubles import troubles_in
 
 _READ_SECONDS = 2.0
+_WAITING_SECONDS = 0.1
 
 
 class Observer:
@@ -44,7 +46,7 @@ class Observer:
             "facts": facts,
             "figures": {"time": time.time(), "slots": end_slot, **figures},
             "warnings": [
-                *_unheard(nodes, reports, health.leader),
+                *_absent(nodes, reports, waiting_stores(client, _WAITING_SECONDS), health.leader),
                 *_unreachable(nodes),
                 *(f"{trouble.node}: {trouble.text}" for trouble in troubles),
             ],
@@ -68,22 +70,21 @@ class Observer:
         return {"read_seconds": seconds, "locks": len(locks), "waiters": waiter_count}, self._locks.of(locks)
 
 
-def _unheard(nodes: dict[str, list[Report]], reports: list[Report], leader: str) -> Iterator[str]:
-    """Name each node that the others do not hear, or that does not hear them, with the reason as far as it is known."""
+def _absent(nodes: dict[str, list[Report]], reports: list[Report], waiting: Collection[str], leader: str) -> Iterator[str]:
+    """Name each node that takes no part, with the reason as far as it is known."""
+    missing = missing_members(reports, waiting)
+    has_other_secret = any("signature" in report["refused"] for report in reports)
     for name, own in nodes.items():
-        reasons = [report["refused_members"][name] for report in reports if name in report.get("refused_members", ())]
-        if not own and reasons:
-            yield f"{name} does not answer, and the others refused its last message: {reasons[0]}"
+        if name in missing:
+            hint = ". If it runs, read its log" if not own and name not in waiting else ""
+            yield f"{name} is missing: {missing[name]}{hint}{': some process has another secret' if hint and has_other_secret else ''}"
         elif not own:
-            hint = " Some messages came with another secret." if any("signature" in report["refused"] for report in reports) else ""
-            yield (
-                f"{name} does not answer: is it running, and does it reach Redis with this cluster's name and secret?{hint} "
-                "If it is gone for good, use redpaxos member replace"
-            )
+            continue
         elif refusal := refusal_of(name, reports):
             yield f"{name}: {refusal}"
         elif leader and any(report.get("leader") == "" for report in own):
             yield f"{name} does not hear the leader {leader}: if that lasts, check that they share a Redis server"
+    yield from (f"{name} waits to become a member: run member add {name}" for name in waiting if name not in nodes)
 
 
 def _unreachable(nodes: dict[str, list[Report]]) -> Iterator[str]:

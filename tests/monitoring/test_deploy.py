@@ -45,6 +45,7 @@ def test_the_pods_are_the_members_and_keep_their_data_on_the_claim(monkeypatch):
     assert options["members"] == tuple(f"{stateful_set['metadata']['name']}-{number}" for number in range(stateful_set["spec"]["replicas"]))
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     assert options["data_dir"] == mounts[stateful_set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"]]
+    assert options["rejoins"]
     assert options["secret_file"] == f"{mounts['secret']}/secret"
     assert options["http"] == f"0.0.0.0:{container['ports'][0]['containerPort']}"
     assert f"USER {POD['spec']['securityContext']['runAsUser']}:" in (ROOT / "docker/Dockerfile").read_text()
@@ -62,6 +63,7 @@ def test_compose_gives_each_node_its_own_volume_and_both_servers(node, monkeypat
     options = options_of(service["command"], service["environment"], monkeypatch)
     assert options["node_name"] == node
     assert node in options["members"]
+    assert options["waits"]
     assert service["volumes"] == [f"{node}:/var/lib/redpaxos"]
     assert options["redis"][0].split() == [f"redis://{server}:6379" for server in service["depends_on"]]
     assert len(service["depends_on"]) == 2
