@@ -51,7 +51,10 @@ def main(context: click.Context, *, quick: bool, json_path: Path | None, data_di
 @click.option(
     "--data-dir", type=click.Path(path_type=Path, exists=True), help="Where everybody's disks are.  [default: a temporary directory]"
 )
-def peers(*, quick: bool, rounds: int | None, seconds: float | None, json_path: Path | None, data_dir: Path | None) -> None:
+@click.option("--only", type=click.Choice(["put", "read", "decree", "lock"]), help="Compare one load, and draw nothing.")
+def peers(
+    *, quick: bool, only: str | None, rounds: int | None, seconds: float | None, json_path: Path | None, data_dir: Path | None
+) -> None:
     """Compare with etcd, ZooKeeper, PySyncObj, a Redis that syncs and Redlock; benchmarks/peers/install.sh installs them."""
     from benchmarks.peers import plan
     from benchmarks.peers.pictures import draw
@@ -60,7 +63,7 @@ def peers(*, quick: bool, rounds: int | None, seconds: float | None, json_path: 
     console = make_console()
     begin = time.monotonic()
     chosen = plan.QUICK if quick else plan.DEFAULT
-    chosen = structs.replace(chosen, round_count=rounds or chosen.round_count, seconds=seconds or chosen.seconds)
+    chosen = structs.replace(chosen, round_count=rounds or chosen.round_count, seconds=seconds or chosen.seconds, only=only or "")
     with console.status("starting") as status:
         run = plan.run_peers(chosen, status.update, data_dir)
     print_run(run, console)
@@ -68,10 +71,8 @@ def peers(*, quick: bool, rounds: int | None, seconds: float | None, json_path: 
     console.print(ratio_table(found))
     path = json_path or _RESULTS / "peers.json"
     write_json(structs.replace(run, ratios=found), path)
-    pictures = draw(run, path.parent)
-    console.print(
-        f"\n{time.monotonic() - begin:.0f} s; round by round in {path}; drawn in {', '.join(map(str, pictures))}", highlight=False
-    )
+    drawn = "" if only else f"; drawn in {', '.join(map(str, draw(run, path.parent)))}"
+    console.print(f"\n{time.monotonic() - begin:.0f} s; round by round in {path}{drawn}", highlight=False)
 
 
 @main.command()

@@ -23,7 +23,8 @@ class Job(Struct, frozen=True):
     outstanding: int
     seconds: float
     value_bytes: int = 64
-    # "each" command its own message; "together", what waits in one message; "client", threads that use redpaxos.Client.
+    # "each" command its own message; "together", what waits in one message; "client", threads that use redpaxos.Client;
+    # "processes", a process for each outstanding lock.
     style: str = "each"
     # Begins every id and name, so that no two measurements share one; the same for clients that compete.
     prefix: str = ""

@@ -1,7 +1,10 @@
 """Load on pottery's Redlock: a thread for each outstanding lock, which takes it and gives it back, as an application does."""
 
 import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -9,6 +12,7 @@ import redis
 
 from benchmarks.load.base import Window
 from benchmarks.load.cpu import CpuClock, watch
+from benchmarks.load.lock_processes import run_in_processes
 from benchmarks.measuring import Job, Sample, histogram
 
 # By name, because type checkers need not have it.
@@ -19,10 +23,13 @@ class RedlockLoad:
     """One process, with a client of each server."""
 
     def __init__(self, *urls: str) -> None:
+        self._urls = urls
         self._servers = [redis.Redis.from_url(url) for url in urls]
 
     def run(self, job: Job) -> Sample:
         """Take and release, one after the other; nobody else wants the same lock."""
+        if job.style == "processes":
+            return run_in_processes(job, partial(_open_lock, self._urls), __name__)
         window = Window(job, time.perf_counter())
         cpu = CpuClock(window)
         locks = [Redlock(key=f"{job.prefix}-{number}", masters=self._servers) for number in range(job.outstanding)]
@@ -40,9 +47,18 @@ class RedlockLoad:
             server.close()
 
 
+@contextmanager
+def _open_lock(urls: tuple[str, ...], name: str) -> Iterator[Callable[[], None]]:
+    yield partial(_cycle, Redlock(key=name, masters=[redis.Redis.from_url(url) for url in urls]))
+
+
+def _cycle(lock: Any) -> None:
+    if not lock.acquire():
+        raise RuntimeError(f"{lock.key} was not acquired")
+    lock.release()
+
+
 def _work(lock: Any, window: Window) -> None:
     while (sent_at := time.perf_counter()) < window.end:
-        if not lock.acquire():
-            raise RuntimeError(f"{lock.key} was not acquired")
-        lock.release()
+        _cycle(lock)
         window.answered(sent_at, time.perf_counter())

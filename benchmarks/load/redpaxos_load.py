@@ -3,14 +3,17 @@
 import itertools
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
 
 from msgspec import Raw
 
 from benchmarks.load.base import Window
 from benchmarks.load.closed_loop import ClosedLoop, Participant
 from benchmarks.load.cpu import CpuClock, watch
+from benchmarks.load.lock_processes import run_in_processes
 from benchmarks.load.session_loop import SessionLoop
 from benchmarks.load.wire import Wire
 from benchmarks.measuring import Job, Sample, histogram
@@ -37,6 +40,10 @@ class SocketLoad:
 
     def run(self, job: Job) -> Sample:
         """Send, and answer every drain of answers with as many commands."""
+        if job.style == "processes":
+            return run_in_processes(
+                job, partial(_open_lock, self._url, self._cluster, self._secret), __name__, "redpaxos.transport.redis.threaded"
+            )
         if job.style == "client":
             client = self._shared_client()
             return run_futures(client, job) if job.load == "put" and job.outstanding > 1 else run_threads(client, job)
@@ -106,6 +113,16 @@ class TransportLoad:
             frames = self._loop.refill(now)
         for target, frame in frames:
             self._transport.publish(target, frame)
+
+
+@contextmanager
+def _open_lock(url: str, cluster: str, secret: bytes, name: str) -> Iterator[Callable[[], None]]:
+    def cycle() -> None:
+        with client.lock(name):
+            pass
+
+    with Client(open_transport(url), cluster, secret=secret) as client:
+        yield cycle
 
 
 def make_loop(participant: Participant, job: Job, window: Window) -> ClosedLoop | SessionLoop:

@@ -10,7 +10,7 @@ from msgspec import Struct
 from benchmarks.conditions import gather, is_memory, load_average
 from benchmarks.floor import measure_floor
 from benchmarks.measuring import Job
-from benchmarks.peers.roster import present
+from benchmarks.peers.roster import PEERS, present
 from benchmarks.report import Run
 from benchmarks.rounds import Case, opened, run_rounds
 from benchmarks.systems.base import System
@@ -25,6 +25,8 @@ class Plan(Struct, frozen=True):
     floor_seconds: float
     outstanding: tuple[int, ...]
     value_bytes: tuple[int, ...]
+    # The one load to compare; empty for all.
+    only: str = ""
 
 
 DEFAULT = Plan(round_count=5, seconds=1.5, floor_seconds=4.0, outstanding=(1, 10, 100, 1000), value_bytes=(64, 1024))
@@ -35,7 +37,7 @@ def run_peers(plan: Plan, note: Callable[[str], None], data_directory: Path | No
     """Start everything, measure, and end everything."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-peers-", dir=data_directory))
     conditions = gather(directory) | {"rounds": f"{plan.round_count} of {plan.seconds} s a case, interleaved; medians"}
-    peers, left_out = present()
+    peers, left_out = present([peer for peer in PEERS if plan.only in ("", *peer.loads)])
     conditions |= {f"left out: {name}": f"no {what}; benchmarks/peers/install.sh installs it" for name, what in left_out.items()}
     try:
         ours = RedpaxosCluster(directory / "redpaxos", client_count=1)
@@ -44,6 +46,8 @@ def run_peers(plan: Plan, note: Callable[[str], None], data_directory: Path | No
         others = [(peer.make(directory / peer.folder), peer.loads) for peer in peers]
         systems: list[System] = [ours, signed, over_tcp, *(system for system, _ in others)]
         cases = cases_of(plan, ours.name, signed.name, over_tcp.name, {system.name: loads for system, loads in others})
+        cases = [case for case in cases if plan.only in ("", case.job.load)]
+        systems = [system for system in systems if system is ours or any(case.system == system.name for case in cases)]
         with opened(systems):
             about = {system.name: dict(system.about()) for system in systems}
             note("the floor: a hop and a sync")
@@ -76,7 +80,7 @@ def cases_of(plan: Plan, ours: str, signed: str, over_tcp: str, peers: Mapping[s
                 ]
         cases += [Case(signed, Job("put", most, plan.seconds, size, style=style)) for style in ("each", "together")]
     others = [Job(load, count, plan.seconds) for load in ("read", "decree") for count in (1, 100)]
-    others.append(Job("lock", 1, plan.seconds, style="client"))
+    others += [Job("lock", 100, plan.seconds, style="processes"), Job("lock", 1, plan.seconds, style="client")]
     return cases + [case for job in others for case in _side_by_side(job, ours, peers)]
 
 

@@ -44,7 +44,8 @@ def measure(system: System, job: Job, clients: int) -> Measured:
     begin = time.perf_counter()
     for load in loads:
         load.begin(msgspec.structs.replace(job, clients=clients))
-    samples = [load.finish(job.seconds + 20.0) for load in loads]
+    start_seconds = job.outstanding if job.style == "processes" else 0
+    samples = [load.finish(start_seconds + job.seconds + 20.0) for load in loads]
     wall_seconds = time.perf_counter() - begin
     used = {kind: cpu_seconds_of(ids) - before[kind] for kind, ids in processes.items()}
     return merge(samples, used, wall_seconds, same_work=job.load == "decree")

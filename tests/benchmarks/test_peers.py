@@ -13,9 +13,11 @@ from benchmarks.measuring import Job, Measured
 from benchmarks.peers.plan import DEFAULT, QUICK, cases_of
 from benchmarks.peers.ratios import OURS
 from benchmarks.peers.roster import PEERS, Peer, present
-from benchmarks.rounds import Case, run_rounds
+from benchmarks.rounds import Case, opened, run_rounds
+from benchmarks.systems.base import measure
 from benchmarks.systems.processes import ProcessError
 from benchmarks.systems.redis_always import RedisAlways
+from benchmarks.systems.redpaxos_cluster import RedpaxosCluster
 from benchmarks.systems.zookeeper import configuration, mode_of
 
 SIGNED, OVER_TCP = f"{OURS}, signed", f"{OURS}, TCP"
@@ -134,3 +136,12 @@ def test_a_lock_is_taken_and_released_over_and_over() -> None:
         load.close()
 
     assert sample.total > 1
+
+
+@pytest.mark.server
+@pytest.mark.processes
+@pytest.mark.prove
+def test_each_process_takes_a_lock_of_its_own(tmp_path) -> None:
+    system = RedpaxosCluster(tmp_path / "ours", node_count=1, client_count=1)
+    with opened([system]):
+        assert measure(system, Job("lock", 2, 0.1, style="processes", prefix="p"), 1).total >= 2

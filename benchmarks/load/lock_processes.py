@@ -1,0 +1,52 @@
+"""A process for each outstanding lock, with connections of its own, as the workers of a fleet have them. All share one window."""
+
+import multiprocessing
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack
+from multiprocessing.connection import Connection
+
+from benchmarks.load.base import Window
+from benchmarks.measuring import Job, Sample, histogram
+
+OpenLock = Callable[[str], AbstractContextManager[Callable[[], None]]]
+"""Connects, and gives a function that takes the lock of this name and gives it back. It has to be picklable."""
+
+_BEGIN_SECONDS = 0.5
+
+
+def run_in_processes(job: Job, open_lock: OpenLock, *modules: str) -> Sample:
+    """Start the processes, and measure when all have had their lock once. The `modules` are imported once for all of them."""
+    context = multiprocessing.get_context("forkserver")
+    context.set_forkserver_preload(list(modules))
+    with ExitStack() as stack:
+        pipes = []
+        for number in range(job.outstanding):
+            ours, theirs = context.Pipe()
+            process = context.Process(target=_work, args=(open_lock, f"{job.prefix}-{number}", theirs), daemon=True)
+            process.start()
+            theirs.close()
+            stack.callback(process.join)
+            pipes.append(stack.enter_context(ours))
+        for pipe in pipes:
+            pipe.recv()
+        window = Window(job, time.perf_counter() + _BEGIN_SECONDS)
+        for pipe in pipes:
+            pipe.send(window)
+        results = [pipe.recv() for pipe in pipes]
+    found = [latency for seen, _ in results for latency in seen.latencies]
+    return Sample(len(found), job.seconds, sum(seen.total for seen, _ in results), histogram(found), sum(cpu for _, cpu in results))
+
+
+def _work(open_lock: OpenLock, name: str, pipe: Connection) -> None:
+    with open_lock(name) as cycle:
+        cycle()
+        pipe.send(None)
+        window = pipe.recv()
+        cpu_before = time.process_time()
+        while (sent_at := time.perf_counter()) < window.end:
+            if sent_at < window.begin:
+                cpu_before = time.process_time()
+            cycle()
+            window.answered(sent_at, time.perf_counter())
+        pipe.send((window, time.process_time() - cpu_before))
