@@ -22,15 +22,16 @@ from tests.integration.load import working
 Clients = tuple[Client, Client]
 
 HOLDS = """
-import sys
+import sys, threading
 import redpaxos
 from redpaxos.kv import Put
 
 with redpaxos.connect(sys.argv[1], cluster="test") as client:
-    lock = client.lock("job", ttl=1.0)
+    lock = client.lock("job", ttl=1.0, on_lost=(told := threading.Event()).set)
     lock.acquire()
     print(lock.token, flush=True)
     sys.stdin.readline()
+    assert lock.lost.is_set() and told.wait(20)
     print(client.kv.txn([lock.guard], [Put("written", b"by the former holder")]).succeeded, lock.holds(), flush=True)
     try:
         lock.release()
