@@ -15,6 +15,7 @@ from celery.schedules import crontab
 from redpaxos.celery.notes import Notes
 from redpaxos.celery.row_notes import RowEntry, RowNotes
 from redpaxos.celery.scheduler import Scheduler
+from redpaxos.rpc.futures import FOREVER_SECONDS
 
 _REREAD_SECONDS = 300.0
 """How often beat reads the rows in any case, because `QuerySet.update()` and SQL leave no sign of an edit."""
@@ -44,6 +45,10 @@ class DatabaseScheduler(Scheduler):
         """Write tasks of the settings into their rows."""
         for name, fields in tasks.items():
             self._tables.add(name, fields, self.app)
+
+    def schedules_equal(self, old: Any, new: Any) -> bool:
+        """Spare Celery the comparison of all entries in each tick. This scheduler drops the plan itself when they change."""
+        return True
 
     def apply_entry(self, entry: RowEntry, producer: Any = None) -> None:
         """Send a task that is due, and show that in its row."""
@@ -100,8 +105,8 @@ class DatabaseScheduler(Scheduler):
 
     def _retire(self, entry: RowEntry) -> None:
         """Disable a one-off row that was sent. Until that is done, its note keeps it from being sent again."""
-        del self.schedule[entry.name]
-        self._heap = None
+        # To take the entry out would make Celery plan all others again.
+        self.schedule[entry.name].retry_at = time.monotonic() + FOREVER_SECONDS
         with self._tables.logging_errors():
             if self._tables.disable_spent(entry.row, self._row_notes.since(entry.row)):
                 self._row_notes.forget(entry.row)

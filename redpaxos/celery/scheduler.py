@@ -50,7 +50,7 @@ class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
     def __init__(self, *arguments: Any, retry_at: float = 0.0, **named: Any) -> None:
         super().__init__(*arguments, **named)
         self.options: dict[str, Any] = {**self.options, "retry": False}
-        self.retry_at = retry_at  # After the broker has refused the task: when to try again, on the monotonic clock.
+        self.retry_at = retry_at  # The task is not due before this time of the monotonic clock, as after the broker has refused it.
 
     def is_due(self) -> Any:
         """Return whether to send the task now, and after how many seconds to ask again."""

@@ -51,8 +51,9 @@ def add(name: str, fields: dict[str, Any], app: Any) -> None:
 
 
 def read(app: Any) -> list[Row]:
-    """Return all rows."""
-    return [_row_of(model, app) for model in PeriodicTask.objects.select_related("interval", "crontab", "solar", "clocked")]
+    """Return all rows but the one-off rows that are disabled, which pile up."""
+    models = PeriodicTask.objects.exclude(one_off=True, enabled=False).select_related("interval", "crontab", "solar", "clocked")
+    return [_row_of(model, app) for model in models]
 
 
 def count_run(row: Row, sent_at: datetime) -> None:

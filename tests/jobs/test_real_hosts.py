@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 PATIENCE_SECONDS = 120
 CELERY = ("-m", "celery", "-A", "tests.jobs.shop.tasks")
 WORKER = (*CELERY, "worker", "--without-mingle", "--without-gossip", "--without-heartbeat", "--concurrency")
-BEAT = ("-m", "redpaxos", "lock", "run", "beat", "--ttl", "2", "--", sys.executable, *CELERY, "beat", "--pidfile", "", "-S")
+BEAT = ("-m", "redpaxos", "lock", "run", "beat", "--ttl", "3", "--", sys.executable, *CELERY, "beat", "--pidfile", "", "-S")
 
 
 def rounds(quick, long):

@@ -24,12 +24,12 @@ def work(key):
     return os.getpid()
 
 
-@app.task(name="repeat", base=OnceTask, once_ttl=2)
+@app.task(name="repeat", base=OnceTask, once_ttl=3)
 def repeat(key):
     return work(key)
 
 
-@app.task(name="raise", base=OnceTask, once_ttl=2, once_key="{key}", once_if_died="raise")
+@app.task(name="raise", base=OnceTask, once_ttl=3, once_key="{key}", once_if_died="raise")
 def do_not_repeat(key):
     return work(key)
 
