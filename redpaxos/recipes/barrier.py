@@ -6,11 +6,23 @@ made before can open it.
 """
 
 import time
+from collections.abc import Callable
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Condition, Delete, Item, KeyValueStore, Operation, Put, Subject
 from redpaxos.recipes.keys import await_change, checked_count, deadline_of, prefix_of
 from redpaxos.recipes.party import Place
+
+_LOST = "the caller lost its place"
+
+
+class _Arrival(Place):
+    """The place of one call. A lock would take a new one if its session ends, and then the call could be counted twice."""
+
+    def _queue_up(self, deadline: float, timeout: float, take: Callable[[Item], None]) -> bool:
+        if not super()._queue_up(deadline, timeout, take):
+            raise OutcomeUnknownError(_LOST, "")
+        return True
 
 
 class Barrier:
@@ -38,16 +50,16 @@ class Barrier:
         for longer than `ttl`, or the cluster was away when the time was over.
         """
         deadline = deadline_of(timeout)
-        place = Place(self._store, self.name, self._places, str(self.parties))
+        place = _Arrival(self._store, self.name, self._places, str(self.parties))
         try:
-            try:
-                place.acquire()
-            except NotDoneError as error:
-                raise self._in_doubt(str(error)) from error
-            if not self._has_passed(place, deadline):
-                raise NotDoneError(f"fewer than {self.parties} callers came to barrier {self.name!r} within {timeout} s")
+            place.acquire()
+            has_passed = self._has_passed(place, deadline)
+        except (NotDoneError, OutcomeUnknownError) as error:
+            raise OutcomeUnknownError(f"barrier {self.name!r} may have counted this caller, and may have opened: {error}", "") from error
         finally:
             place.release_nowait()
+        if not has_passed:
+            raise NotDoneError(f"fewer than {self.parties} callers came to barrier {self.name!r} within {timeout} s")
 
     def _has_passed(self, place: Place, deadline: float) -> bool:
         """Wait until the gate is behind the place. Return False if the caller has left before that."""
@@ -55,9 +67,10 @@ class Barrier:
             try:
                 if (outcome := self._step(place, deadline)) is not None:
                     return outcome
-            except (NotDoneError, OutcomeUnknownError) as error:
+            except (NotDoneError, OutcomeUnknownError):
+                # Until the deadline, wait for the cluster to come back.
                 if not place.token or time.monotonic() >= deadline or self._store.is_closed:
-                    raise self._in_doubt(str(error)) from error
+                    raise
 
     def _step(self, place: Place, deadline: float) -> bool | None:
         """Read the keys once, and pass, open, leave or wait. Return None if the keys have to be read again."""
@@ -68,7 +81,7 @@ class Barrier:
         passed = int(gate.value)
         if place.token not in (item.revision for item in items):
             place.release_nowait()
-            raise OutcomeUnknownError("the caller lost its place", "")
+            raise OutcomeUnknownError(_LOST, "")
         if place.token <= passed:
             return True
         if last := _last_of_group([item for item in items if item.revision > passed]):
@@ -83,9 +96,6 @@ class Barrier:
         """Write the gate, and return True, unless it has changed since it was read."""
         unchanged = Condition(gate.key, Subject.REVISION, "=", gate.revision)
         return self._store.txn([unchanged], [Put(gate.key, b"%d" % passed), *more]).succeeded
-
-    def _in_doubt(self, reason: str) -> OutcomeUnknownError:
-        return OutcomeUnknownError(f"barrier {self.name!r} may have counted this caller, and may have opened: {reason}", "")
 
 
 def _last_of_group(waiting: list[Item]) -> int:
