@@ -4,13 +4,15 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.simulation.runs.simulation import run
+from redpaxos.simulation.runs.simulation import Result, run
 from tests.planted.planting import Mistake, planted
+from tests.recipes.simulation import run as run_recipe
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO
 from tests.simulation.exhaustive.search import EndlessError, search
 
@@ -22,6 +24,8 @@ FIRST = replace(DECREE, first_owners=("p1",))
 CASES = (DECREE, FIRST, replace(DECREE, learners=("l1",), proposers_learn=True, rounds=1, crashes=0), LOG_OF_TWO, FORGETFUL)
 SEARCHED = ("paxos/consensus/", "paxos/replica/replica.py", "paxos/quorum.py")
 """The search plays these roles only, so what is wrong elsewhere is not looked for."""
+CLIENTS = ("redpaxos/locks/", "redpaxos/once/", "redpaxos/recipes/")
+"""Only the simulation of the recipes plays these."""
 
 
 class Finding(Struct, frozen=True):
@@ -38,7 +42,7 @@ class HungError(Exception):
     """With the mistake a run did not end."""
 
 
-def simulate(seed_count: int = SEED_COUNT) -> Finding:
+def simulate(seed_count: int = SEED_COUNT, run: Callable[[int], Result] = run) -> Finding:
     """Random clusters, seed after seed, until an invariant breaks."""
     for seed in range(seed_count):
         try:
@@ -69,12 +73,14 @@ def explore(state_count: int = STATE_COUNT) -> Finding:
     return Finding("", total)
 
 
-ENGINES: dict[str, Callable[[int], Finding]] = {"simulation": simulate, "search": explore}
-BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT}
+ENGINES: dict[str, Callable[[int], Finding]] = {"simulation": simulate, "search": explore, "recipes": partial(simulate, run=run_recipe)}
+BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": SEED_COUNT}
 
 
 def applies(engine: str, mistake: Mistake) -> bool:
     """Whether the engine plays the code that the mistake is in."""
+    if engine == "recipes" or mistake.file.startswith(CLIENTS):
+        return engine == "recipes" and mistake.file.startswith(CLIENTS)
     return engine != "search" or mistake.file.startswith(SEARCHED)
 
 

@@ -24,8 +24,8 @@ Made by `python -m tests.planted`, which goes on where it was stopped.
 
 {found} of {total} mistakes were found by the general engines; {partly} of the others were looked for with a part of the budget only.
 
-| mistake | what it breaks | in | its own test | simulation | search |
-|---|---|---|---|---|---|
+| mistake | what it breaks | in | its own test | simulation | search | recipes |
+|---|---|---|---|---|---|---|
 """
 PAIRS_HEAD = """
 ## Mistakes that hide each other

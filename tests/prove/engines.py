@@ -141,6 +141,18 @@ ENGINES = (
         20_000,
         lambda count, directory, seed: _module("tests.simulation.library", count, directory / "library.json", seed),
     ),
+    Engine(
+        "recipes",
+        "clusters in which real clients use a recipe",
+        20_000,
+        lambda count, directory, seed: _module("tests.recipes.simulation", count, directory / "recipes.json", seed),
+    ),
+    Engine(
+        "late-writes",
+        "times each that a process which holds every recipe is stopped, killed and cut off",
+        200,
+        lambda count, directory, seed: _module("tests.recipes.processes", count, directory / "late-writes.json"),
+    ),
     _simulation("rounds", "clusters in lossy rounds", 100_000),
     Engine(
         "model",

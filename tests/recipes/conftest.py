@@ -1,0 +1,51 @@
+"""Each test runs twice on a node in this process: with the client for threads, and with the one for asyncio behind a thin cover."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import redpaxos.asyncio
+from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.client import Client
+from redpaxos.node import Node, NodeConfig
+from redpaxos.transport.memory import MemoryHub, MemoryTransport
+from tests.twins import Covered, Loop
+
+
+@pytest.fixture(scope="module")
+def hub():
+    hub = MemoryHub()
+    node = Node(NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
+    node.start()
+    yield hub
+    node.stop()
+
+
+@pytest.fixture
+def threads():
+    with ThreadPoolExecutor(16) as pool:
+        yield pool
+
+
+@pytest.fixture(params=["threads", "asyncio"])
+def connect(request, hub, threads):
+    """Return a function that makes a client. The clients are closed before the threads are joined, which ends every wait."""
+    loop, clients = Loop(), []
+
+    def connect():
+        clients.append(client := Client(MemoryTransport(hub), "test"))
+        return client if request.param == "threads" else Covered(loop, redpaxos.asyncio.Client(client))
+
+    yield connect
+    for client in clients:
+        client.close()
+    threads.shutdown()
+    loop.close()
+
+
+@pytest.fixture
+def cluster(connect):
+    """Return a client of a cluster without keys."""
+    client = connect()
+    client.kv.delete_prefix("")
+    return client

@@ -1,0 +1,163 @@
+"""Run each recipe in simulated clusters: `python -m tests.recipes.simulation 2000 [FILE]` runs this many on all cores.
+
+Four processes use one recipe through real clients, under every fault of the cluster. They are also stopped, cut off and killed themselves.
+The recipe's invariants (tests/recipes/invariants.py) are checked after each step. In the end every process must be served.
+"""
+
+import logging
+import sys
+from collections import Counter
+from functools import partial
+
+from msgspec.structs import replace
+
+from redpaxos.client import Client
+from redpaxos.errors import RedpaxosError, RejectedError
+from redpaxos.simulation.runs.simulation import plan_of
+from redpaxos.simulation.scenarios.plan import CLUSTER, NodePlan, Plan
+from tests.parts import Ended
+from tests.recipes.invariants import RECIPES
+from tests.simulation.library import USER, ClientSimulation
+from tests.simulation.seeds import try_seeds
+from tests.simulation.virtual_threads import Process
+
+_USER_COUNT = 4
+_PAUSE_SECONDS = 0.15
+
+
+class RecipeSimulation(ClientSimulation):
+    """A simulated run of one recipe."""
+
+    def __init__(self, plan: Plan, recipe: str) -> None:
+        # A session must last longer than a keep-alive takes on slow links.
+        self.ttl = 0.6 + 30 * plan.calm_delay_seconds
+        # The users have troubles beyond those of the cluster, since little may be decided before the calm.
+        self.troubled_until = plan.chaos_seconds + 4 * self.ttl
+        super().__init__(replace(plan, calm_seconds=plan.calm_seconds + 30 * self.ttl))
+        self.chance = self.world.stream("recipe")
+        self.recipe = RECIPES[recipe](self)
+        self.users: list[User] = []
+        self.world.step = partial(self._step_and_check, self.world.step)
+
+    @property
+    def is_troubled(self) -> bool:
+        return self.world.now < self.troubled_until
+
+    def add_user(self) -> None:
+        self.users.append(User(self, f"{USER}{len(self.users)}"))
+
+    def _step_and_check(self, step) -> None:
+        step()
+        self.recipe.check()
+
+    def _begin(self) -> None:
+        super()._begin()
+        for _ in range(_USER_COUNT):
+            self.add_user()
+            self.world.at(
+                self.chance.uniform(1.5 * self.ttl, self.troubled_until), lambda: self.chance.choice(self.users).get_into_trouble()
+            )
+
+    def judge(self) -> None:
+        """Leave linearizability to tests/simulation/library.py, whose clients record their answers."""
+
+    def _has_progressed(self) -> bool:
+        return all(user.is_served or user.is_dead for user in self.users) and super()._has_progressed()
+
+    def _missing_progress(self) -> str:
+        return f"{super()._missing_progress()}; not served: {[user.name for user in self.users if not (user.is_served or user.is_dead)]}"
+
+
+class User:
+    """A process that uses the recipe again and again."""
+
+    def __init__(self, simulation: RecipeSimulation, name: str) -> None:
+        self.name = name
+        self.is_served = self.is_dead = False
+        # The time since which the process was not stopped.
+        self.runs_since = 0.0
+        self.process = Process(simulation.threads)
+        self._simulation, self._world = simulation, simulation.world
+        self._endpoint = simulation.network.endpoint(name)
+        self._cut_off_until = 0.0
+        subscribe, publish = self._endpoint.subscribe, self._endpoint.publish
+        self._endpoint.subscribe = lambda channel, deliver: subscribe(channel, partial(self._carry, partial(self._deliver, deliver)))
+        self._endpoint.publish = partial(self._carry, publish)
+        self.process.run(partial(simulation.threads.start, self._run))
+
+    def _run(self) -> None:
+        simulation = self._simulation
+        with Client(self._endpoint, CLUSTER, secret=simulation.plan.secret, timeout=3 * simulation.ttl) as self.client:
+            while True:
+                is_calm = not simulation.is_troubled
+                try:
+                    self.is_served |= bool(simulation.recipe.use(self)) and is_calm
+                except RejectedError:
+                    raise
+                except RedpaxosError as error:
+                    self._world.note(self.name, repr(error))
+                simulation.threads.sleep(simulation.chance.expovariate(1 / _PAUSE_SECONDS))
+
+    def _carry(self, to, *frame) -> None:
+        if self._world.now >= self._cut_off_until:
+            to(*frame)
+
+    def _deliver(self, deliver, *frame) -> None:
+        self.process.run(partial(deliver, *frame))
+
+    def get_into_trouble(self, trouble: str = "") -> None:
+        """Have this trouble for twice the time to live, or any trouble for up to that time."""
+        troubles, chance = {"stopped": self._stop, "cut off": self._cut_off, "killed": self._kill}, self._simulation.chance
+        trouble, ttl_count = (trouble, 2.0) if trouble else (chance.choice(list(troubles)), chance.choice((0.5, 1.0, 2.0)))
+        if not self.process.is_stopped:
+            self._world.fired[f"client {trouble}"] += 1
+            self._world.note(self.name, trouble)
+            troubles[trouble](ttl_count * self._simulation.ttl)
+
+    def _stop(self, seconds: float) -> None:
+        def resume() -> None:
+            self.runs_since = self._world.now
+            self.process.resume(self._simulation.chance)
+
+        self.process.is_stopped = True
+        self._world.after(seconds, resume)
+
+    def _cut_off(self, seconds: float) -> None:
+        self._cut_off_until = self._world.now + seconds
+
+    def _kill(self, seconds: float) -> None:
+        self.is_dead = self.process.is_stopped = True
+        self._endpoint.close()
+        self._simulation.add_user()
+
+
+def plain_plan(seed: int) -> Plan:
+    """Return the plan of one node without faults, in which only the users have troubles. It runs fastest."""
+    return Plan(seed, (NodePlan("n1"),), ("n1",), chaos_seconds=0.2, core=("n1",), is_admitted=True)
+
+
+def run(seed: int):
+    """Run the cluster and the faults of this seed, with the recipe whose turn it is."""
+    return RecipeSimulation(plan_of(seed), recipe_of(seed)).run()
+
+
+def recipe_of(seed: int) -> str:
+    return list(RECIPES)[seed % len(RECIPES)]
+
+
+def try_some(first: int, end: int) -> Ended:
+    """Run the seeds from `first` up to `end`."""
+    logging.disable()
+    found, counts = [], Counter()
+    for seed in range(first, end):
+        result = run(seed)
+        counts.update({what: count for what, count in result.fired.items() if what.startswith("client ")}, steps=result.step_count)
+        if result.violation is not None:
+            found.append(f"{recipe_of(seed)}: {result.report()}")
+    return Ended(
+        "\n".join([f"{end - first} clusters, {len(found)} violations, {dict(sorted(counts.items()))}", *found]), is_wrong=bool(found)
+    )
+
+
+if __name__ == "__main__":
+    sys.exit(try_seeds(try_some))

@@ -1,0 +1,13 @@
+"""One round of each trouble on real processes; `python -m tests.recipes.processes 200` plays the rest."""
+
+import pytest
+
+from tests.recipes.processes import HELD, TROUBLES, play
+
+pytestmark = [pytest.mark.server, pytest.mark.processes]
+
+
+def test_no_late_write_of_a_stopped_killed_or_cut_off_process_gets_through(tmp_path):
+    """Each trouble lasts twice the time to live."""
+    counts = play(tmp_path, 1, len(TROUBLES))
+    assert counts["late writes refused"] == len(TROUBLES) * len(HELD)

@@ -1,0 +1,120 @@
+"""The queue."""
+
+import asyncio
+import queue
+
+import pytest
+
+import redpaxos.asyncio
+from redpaxos import LockLostError, RejectedError
+from redpaxos.client import Client
+from redpaxos.kv import Append, Put
+from redpaxos.recipes import EmptyError
+from redpaxos.transport.memory import MemoryTransport
+from tests.integration.cluster import eventually
+
+
+def test_items_come_by_priority_and_then_by_age_and_leave_no_key(cluster):
+    mails = cluster.queue("q")
+    ids = [mails.put("b"), mails.put(b"c"), mails.put("d", priority=999), mails.put("a", priority=9), mails.put("", priority=0)]
+    items = [mails.get() for _ in ids]
+    assert [item.value for item in items] == [b"", b"a", b"b", b"c", b"d"]
+    assert sorted(item.id for item in items) == ids
+    assert mails.size() == 5
+    for item in items:
+        item.done()
+    assert mails.size() == 0
+    eventually(lambda: list_keys(cluster) == [])
+
+
+def list_keys(cluster):
+    return [item.key for item in cluster.kv.ls("").items]
+
+
+@pytest.mark.parametrize("timeout", [0, 0.02])
+def test_get_raises_if_no_item_is_free(cluster, timeout):
+    cluster.queue("q/other").put("not here")
+    mails = cluster.queue("q")
+    mails.put("claimed")
+    with mails.get(), pytest.raises(EmptyError, match="queue 'q' had no free item") as raised:
+        mails.get(timeout=timeout)
+    assert isinstance(raised.value, queue.Empty)
+
+
+def test_a_waiting_worker_gets_a_new_item_and_one_that_is_given_back(cluster, threads):
+    mails = cluster.queue("q")
+    waiting = threads.submit(mails.get)
+    mails.put("a")
+    item = waiting.result(8)
+    waiting = threads.submit(mails.get)
+    item.release()
+    again = waiting.result(8)
+    assert (item.attempt, again.attempt, again.id) == (1, 2, item.id)
+    assert again.token > item.token
+
+
+def test_an_exception_gives_the_item_back_at_its_place(cluster):
+    mails = cluster.queue("q")
+    mails.put("a")
+    mails.put("b")
+    with pytest.raises(ZeroDivisionError), mails.get():
+        raise ZeroDivisionError
+    assert [mails.get().value for _ in range(2)] == [b"a", b"b"]
+
+
+def test_the_item_of_a_worker_that_is_gone_comes_back(cluster, connect):
+    worker = connect()
+    cluster.queue("q").put("a")
+    lost = worker.queue("q").get().lost
+    worker.close()
+    with cluster.queue("q").get(timeout=20) as item:
+        assert (item.value, item.attempt, lost.is_set()) == (b"a", 2, True)
+
+
+def test_a_worker_that_lost_its_claim_writes_nothing(cluster):
+    mails = cluster.queue("q")
+    mails.put("a")
+    late = mails.get()
+    cluster.kv.delete(late.guard.key)
+    item = mails.get()
+    with pytest.raises(LockLostError, match="another worker may have it"):
+        late.done([Put("sent", b"late")])
+    assert (mails.size(), cluster.kv.get("sent")) == (1, None)
+    with item:
+        item.done([Put("sent", b"in time")])
+    assert (mails.size(), cluster.kv.get("sent").value) == (0, b"in time")
+    with pytest.raises(RejectedError, match="done or given back already"):
+        item.done()
+
+
+def test_many_workers_do_each_item_once(cluster, threads):
+    mails = cluster.queue("q/claim/")
+    ids = list(threads.map(mails.put, map(str, range(40))))
+    # More claims than fit the first page.
+    items = list(threads.map(lambda _: mails.get(), ids))
+    list(threads.map(lambda item: item.done([Append("sent/", item.value)]), items))
+    assert sorted(int(item.value) for item in cluster.kv.ls("sent/").items) == list(range(40))
+
+
+@pytest.mark.parametrize(("value", "priority"), [("a", -1), ("a", 1000), ("a", "1"), ("a", True), ({"a": 1}, 1), (None, 1)])
+def test_an_invalid_item_is_not_added(cluster, value, priority):
+    with pytest.raises(RejectedError):
+        cluster.queue("q").put(value, priority=priority)
+    assert list_keys(cluster) == []
+
+
+def test_a_task_that_is_cancelled_at_any_moment_of_get_leaves_no_claim(hub):
+    async def main():
+        async with redpaxos.asyncio.Client(Client(MemoryTransport(hub), "test")) as cluster:
+            mails = cluster.queue("cancelled")
+            await mails.put("a")
+            for step in range(30):
+                try:
+                    async with asyncio.timeout(step / 10_000):
+                        item = await mails.get()
+                except TimeoutError:
+                    item = await mails.get(timeout=20)
+                assert item.value == b"a"
+                await item.release()
+
+    asyncio.run(main())

@@ -1,0 +1,24 @@
+"""Each recipe in the simulator; `python -m tests.recipes.simulation` runs more seeds. The planted mistakes name these tests."""
+
+import pytest
+
+from tests.recipes.invariants import RECIPES
+from tests.recipes.simulation import RecipeSimulation, plain_plan, run
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_a_recipe_keeps_its_invariants_while_its_users_are_in_trouble(recipe):
+    for seed in range(2):
+        result = RecipeSimulation(plain_plan(seed), recipe).run()
+        assert result.violation is None, result.report()
+
+
+@pytest.mark.parametrize("recipe", ["lock", "queue", "barrier"])
+def test_a_recipe_keeps_its_invariants_under_the_faults_of_a_cluster(recipe):
+    result = run(list(RECIPES).index(recipe))
+    assert result.violation is None, result.report()
+
+
+def test_a_run_is_a_function_of_its_seed():
+    first, second = (RecipeSimulation(plain_plan(7), "semaphore").run().trace.notes for _ in range(2))
+    assert first == second
