@@ -87,7 +87,11 @@ _REFUSAL_COUNT = 20
 
 
 class Swap(Struct, frozen=True):
-    """The result of a compare-and-set."""
+    """The result of a compare-and-set.
+
+    >>> cluster.kv.cas("winner", b"ann", revision=0).succeeded
+    True
+    """
 
     succeeded: bool
     revision: int  # Of the write; 0 if the comparison failed.

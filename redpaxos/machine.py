@@ -1,4 +1,4 @@
-"""Call a replicated state machine of your own. Commands, questions and answers are bytes that only the machine understands.
+"""Call a replicated state machine of your own. Commands, questions and answers are bytes that only the machine understands::
 
     votes = client.machine("votes")         # the nodes run it: machines=(("votes", Counter),)
     votes.call(b"ann")                      # executed once, in the same order on every node
@@ -15,7 +15,12 @@ from redpaxos.rpc.session import Session
 
 
 class MachineClient:
-    """A client of one state machine; `client.machine(name)` makes one."""
+    """A client of one state machine; `client.machine(name)` makes one.
+
+    The nodes have to run the machine::
+
+        cluster.machine("votes").call(b"ann")
+    """
 
     def __init__(self, name: str, session: Session, questions: QueryClient) -> None:
         self._name = name

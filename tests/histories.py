@@ -74,9 +74,9 @@ class Chronicle:
         """What redpaxos.connect() does, for a client that is recorded."""
         return self.client(open_transport(url), cluster)
 
-    def client(self, transport: Transport, cluster: str, *, secret: bytes = b"", node: str = "") -> Client:
+    def client(self, transport: Transport, cluster: str, **options: Any) -> Client:
         """A client that is recorded."""
-        return _RecordedClient(self, transport, cluster, secret=secret, node=node)
+        return _RecordedClient(self, transport, cluster, **options)
 
     def begin(self, client: str, key: str, input: Input, invoked: int | None = None) -> int:
         """Write down an operation, which is unknown until it ends; the number to end it under."""
@@ -177,8 +177,8 @@ def _covers(question: Range, found: Found, key: str) -> bool:
 class _RecordedClient(Client):
     """Writes down what it is asked and what it answers."""
 
-    def __init__(self, chronicle: Chronicle, transport: Transport, cluster: str, *, secret: bytes, node: str) -> None:
-        super().__init__(transport, cluster, secret=secret, node=node)
+    def __init__(self, chronicle: Chronicle, transport: Transport, cluster: str, **options: Any) -> None:
+        super().__init__(transport, cluster, **options)
         self._chronicle = chronicle
 
     @property

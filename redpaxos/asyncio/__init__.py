@@ -1,4 +1,4 @@
-"""Use a cluster from asyncio: the client of `redpaxos.connect`, with `await`, `async for` and `async with`.
+"""Use a cluster from asyncio: the client of `redpaxos.connect`, with `await`, `async for` and `async with`::
 
     async with redpaxos.asyncio.connect("redis://localhost:6379", cluster="demo") as cluster:
         await cluster.propose({"order": 44}, id="order-44")
@@ -33,7 +33,12 @@ __all__ = ["Client", "Event", "KeyValueStore", "Leader", "Lock", "MachineClient"
 
 
 class KeyValueStore(AsyncWrapper[kv.KeyValueStore]):
-    """The replicated key-value store (redpaxos/kv.py). What many tasks ask for at the same time travels together."""
+    """The replicated key-value store (redpaxos/kv.py). What many tasks ask for at the same time travels together.
+
+    Its calls are awaited::
+
+        await asyncio.gather(cluster.kv.put("a", "1"), cluster.kv.put("b", "2"))
+    """
 
     put = AsyncMethod(kv.KeyValueStore.put)
     delete = AsyncMethod(kv.KeyValueStore.delete)
@@ -57,14 +62,25 @@ class KeyValueStore(AsyncWrapper[kv.KeyValueStore]):
 
 
 class MachineClient(AsyncWrapper[machine.MachineClient]):
-    """A client of one state machine (redpaxos/machine.py)."""
+    """A client of one state machine (redpaxos/machine.py).
+
+    Its calls are awaited::
+
+        await cluster.machine("votes").call(b"ann")
+    """
 
     call = AsyncMethod(machine.MachineClient.call)
     ask = AsyncMethod(machine.MachineClient.ask)
 
 
 class Client(RecipeFactories[client.Client]):
-    """A client (redpaxos/client/) for any number of tasks. It wraps a client for threads, and shares its connection."""
+    """A client (redpaxos/client/) for any number of tasks. It wraps a client for threads, and shares its connection.
+
+    `connect` makes one::
+
+        async with redpaxos.asyncio.connect() as cluster:
+            await cluster.propose({"order": 44})
+    """
 
     propose = AsyncMethod(client.Client.propose)
     decide = AsyncMethod(client.Client.decide)
@@ -167,5 +183,10 @@ class _Connecting:
 def connect(
     url: "Servers | None" = None, *, cluster: str | None = None, secret: bytes | None = None, timeout: float | None = None
 ) -> _Connecting:
-    """Connect to a cluster, with the arguments of redpaxos.connect(): `await connect(…)` or `async with connect(…) as cluster`."""
+    """Connect to a cluster, with the arguments of redpaxos.connect(): `await connect(…)` or `async with connect(…) as cluster`.
+
+    Without arguments it reads the environment::
+
+        cluster = await redpaxos.asyncio.connect()
+    """
     return _Connecting(partial(redpaxos.connect, url, cluster=cluster, secret=secret, timeout=timeout))

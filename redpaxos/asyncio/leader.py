@@ -25,7 +25,7 @@ class Term(Struct, frozen=True):
 
         async def index(term):
             while True:
-                await cluster.kv.txn([term.guard], [Put("indexed", b"…")])
+                await cluster.kv.txn([term.guard], [Put("indexed", b"all")])
                 await asyncio.sleep(5)
     """
 

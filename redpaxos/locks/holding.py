@@ -92,7 +92,10 @@ class Holding(Event):
         if not super().set():
             return False
         for callback in filter(None, callbacks):
-            start_thread("redpaxos-lost", partial(_call, callback))
+            try:
+                start_thread("redpaxos-lost", partial(_call, callback))
+            except RuntimeError:  # No thread can be started: the interpreter ends, or there are too many.
+                _call(callback)
         return True
 
     def watch(self) -> None:
@@ -134,7 +137,10 @@ class _Watcher:
             tick_count += 1
             if tick_count % _READ_TICK_COUNT == 0 and not self._is_reading:
                 self._is_reading = True
-                start_thread("redpaxos-watcher", self._read_claims)
+                try:
+                    start_thread("redpaxos-watcher", self._read_claims)
+                except RuntimeError:
+                    self._is_reading = False
 
     def _check_clock(self) -> bool:
         """Drop the holdings that are lost, and return whether any are left."""

@@ -34,7 +34,7 @@ class Term(Struct, frozen=True):
 
         def index(term):
             while not term.stop.wait(5):
-                cluster.kv.txn([term.guard], [Put("indexed", b"…")])
+                cluster.kv.txn([term.guard], [Put("indexed", b"all")])
     """
 
     token: int  # The fencing token, which is higher than that of every earlier term.

@@ -1,22 +1,16 @@
-"""Turn the protocol's outcome of a request or an operation into a result or an error."""
+"""Turn the protocol's outcome of a request into a decision or an error."""
 
 import json
 import math
-from collections.abc import Callable
 from decimal import Decimal, InvalidOperation
 from typing import Any, assert_never
 
-from msgspec import Struct
-
 from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
-from redpaxos.paxos.client.operation import OperationOutcome
 from redpaxos.paxos.client.request import ClientRequest
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.values import Command, Entry
-from redpaxos.rpc.connection import Connection
-from redpaxos.rpc.futures import InterruptibleFuture
 
 _INTEGER_DIGITS = 4000
 
@@ -77,40 +71,3 @@ def _matches(command: Command | None, entry: Entry) -> bool:
 def _comparable(text: bytes) -> Any:
     """Parse JSON for a comparison. Numbers stay text, since 1 and true would be equal otherwise."""
     return json.loads(text, parse_int=str.encode, parse_float=str.encode)
-
-
-class Request(Struct, frozen=True):
-    """An operation, and the future that its caller waits for."""
-
-    machine: str
-    body: bytes
-    reply: InterruptibleFuture[Any]
-    # Converts the operation's result for the caller.
-    decode: Callable[[bytes], Any]
-    # In seconds from the call.
-    timeout: float
-    # By the monotonic clock.
-    deadline: float
-
-
-def settle(request: Request, outcome: OperationOutcome, connection: Connection) -> None:
-    """Set the operation's result or error."""
-    future = request.reply
-    match outcome.kind:
-        case OutcomeKind.DONE:
-            try:
-                future.finish(request.decode(outcome.body), None)
-            except Exception as error:
-                future.set_exception(error)
-        case OutcomeKind.REJECTED:
-            future.set_exception(RejectedError(outcome.body.decode(errors="replace")))
-        case OutcomeKind.NOT_DONE:
-            reason = (
-                outcome.body.decode(errors="replace")
-                or f"no leader accepted it within {request.timeout} s: {connection.why_silent('are a quorum and Redis in reach')}"
-            )
-            future.set_exception(NotDoneError(reason))
-        case OutcomeKind.UNKNOWN:
-            future.set_exception(OutcomeUnknownError("no answer came in time: the operation may have been executed, or may be later", ""))
-        case _:
-            assert_never(outcome.kind)

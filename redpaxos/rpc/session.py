@@ -352,3 +352,26 @@ class Session:
             except TransportError:
                 # The message may have been sent. If not, the resend timer repeats it.
                 continue
+
+
+def _settle(request: Request, outcome: OperationOutcome, connection: Connection) -> None:
+    """Set the operation's result or error."""
+    future = request.reply
+    match outcome.kind:
+        case OutcomeKind.DONE:
+            try:
+                future.finish(request.decode(outcome.body), None)
+            except Exception as error:
+                future.set_exception(error)
+        case OutcomeKind.REJECTED:
+            future.set_exception(RejectedError(outcome.body.decode(errors="replace")))
+        case OutcomeKind.NOT_DONE:
+            reason = (
+                outcome.body.decode(errors="replace")
+                or f"no leader accepted it within {request.timeout} s: {connection.why_silent('are a quorum and Redis in reach')}"
+            )
+            future.set_exception(NotDoneError(reason))
+        case OutcomeKind.UNKNOWN:
+            future.set_exception(OutcomeUnknownError("no answer came in time: the operation may have been executed, or may be later", ""))
+        case _:
+            assert_never(outcome.kind)
