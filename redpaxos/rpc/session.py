@@ -14,20 +14,21 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import TypeVar
+from typing import Any, TypeVar, assert_never
 
-from redpaxos.errors import CLOSED, NotDoneError, RejectedError
+from msgspec import Struct
+
+from redpaxos.errors import CLOSED, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.client.operation import OperationOutcome
 from redpaxos.paxos.client.session import ClientSession
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.messages.local import Expired
-from redpaxos.paxos.messages.wire import Call, CallDeclined, LeaderInfo, Results, WireMessage
+from redpaxos.paxos.messages.wire import Call, CallDeclined, LeaderInfo, OutcomeKind, Results, WireMessage
 from redpaxos.paxos.settings import CALL_SETTINGS, CallSettings
 from redpaxos.rpc.connection import LOCATED, SESSION_ANSWERS, Connection
 from redpaxos.rpc.futures import InterruptibleFuture, result_of
-from redpaxos.rpc.outcomes import Request, settle
 from redpaxos.transport.base import PayloadTooLargeError, TransportDownError, TransportError
 
 T = TypeVar("T")
@@ -37,6 +38,20 @@ _WAITING_BYTES = 16 * 1024 * 1024
 _OPERATION_BYTES = FRAME_BYTES // 2
 _DEADLINE_COUNT = 1024
 _FOREVER_SECONDS = 3600.0
+
+
+class Request(Struct, frozen=True):
+    """An operation, and the future that its caller waits for."""
+
+    machine: str
+    body: bytes
+    reply: InterruptibleFuture[Any]
+    # Converts the operation's result for the caller.
+    decode: Callable[[bytes], Any]
+    # In seconds from the call.
+    timeout: float
+    # By the monotonic clock.
+    deadline: float
 
 
 class _Settling(threading.local):
@@ -332,7 +347,7 @@ class Session:
         is_nested, self._settling.is_active = self._settling.is_active, True
         try:
             for request, outcome in settled:
-                settle(request, outcome, self._connection)
+                _settle(request, outcome, self._connection)
         finally:
             self._settling.is_active = is_nested
         if self._inbox and not is_nested:
