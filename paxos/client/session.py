@@ -19,7 +19,7 @@ from redpaxos.paxos.effects import NOTHING, PROPOSERS, CancelTimer, Effects, Sen
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import Call, CallDeclined, FindLeader, LeaderInfo, OutcomeKind, Result, ResultKind, Results
 from redpaxos.paxos.settings import CALL_SETTINGS, CallSettings
-from redpaxos.paxos.values import CloseSession, OpenSession, Operations, merge_operations
+from redpaxos.paxos.values import MAX_OPERATION_COUNT, CloseSession, OpenSession, Operations, merge_operations
 
 SessionMessage = LeaderInfo | Results | CallDeclined | Expired
 
@@ -200,9 +200,14 @@ class ClientSession:
 
     def _attempt(self, leader: ProposerId, part: list[PendingOperation]) -> Send:
         attempt, first_unanswered = next(self._numbers), next(iter(self._unanswered))
-        self._attempts[attempt] = tuple(map(attrgetter("number"), part))
-        operations = [Operations(self._session, one.number, first_unanswered, one.machine, (one.body,)) for one in part]
-        return Send(leader.node, Call(merge_operations(operations), attempt, leader.incarnation))
+        numbers = self._attempts[attempt] = tuple(map(attrgetter("number"), part))
+        machine = part[0].machine
+        if numbers[-1] - numbers[0] == len(part) - 1 < MAX_OPERATION_COUNT and {machine} == set(map(attrgetter("machine"), part)):
+            # New operations for one machine, as nearly all are, need no merging.
+            runs = [Operations(self._session, numbers[0], first_unanswered, machine, tuple(map(attrgetter("body"), part)))]
+        else:
+            runs = [Operations(self._session, one.number, first_unanswered, one.machine, (one.body,)) for one in part]
+        return Send(leader.node, Call(merge_operations(runs), attempt, leader.incarnation))
 
     def _forget_attempts(self) -> None:
         """Drop attempts whose operations have all ended. Later attempts have a last number that is at least as high."""

@@ -36,11 +36,10 @@ class Client(LogClient, RecipeFactories):
     @property
     def kv(self) -> KeyValueStore:
         """Return the replicated key-value store, for which all threads share one session."""
-        session, queries = self._machines()
-        with self._lock:
-            if self._kv is None:
-                self._kv = KeyValueStore(session, queries)
-            return self._kv
+        if self._kv is None:
+            # Threads that come here together make equal stores, on one session.
+            self._kv = KeyValueStore(*self._machines())
+        return self._kv
 
     def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> Lock:
         """Return the lock of this name, not acquired yet.

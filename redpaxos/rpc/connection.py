@@ -260,9 +260,11 @@ class Connection:
         """Stop passing answers with these keys to this listener. It need not be attached."""
         with self._lock:
             for key in keys:
-                others = [other for other in self._listeners.pop(key, []) if other is not listener]
-                if others:
-                    self._listeners[key] = others
+                listeners = self._listeners.get(key, [])
+                if listener in listeners:
+                    listeners.remove(listener)
+                    if not listeners:
+                        del self._listeners[key]
 
     def hear(self, channel: str, payload: bytes) -> None:
         """Pass the answers in a frame to their listeners. A frame that is refused is only counted."""
