@@ -35,7 +35,7 @@ from redpaxos.paxos.groups import LOG, decree_group, is_decree
 from redpaxos.paxos.messages.decrees import DecreesForgotten, ForgetDecrees
 from redpaxos.paxos.messages.local import Begin, Expired, Forget, Message
 from redpaxos.paxos.messages.membership import StoreMismatch
-from redpaxos.paxos.messages.wire import AskReport, Report
+from redpaxos.paxos.messages.wire import Accepted, AskReport, Report
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import COPIED, PeerStore, Record
 from redpaxos.paxos.storage.releases import RELEASE
@@ -253,8 +253,11 @@ class RoleActor(pykka.ThreadingActor):
         elif type(message) is ForgetDecrees:
             self._forget(source, message)
         elif role_group := self._log if group == LOG else self._decrees.find(group):
-            self._touched[group] = role_group
-            if (effects := role_group.handle(source, message)) is not NOTHING:
+            effects = role_group.handle(source, message)
+            # Most votes decide nothing, and leave nothing to flush.
+            if effects is not NOTHING or type(message) is not Accepted:
+                self._touched[group] = role_group
+            if effects is not NOTHING:
                 self._collect(group, effects)
         else:
             self._open_decree(group, source, message)

@@ -55,9 +55,12 @@ class ProposalQueue:
         batch: list[Action] = []
         size = 0
         has_commands = bool(actions) and isinstance(actions[0], Command)
-        while actions and (not batch or size + action_size(actions[0]) <= limit_bytes) and isinstance(actions[0], Command) == has_commands:
+        while actions and isinstance(actions[0], Command) == has_commands:
+            more = action_size(actions[0])
+            if batch and size + more > limit_bytes:
+                break
             batch.append(actions.popleft())
-            size += action_size(batch[-1])
+            size += more
             if self._is_decree:
                 self._proposed[batch[0]] = None
                 break

@@ -187,7 +187,8 @@ class Replica:
             effects += sending_local(Upgraded(self.executor.release, message.slot))
         if not self.executor.machines:
             return effects
-        effects += self._free_later()
+        if (freeing := self._free_later()) is not NOTHING:
+            effects += freeing
         self._count_executed(self.next_slot, message.value)
         return effects if self._unsaved_bytes < max(self._settings.snapshot_bytes, self.saved_bytes) else effects + self.begin_saving()
 

@@ -106,7 +106,7 @@ class KeyValue:
     def execute_some(self, commands: Sequence[bytes]) -> list[bytes]:
         """Execute commands in order and return their results. Plain puts, which are the most frequent, are executed together."""
         if len(commands) == 1:
-            return [self.execute(commands[0])]
+            return [self._carry_out(_decoded(commands[0]))]
         results: list[bytes] = []
         puts: list[Put] = []
         size = 0
@@ -134,7 +134,8 @@ class KeyValue:
         for keys in removed.lists:
             self._items.keys.remove_all(keys)
         self._discard(removed)
-        self._note_removed()
+        if removed.count:
+            self._note_removed()
         self._revision = self._latest_revision
 
     def tick(self, revision: int, clock: int) -> None:
@@ -211,7 +212,8 @@ class KeyValue:
             # Not the decoder's own message, which may differ between replicas.
             return encode(Malformed(_NO_COMMAND))
         result = encode(self._execute(command))
-        self._note_removed()
+        if self._unnoted.count:
+            self._note_removed()
         self._revision = self._latest_revision
         return result
 
@@ -328,7 +330,7 @@ class KeyValue:
 
     def _put(self, command: Put) -> Written:
         previous, revision = self._items.find(command.key), self._revision + 1
-        if previous is not None:
+        if previous is not None and previous.session:
             self._session_keys.remove(previous)
         if command.key in self.lifetimes.by_key:
             self.lifetimes.remove(command.key)
@@ -368,14 +370,14 @@ class KeyValue:
     def _note(self, change: Item | Change) -> None:
         """Add a change of the present command to the history."""
         self._latest_revision = change.revision
-        self._note_removed()
+        if self._unnoted.count:
+            self._note_removed()
         self._history.note(change)
 
     def _note_removed(self) -> None:
-        """Add the deletions that the history lacks."""
-        if self._unnoted.count:
-            self._history.note_deletions(self._latest_revision, self._unnoted)
-            self._unnoted = Runs()
+        """Add the deletions that the history lacks. There must be some."""
+        self._history.note_deletions(self._latest_revision, self._unnoted)
+        self._unnoted = Runs()
 
 
 def _decoded(command: bytes) -> KeyValueCommand | None:
