@@ -84,15 +84,13 @@ class SynchronousExecutor:
     def __init__(self, *_: object, **__: object) -> None:
         """Accept and ignore the arguments of a real executor."""
 
-    def submit(self, work: Callable[..., None], *arguments: Any) -> "Future[None]":
-        """Call the function; its future has the OSError that it raised, if any."""
-        done: Future[None] = Future()
+    def submit(self, work: Callable[..., Any], *arguments: Any) -> "Future[Any]":
+        """Call the function; its future has the result, or the OSError that it raised."""
+        done: Future[Any] = Future()
         try:
-            work(*arguments)
+            done.set_result(work(*arguments))
         except OSError as error:
             done.set_exception(error)
-        else:
-            done.set_result(None)
         return done
 
     def shutdown(self) -> None:
