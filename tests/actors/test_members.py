@@ -1,5 +1,7 @@
 """A node's stores remember the members, and an actor that learns of newer members restarts with them."""
 
+import itertools
+
 import pytest
 
 from redpaxos.actors.acceptor import AcceptorActor
@@ -9,16 +11,24 @@ from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.membership import Membership, first_members
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.groups import LOG, members_group
+from redpaxos.paxos.membership import Membership, encode_members, first_members
 from redpaxos.paxos.messages.codec import Envelope, Letter
-from redpaxos.paxos.messages.membership import AskState, Members, StatePage
-from redpaxos.paxos.messages.wire import Heartbeat, Prepare, WireMessage
-from redpaxos.paxos.storage.records import ADMITTED, PeerStore
+from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage, StoreMismatch
+from redpaxos.paxos.messages.wire import Accept, Decided, Heartbeat, Nack, Prepare, Promise, Query, Vote, WireMessage
+from redpaxos.paxos.storage.records import ADMITTED, Learned, PeerStore
+from redpaxos.paxos.storage.releases import recorded_release
+from redpaxos.paxos.values import Command
 from tests.actors.stage import CHANNELS, CODEC, MEMBERS, JournalStorage, Stage
 
 FOUNDERS = first_members(MEMBERS)
 LATER = FOUNDERS.joined("n4", "acceptor-of-n4", 1, lost="n3")
+RETURNED = FOUNDERS.joined("n3", "acceptor-of-n3", 1, lost="n3")
+
+
+def decided(members: Membership) -> bytes:
+    return encode_batch(Ballot(1, "n2"), (Command("members", encode_members(members)),))
 
 
 def stores_of(node: str, *records: PeerStore) -> dict[str, MemoryStorage]:
@@ -76,6 +86,53 @@ def test_a_new_member_knows_after_a_restart_that_it_is_one() -> None:
     assert joined_membership("n4", stores["acceptor"]) is None
     latest_members("n4", stores, LATER)
     assert joined_membership("n4", stores["acceptor"]) == LATER
+
+
+def test_first_members_are_corrected_again_and_again_until_the_node_is_admitted() -> None:
+    stores = stores_of("n1", PeerStore("n2/introduced", "acceptor-of-n2"))
+    for members in (("n1", "n2", "n33"), ("n1", "n22", "n3"), ("n1", "n2", "n33"), MEMBERS):
+        check_members("n1", stores, members)
+    stores["acceptor"].write((admitted("n1"),), sync=True)
+    check_members("n1", stores, MEMBERS)
+    with pytest.raises(StoreMismatchError, match="belongs to members n1,n2,n3, expected n1,n2,n33"):
+        check_members("n1", stores, ("n1", "n2", "n33"))
+
+
+def test_a_member_that_was_removed_stops() -> None:
+    two = FOUNDERS.without("n3", 1)
+    for members, how in ((two, "it was removed:"), (two.without("n2", 2), "it was removed or replaced")):
+        with pytest.raises(StoreMismatchError, match=f"n3 is not a member any more, {how}"):
+            latest_members("n3", stores_of("n3", admitted("n3")), members)
+
+
+@pytest.mark.parametrize("named", ["new-acceptor", "acceptor-of-n3"], ids=["another store is named", "this store is named"])
+def test_a_store_that_has_voted_takes_no_later_seat_of_its_name(named: str) -> None:
+    with pytest.raises(StoreMismatchError, match="n3 came back on a new disk, and this is the old one"):
+        latest_members("n3", stores_of("n3", admitted("n3")), FOUNDERS.joined("n3", named, 1, lost="n3"))
+
+
+def test_a_new_disk_keeps_the_seat_of_its_name_until_the_next_one_comes() -> None:
+    stores = stores_of("n3")
+    latest_members("n3", stores, RETURNED)
+    stores["acceptor"].write((admitted("n3"),), sync=True)
+    assert latest_members("n3", stores, FOUNDERS) == RETURNED
+    with pytest.raises(StoreMismatchError, match="this is the old one"):
+        latest_members("n3", stores, RETURNED.joined("n3", "third", 2, lost="n3"))
+    with pytest.raises(StoreMismatchError, match="but no acceptor"):
+        latest_members("n3", {"log": stores_of("n3")["log"]}, RETURNED)
+
+
+def test_a_node_tells_of_a_returned_name_only_in_frames_that_its_old_disk_cannot_misread() -> None:
+    """A node of release 2 on the old disk would take the seat for its own."""
+    stores = stores_of("n3")
+    latest_members("n3", stores, RETURNED)
+    assert [recorded_release(store.peer_stores()) for store in stores.values()] == [3, 3]
+
+
+def test_a_node_starts_with_the_members_whose_decree_it_has_learned() -> None:
+    stores = stores_of("n1", admitted("n1"))
+    stores["log"].write((Learned(members_group(1), 0, Ballot(1, "n2"), decided(LATER), 1, 1, ()),), sync=True)
+    assert latest_members("n1", stores, FOUNDERS) == LATER
 
 
 # ---- what actors hear ------------------------------------------------------------------------------------------------------------
@@ -146,3 +203,83 @@ def test_a_new_member_restarts_once_its_transferred_state_is_on_disk() -> None:
         stage.drain()
     assert stage.restarts == [members]
     assert stage.storage.peer_stores()[ADMITTED] == "store-of-n4"
+
+
+# ---- names that return, and removals ---------------------------------------------------------------------------------------------
+
+_numbers = itertools.count(1)
+
+
+def hear(stage: Stage, *letters: tuple[str, str, WireMessage], store_id: str = "") -> list[WireMessage]:
+    """Give the actor one cycle with these messages, each with its sender and group. Return what it says."""
+    stage.journal.clear()
+    for source, group, message in letters:
+        sender = "demo", source, "log", store_id or f"store-of-{source}", 1, next(_numbers)
+        envelope = Envelope(*sender, (Letter(group, message),), stage.wiring.context.quorum.fingerprint)
+        stage.put_frame(CHANNELS.outgoing("everyone", source), CODEC.encode(envelope))
+    stage.drain()
+    return stage.said
+
+
+@pytest.mark.parametrize(("node", "restarts"), [("n1", True), ("n3", False)])
+def test_a_node_that_learns_of_a_change_restarts_unless_it_leaves(node: str, restarts: bool) -> None:
+    stage, two = Stage(ProposerActor, node), FOUNDERS.without("n3", 1)
+    hear(stage, ("n2", members_group(1), Decided(Ballot(1, "n2"), 0, decided(two))))
+    assert stage.restarts == [two] * restarts
+
+
+def test_an_acceptor_remembers_one_log_store_for_each_seat_of_a_name() -> None:
+    prepare, storage = ("n3", LOG, Prepare(Ballot(1, "n3"), 0)), JournalStorage("n1", [])
+    asking = ((FOUNDERS, "old"), (FOUNDERS, "new"), (RETURNED, "new"), (RETURNED, "old"), (RETURNED, "new"))
+    answers = [type(hear(Stage(storage=storage, membership=members), prepare, store_id=store_id)[0]) for members, store_id in asking]
+    assert answers == [Promise, StoreMismatch, Promise, StoreMismatch, Promise]
+
+
+def test_a_returned_name_campaigns_above_every_round_of_its_old_disk() -> None:
+    stage = Stage(ProposerActor, "n3", membership=RETURNED)
+    stage.put("client-1", Query("id", 1, stage.storage.identity.incarnation), group="decree:colour", store="")
+    stage.drain()
+    assert stage.said == [Prepare(Ballot(10**9 + 1, "n3"), 0)]
+
+
+def refreshing() -> Stage:
+    """Return the acceptor n1 after n3 was removed. It has asked n2 for its state."""
+    stage = Stage(membership=FOUNDERS.without("n3", 1))
+    stage.timers.waiting[0][1]()
+    stage.drain()
+    assert stage.said[-1] == AskState("", 0)
+    return stage
+
+
+def page(*votes: GroupVote) -> tuple[str, str, WireMessage]:
+    groups = tuple(GroupState(vote.group, vote.ballot, 0) for vote in votes)
+    return "n2", LOG, StatePage(AskState("", 0), AskState("", 0), groups, votes)
+
+
+def test_a_member_decides_on_the_next_members_only_when_it_has_refreshed() -> None:
+    stage, ballot = refreshing(), Ballot(1, "n2")
+    assert hear(stage, ("n2", members_group(2), Accept(ballot, 0, b"v", 0)), ("n2", members_group(2), Prepare(ballot, 0))) == []
+    assert len(hear(stage, *(("n2", group, Prepare(ballot, 0)) for group in (LOG, "decree:colour", members_group(1))))) == 3
+    assert stage.actor.report()["refreshing"]
+    hear(stage, page())
+    for each in (stage, Stage(storage=stage.storage, membership=stage.wiring.context.membership)):
+        assert [*map(type, hear(each, ("n2", members_group(2), Prepare(ballot, 0))))] == [Promise]
+        assert not each.actor.report()["refreshing"]
+
+
+@pytest.mark.parametrize("group", [LOG, "decree:colour"])
+def test_an_acceptor_that_votes_acts_on_what_it_has_copied(group: str) -> None:
+    stage, low, high = refreshing(), Ballot(1, "n2"), Ballot(5, "n2")
+    hear(stage, ("n2", group, Prepare(low, 0)))
+    hear(stage, page(GroupVote(group, 0, high, b"chosen")))
+    assert hear(stage, ("n2", group, Accept(low, 0, b"other", 0))) == [Nack(low, high)]
+    (promise,) = hear(stage, ("n2", group, Prepare(Ballot(6, "n2"), 0)))
+    assert promise.votes == (Vote(0, high, b"chosen"),)
+
+
+@pytest.mark.parametrize("group", [LOG, "decree:colour"])
+def test_a_copied_vote_never_replaces_a_higher_one_of_the_same_cycle(group: str) -> None:
+    stage, high = refreshing(), Ballot(5, "n2")
+    hear(stage, ("n2", group, Accept(high, 0, b"new", 0)), page(GroupVote(group, 0, Ballot(1, "n2"), b"old")))
+    state = stage.storage.acceptor_state(group)
+    assert (state.promised, [vote.value for vote in state.votes]) == (high, [b"new"])

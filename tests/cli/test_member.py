@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from redpaxos.cli import cli
 from tests.integration.cluster import Cluster, eventually
 from tests.integration.load import Load, working
+from tests.readme.pages import blocks
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.timeout(180)]
 
@@ -90,6 +91,7 @@ def test_a_leader_that_lost_its_disk_comes_back_under_its_name_twice_and_the_old
             cluster.kill("n1")
 
 
+@pytest.mark.prove
 def test_members_are_added_and_removed_two_at_a_time_and_a_removed_one_stays_out(redis_server, tmp_path):
     """Seven nodes start, and the members change four times."""
     with Cluster(redis_server, tmp_path, name="sizes") as cluster:
@@ -177,3 +179,18 @@ def test_a_cluster_shrinks_to_one_member_and_grows_again_under_the_former_names(
             cluster.start("n1", "n2", options=WAITS)
             assert run(cluster, "member add n1 n2") == (0, "the members are n1,n2,n4")
             cluster.kill("n4")
+
+
+def test_the_commands_of_the_page_print_what_it_shows(redis_server, tmp_path):
+    """Five nodes start, and the members change four times."""
+    (block,) = blocks("docs/members.md")
+    with Cluster(redis_server, tmp_path, name="page") as cluster, cluster.client() as client:
+        cluster.start()
+        cluster.start("n4", "n5", options=WAITS)
+        eventually(lambda: listed(cluster)["waiting"] == ["n4", "n5"])
+        for shown in block.text.split("$ redpaxos ")[1:]:
+            command, _, output = shown.strip().partition("\n")
+            if command == "member list":
+                eventually(lambda: client.transfer_lead("n1") or run(cluster, command) == (0, output))  # noqa: B023
+            else:
+                assert run(cluster, command) == (0, output)

@@ -8,8 +8,10 @@ from msgspec.structs import replace
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.runs.simulation import run
-from redpaxos.simulation.scenarios.fault_kinds import FAULTS, JOINED, REPLACED
+from redpaxos.simulation.scenarios.fault_kinds import FAULTS, JOINED, REMOVED, REPLACED, RETURNED
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
+from redpaxos.simulation.scenarios.targeted.seat_changes import changing_seats
+from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.planted.catalogue.all import BY_NAME
 from tests.planted.planting import planted
 from tests.simulation.changing_members import changing
@@ -89,3 +91,70 @@ def test_every_change_is_a_fault_that_is_counted() -> None:
     assert {REPLACED, JOINED} < set(FAULTS)
     simpler = replace(HEARSAY, faults=(Fault(1.6, REPLACED, ("z1",)),))
     assert run(plan=simpler).fired[REPLACED] == 0
+
+
+def test_members_are_removed_and_come_back_in_any_cluster_and_nothing_is_lost() -> None:
+    """Simulates whole clusters, each with up to four changes."""
+    fired: Counter[str] = Counter()
+    for plan in filter(None, (changing(seed, changing_seats) for seed in range(6))):
+        result = run(plan=plan)
+        assert result.violation is None, result.report()
+        fired += result.fired
+    assert min(fired[REMOVED], fired[RETURNED], fired["old disk turned up"], fired["former member refused"]) > 0
+
+
+FIVE = (*NAMES, "n4", "n5")
+FIVE_TO_THREE = Plan(
+    seed=1,
+    nodes=tuple(map(NodePlan, FIVE)),
+    members=FIVE,
+    core=FIVE,
+    clients=(
+        ClientPlan("c1", (Request(0.8, "decide", "d", "blue", b"1"),), "n5"),
+        ClientPlan("c2", (Request(6.5, "decide", "d", "red", b"2"),), "n1"),
+    ),
+    faults=(
+        Fault(0.7, "split", FIVE, 0.8, 2.0),
+        Fault(1.6, REMOVED, ("n5",)),
+        Fault(1.6, REMOVED, ("n4",)),
+        Fault(6.0, "crash", ("n3",), 9.0),
+    ),
+    chaos_seconds=8.0,
+    is_admitted=True,
+)
+"""n3, n4 and n5 decide alone. In the end two of them are removed, and the third is down."""
+
+SAME_NAME = replace(
+    HEARSAY,
+    nodes=tuple(map(NodePlan, NAMES)),
+    core=NAMES,
+    clients=(HEARSAY.clients[0], ClientPlan("c2", (Request(6.5, "decide", "d", "red", b"2"),), "n1")),
+    faults=(HEARSAY.faults[0], Fault(1.6, RETURNED, ("n1",)), Fault(3.5, RETURNED, ("n1",), 1.0, 1.0), Fault(6.0, "crash", ("n3",), 9.0)),
+    chaos_seconds=8.0,
+)
+"""n1 and n3 decide alone. Then n1 loses two disks, the second of which turns up again, and n3 is down."""
+
+
+@pytest.mark.parametrize("plan", [FIVE_TO_THREE, SAME_NAME], ids=["five to three", "same name"])
+def test_a_decision_outlives_all_disks_that_voted_for_it(plan: Plan) -> None:
+    result = run(plan=upgraded(plan))
+    assert result.violation is None, result.report()
+    assert [(one.request.id, one.entries[0].id) for one in result.told[:2]] == [("blue", "blue"), ("red", "blue")]
+    assert result.fired[REMOVED] + result.fired[RETURNED] == 2
+
+
+@pytest.mark.prove
+@pytest.mark.parametrize(
+    ("name", "plan"),
+    [
+        ("the members do not refresh after a removal", FIVE_TO_THREE),
+        ("a member refreshes from too few others", FIVE_TO_THREE),
+        ("a name that returns uses its rounds again", SAME_NAME),
+        ("an old disk takes the new seat of its name", SAME_NAME),
+    ],
+    ids=lambda given: given if isinstance(given, str) else "",
+)
+def test_a_mistake_about_seats_is_found(name: str, plan: Plan) -> None:
+    with planted(BY_NAME[name]):
+        result = run(plan=upgraded(plan))
+    assert result.violation is not None

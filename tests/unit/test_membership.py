@@ -7,7 +7,7 @@ import pytest
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group, decree_name, is_decree, members_group
-from redpaxos.paxos.membership import Membership, decode_members, encode_members, first_members
+from redpaxos.paxos.membership import Membership, decode_members, encode_members, first_members, successor
 from redpaxos.paxos.quorum import majority
 from tests.unit.node_context import context
 
@@ -62,6 +62,43 @@ def test_a_membership_succeeds_another_by_one_new_member_only() -> None:
     assert not any(members.succeeds(founders) for members in others)
 
 
+def test_a_name_that_returns_gets_a_new_seat_each_time_with_rounds_above_all_before() -> None:
+    once = FOUNDERS.joined("n3", "second", 1, lost="n3")
+    twice = once.joined("n3", "third", 2, lost="n3")
+    after_removal = FOUNDERS.without("n3", 1).joined("n3", "second", 2)
+    assert [members.seat_of("n3") for members in (FOUNDERS, once, twice, after_removal)] == ["n3", "n3+1", "n3+2", "n3+1"]
+    assert [members.used_round("n3") for members in (FOUNDERS, once, twice)] == [0, 10**9, 2 * 10**9]
+    assert (twice.members, twice.newcomers, twice.seat_of("n1"), twice.used_round("n1")) == (FOUNDERS.members, (("n3", "third"),), "n1", 0)
+    assert [once.succeeds(FOUNDERS), twice.succeeds(once), twice.succeeds(FOUNDERS)] == [True, True, False]
+
+
+def test_the_stores_of_a_former_seat_are_not_those_of_the_present_one() -> None:
+    members = FOUNDERS.joined("n3", "second", 1, lost="n3")
+    recorded = {"n1/log": "kept", "n3/acceptor": "first", "n3/introduced": "first", "n3/log": "old", "n3+1/log": "new", "n30/log": "other"}
+    present = members.present_stores("n1", recorded)
+    assert [present.get(name) for name in recorded] == ["kept", "second", None, "new", "new", "other"]
+    assert members.present_stores("n3", recorded) == recorded
+
+
+def test_a_member_is_removed_unless_it_is_the_only_one_or_none() -> None:
+    four = FOUNDERS.joined("n4", "store", 1)
+    assert four.without("n4", 2) == Membership(2, FOUNDERS.members, (), ("n4",), has_shrunk=True)
+    assert [four.without("n4", 2).succeeds(four), four.without("n4", 2).without("n3", 3).succeeds(four)] == [True, False]
+    for members, reason in ((FOUNDERS, "n4 is no member, so it cannot be removed"), (first_members(("n4",)), "n4 is the only member")):
+        with pytest.raises(ConfigurationError, match=reason):
+            members.without("n4", 1)
+
+
+def test_only_removals_and_names_that_return_need_release_3() -> None:
+    changes = (FOUNDERS.joined("n4", "store", 1, lost="n3"), FOUNDERS.joined("n3", "store", 1, lost="n3"), FOUNDERS.without("n3", 1))
+    assert [members.needed_release for members in changes] == [1, 3, 3]
+
+
+def test_a_decree_changes_the_members_only_under_their_own_number() -> None:
+    members = FOUNDERS.without("n3", 2)
+    assert [successor(FOUNDERS, number, encode_members(members)) for number in (1, 2)] == [None, members]
+
+
 def test_an_encoded_membership_is_decoded_and_other_text_gives_none() -> None:
     members = FOUNDERS.joined("n4", "store-4", 1, lost="n2")
     assert decode_members(encode_members(members)) == members
@@ -114,3 +151,31 @@ def test_no_quorum_misses_what_was_chosen_however_members_change(size: int) -> N
         found |= fresh
     assert len(found) > 20
     assert [counts for counts in found if counts[1] >= majority(map(str, range(sum(counts)))).prepare_count] == []
+
+
+def after_removal(counts: Counts) -> Iterator[tuple[Counts, bool]]:
+    """Return the counts while the members refresh, each with whether a quorum may have refreshed, so that the next change may come."""
+    for place in (place for place, count in enumerate(counts) if count and sum(counts) > 1):
+        knowing, ignorant, waiting = (count - (index == place) for index, count in enumerate(counts))
+        members = Membership(1, tuple(map(str, range(sum(counts) - 1))), has_shrunk=True)
+        # Of the members that one asks, itself included, one has to know.
+        assert ignorant < members.transfer_count
+        can_ask = knowing + ignorant >= members.transfer_count
+        for admitted in range(waiting * can_ask + 1):
+            for taught in range(ignorant * can_ask + 1):
+                later = knowing + admitted + taught, ignorant - taught, waiting - admitted
+                yield later, later[0] >= members.quorum.accept_count
+
+
+@pytest.mark.parametrize("size", range(1, 8))
+def test_no_quorum_misses_what_was_chosen_if_members_are_also_removed(size: int) -> None:
+    chosen_by = majority(map(str, range(size))).accept_count
+    found = {((chosen_by, size - chosen_by, 0), True)}
+    fresh = set(found)
+    while fresh:
+        changing = [counts for counts, may_change in fresh if may_change]
+        grown = {(counts, True) for before in changing for counts in after(before) if sum(counts) <= 9}
+        fresh = (grown | {state for before in changing for state in after_removal(before)}) - found
+        found |= fresh
+    assert len(found) > 50
+    assert [counts for counts, _ in found if counts[1] >= majority(map(str, range(sum(counts)))).prepare_count] == []

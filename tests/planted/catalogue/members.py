@@ -4,7 +4,8 @@ from tests.planted.planting import Mistake
 
 _TRANSFER = "tests/unit/joining/test_state_transfer.py::"
 _MEMBERS = "tests/actors/test_members.py::"
-_KNOWN = "decision 14: every quorum has somebody who knows what was chosen"
+_CHANGES = "tests/unit/joining/test_changes.py::"
+_KNOWN = "design.md#members: every quorum has somebody who knows what was chosen"
 
 MISTAKES = (
     Mistake(
@@ -52,7 +53,7 @@ MISTAKES = (
         "actors/membership.py",
         "    if node not in latest.members:\n",
         "    if False:\n",
-        "decision 14: who votes counts the same members",
+        "design.md#members: who votes counts the same members",
         _MEMBERS + "test_a_member_that_was_replaced_stops",
     ),
     Mistake(
@@ -68,7 +69,7 @@ MISTAKES = (
         "paxos/quorum.py",
         ' + (f" {self.number}" if self.number else "")',
         "",
-        "decision 14: who votes counts the same members",
+        "design.md#members: who votes counts the same members",
         "tests/unit/test_membership.py::test_the_same_names_with_another_number_have_another_fingerprint",
     ),
     Mistake(
@@ -78,5 +79,77 @@ MISTAKES = (
         "is_founded = True",
         "PMS 2.2: two proposals never have one number",
         "tests/unit/test_membership.py::test_no_node_uses_first_ballots_after_a_change_of_members",
+    ),
+    Mistake(
+        "the members do not refresh after a removal",
+        "paxos/joining/admission.py",
+        "is_stale = context.membership.has_shrunk and",
+        "is_stale = False and",
+        _KNOWN,
+        _MEMBERS + "test_a_member_decides_on_the_next_members_only_when_it_has_refreshed",
+    ),
+    Mistake(
+        "a member decides on the next members before it has refreshed",
+        "paxos/joining/admission.py",
+        "members_number(group) > self._quorum.number",
+        "False",
+        _KNOWN,
+        _MEMBERS + "test_a_member_decides_on_the_next_members_only_when_it_has_refreshed",
+    ),
+    Mistake(
+        "a member refreshes from too few others",
+        "paxos/membership.py",
+        "self.quorum.prepare_count if self.has_shrunk else ",
+        "",
+        _KNOWN,
+        "tests/unit/test_membership.py::test_no_quorum_misses_what_was_chosen_if_members_are_also_removed",
+    ),
+    Mistake(
+        "an acceptor in memory misses what the refresh has written",
+        "actors/acceptor.py",
+        "self._log, self._decrees = self.make_role_group(LOG), ActiveGroups()",
+        "self._decrees = ActiveGroups()",
+        _KNOWN,
+        _MEMBERS + "test_an_acceptor_that_votes_acts_on_what_it_has_copied",
+    ),
+    Mistake(
+        "a refresh compares a page with a store that lacks the cycle's votes",
+        "paxos/joining/refresh.py",
+        "if isinstance(message, StatePage):",
+        "if False:",
+        "PMS 2.5: a forgotten promise breaks Paxos",
+        _MEMBERS + "test_a_copied_vote_never_replaces_a_higher_one_of_the_same_cycle",
+    ),
+    Mistake(
+        "a name that returns uses its rounds again",
+        "paxos/membership.py",
+        "if name in self.former else 0",
+        "if False else 0",
+        "PMS 2.2: two proposals never have one number",
+        _MEMBERS + "test_a_returned_name_campaigns_above_every_round_of_its_old_disk",
+    ),
+    Mistake(
+        "an old disk takes the new seat of its name",
+        "actors/membership.py",
+        "        if is_admitted:\n",
+        "        if False:\n",
+        "PMS 2.5: a forgotten promise breaks Paxos",
+        _MEMBERS + "test_a_store_that_has_voted_takes_no_later_seat_of_its_name",
+    ),
+    Mistake(
+        "a node proposes members that skip a change",
+        "paxos/joining/changes.py",
+        "if _follow(members, store_reader) != (members, number) or not",
+        "if not",
+        "design.md#members: the memberships form one chain",
+        _CHANGES + "test_a_node_proposes_only_the_members_that_come_next",
+    ),
+    Mistake(
+        "first members are corrected after an admission",
+        "actors/membership.py",
+        " or was_admitted(each) for",
+        " for",
+        "design.md#lost-disks: an emptied disk is never admitted",
+        _MEMBERS + "test_first_members_are_corrected_again_and_again_until_the_node_is_admitted",
     ),
 )

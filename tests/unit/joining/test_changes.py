@@ -1,0 +1,64 @@
+"""Changes of the members: a node proposes only the next one, and follows those that it has learned."""
+
+from redpaxos.paxos.assembly import assemble_proposer
+from redpaxos.paxos.groups import members_group, members_number
+from redpaxos.paxos.joining.changes import learned_members, objection
+from redpaxos.paxos.membership import encode_members, first_members
+from redpaxos.paxos.messages.local import MembersDecided
+from redpaxos.paxos.messages.wire import Decided, OutcomeKind, Submit
+from redpaxos.paxos.storage.records import Learned
+from redpaxos.paxos.values import Command
+from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store
+
+FOUNDERS = first_members(MEMBERS)
+TWO = FOUNDERS.without("a3", 1)
+
+
+def command(members):
+    return Command("members", encode_members(members))
+
+
+def store_with(*decided):
+    store = empty_store()
+    store.write([Learned(members_group(number), 0, FIRST, batch(one), 1, 1, ()) for number, one in enumerate(decided, 1)], sync=True)
+    return store
+
+
+def objection_to(wanted, *decided, counted=FOUNDERS, release=3):
+    node = context("a1", membership=counted)
+    node.releases.cluster = release
+    return objection(members_group(wanted.number), command(wanted), node, store_with(*decided))
+
+
+def test_a_node_proposes_only_the_members_that_come_next():
+    """A client of release 2 takes a removal for a number that was used up, and builds on the members before it."""
+    skipping = FOUNDERS.joined("a4", "store", 2)
+    assert objection_to(TWO) == objection_to(skipping, BLUE) == objection_to(TWO.joined("a4", "store", 2), counted=TWO) == ""
+    for refused in (objection_to(skipping), objection_to(skipping, command(TWO)), objection_to(skipping, counted=TWO)):
+        assert "do not follow those that a1 counts" in refused
+
+
+def test_a_proposal_for_a_number_that_is_decided_only_finds_the_decision():
+    assert objection_to(FOUNDERS.joined("a4", "store", 1), counted=TWO) == ""
+
+
+def test_what_older_nodes_could_not_follow_waits_for_the_turn():
+    assert objection_to(TWO, release=2) == "this change needs release 3, and a1 runs as release 2"
+    assert objection_to(FOUNDERS.joined("a4", "store", 1, lost="a3"), release=1) == ""
+
+
+def test_a_refused_change_is_not_done_and_a_learned_one_is_reported():
+    roles = assemble_proposer(context("a1"), members_group(1), empty_store())
+    (answer,) = roles.handle("client-1", Submit((command(TWO),), 1, 1)).send
+    assert answer.message.kind is OutcomeKind.NOT_DONE
+    assert MembersDecided() in roles.handle("p1", Decided(FIRST, 0, batch(command(TWO)))).send_local
+
+
+def test_a_node_follows_the_decrees_that_it_has_learned_unless_they_take_its_seat():
+    returned = TWO.joined("a2", "store", 3, lost="a2")
+    store = store_with(command(TWO), BLUE, command(returned))
+    assert [learned_members(node, FOUNDERS, store) for node in ("a1", "a2", "a3", "learner")] == [returned, FOUNDERS, FOUNDERS, returned]
+
+
+def test_only_a_group_of_the_members_has_their_number():
+    assert [*map(members_number, (members_group(12), "members:x", "12", "log"))] == [12, 0, 0, 0]
