@@ -8,8 +8,21 @@ from tests.spec.tlc import SPEC, check, needs_java
 
 pytestmark = [needs_java, pytest.mark.prove, pytest.mark.timeout(600)]
 
-_MODULES = {"Decree": "RedPaxos", "FirstBallots": "RedPaxos", "Log": "RedPaxos", "FreshReads": "FreshReads", "Members": "Members"}
-_DISTINCT_COUNTS = {"Decree": 43_750, "FirstBallots": 47_102, "Log": 35_912, "FreshReads": 9_624, "Members": 56_197}
+_MODULES = {
+    "Decree": "RedPaxos",
+    "FirstBallots": "RedPaxos",
+    "Log": "RedPaxos",
+    "FreshReads": "FreshReads",
+} | dict.fromkeys(("Members", "SameName", "Removals"), "Members")
+_DISTINCT_COUNTS = {
+    "Decree": 43_750,
+    "FirstBallots": 47_102,
+    "Log": 35_912,
+    "FreshReads": 9_624,
+    "Members": 56_197,
+    "SameName": 20_609,
+    "Removals": 15_616,
+}
 
 
 @pytest.mark.parametrize("name", _DISTINCT_COUNTS)
@@ -42,3 +55,19 @@ def test_tlc_finds_a_mistake_about_fresh_reads(mistake: str) -> None:
 def test_tlc_finds_a_mistake_about_members(mistake: str) -> None:
     config = (SPEC / "Members.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
     assert check("Members", config).violated == "ChosenForEver"
+
+
+@pytest.mark.parametrize(
+    ("case", "mistake", "violated"),
+    [
+        ("Removals", "MayChange <- NoRefreshAwaited", "ChosenForEver"),
+        ("Removals", "Needed <- AsFewAfterRemoval", "ChosenForEver"),
+        ("Removals", "PromiseTold <- PromisesForgotten", "ChosenForEver"),
+        ("Removals", "VoteTold <- VotesForgotten", "ChosenForEver"),
+        ("SameName", "HasSeat <- SeatByName", "ChosenForEver"),
+        ("SameName", "IsTooLow <- NoneTooLow", "OneValuePerBallot"),
+    ],
+)
+def test_tlc_finds_a_mistake_about_removals_and_names_that_return(case: str, mistake: str, violated: str) -> None:
+    config = (SPEC / f"{case}.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+    assert check("Members", config).violated == violated
