@@ -71,7 +71,7 @@ def peers(
     console.print(ratio_table(found))
     path = json_path or _RESULTS / "peers.json"
     write_json(structs.replace(run, ratios=found), path)
-    drawn = "" if only else f"; drawn in {', '.join(map(str, draw(run, path.parent)))}"
+    drawn = "" if only else f"; drawn in {draw(run, path.parent)}"
     console.print(f"\n{time.monotonic() - begin:.0f} s; round by round in {path}{drawn}", highlight=False)
 
 
