@@ -14,21 +14,23 @@ myst_heading_anchors = 3
 
 default_role = "code"  # Docstrings write `name` in single backquotes.
 autodoc_default_options = {
+    "members": True,
     "inherited-members": True,
     # These are public for other modules of redpaxos only.
-    "exclude-members": "carry_out, give_back, hand_in, is_closed, keep_alive, seconds, session, why_silent",
+    "exclude-members": "CHECK_NAME_AND_SECRET, carry_out, give_back, hand_in, is_closed, keep_alive, seconds, session, why_silent",
 }
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
-autodoc_typehints_format = "short"
 suppress_warnings = ["ref.python"]  # An annotation `Client` fits the class for threads, which is meant, and that for asyncio.
 python_use_unqualified_type_names = True
-python_maximum_signature_line_length = 100
+python_maximum_signature_line_length = 120
 
 html_theme = "furo"
 html_title = f"{project} {release}"
 html_show_copyright = False
 html_copy_source = False
+html_static_path = ["site.css"]
+html_css_files = ["site.css"]
 
 
 def add_contents(app, name, source):

@@ -11,15 +11,20 @@ class Decision(Struct, frozen=True):
     Requests with the same `id` count as one, and all get the same result. If only one of many callers is to win a decree, each has to call
     decide() without an id.
 
+    - `json` is the text that was proposed, and `value` is read from it.
+    - `ballot` is the round and the node of the ballot at which it was proposed.
+    - `revision` is its place in the log's order: 1, 2, 3 and so on.
+    - `mine` is whether this request proposed the value; always False for what was only read.
+
     >>> decision = cluster.decide("primary", {"host": "db-7"})
     >>> decision.value, decision.mine
     ({'host': 'db-7'}, True)
     """
 
-    value: Any  #: Read from `json`.
-    ballot: tuple[int, str]  #: The round and the node of the ballot at which it was proposed.
+    value: Any
+    ballot: tuple[int, str]
     slot: int
-    revision: int  #: The place in the log's order: 1, 2, 3 and so on.
+    revision: int
     id: str
-    mine: bool  #: Whether this request proposed the value; always False for what was only read.
-    json: bytes  #: The text that was proposed.
+    mine: bool
+    json: bytes
