@@ -109,7 +109,15 @@ class NodeConfig(Struct, frozen=True):
 
 
 class Node:
-    """One node. Call start() once, and then stop(), or wait() until it fails."""
+    """One node. Call start() once, and then stop(), or wait() until it fails.
+
+    This runs one inside your own process::
+
+        config = NodeConfig("n1", "demo", ("n1", "n2", "n3"))
+        node = Node(config, open_transport("redis://localhost:6379"), disk_stores(Path("data/n1"), config))
+        node.start()
+        node.wait()
+    """
 
     def __init__(
         self,

@@ -40,6 +40,11 @@ class Wish(NamedTuple):
         """Whether the node asks for a seat at once, and is never a first member."""
         return bool(self.replaces) or self.joins
 
+    @property
+    def may_wait(self) -> bool:
+        """Whether the node waits where it would otherwise be refused."""
+        return self.waits or self.rejoins
+
 
 class SeatFinder:
     """Gets one node a seat, as its options wish."""
@@ -71,14 +76,14 @@ class SeatFinder:
             raise RejectedError(f"{name} was a member on this directory: only an empty one can take a new place")
         if is_admitted or (seat is not None and not self._was_refused):
             return seat
-        if wish.asks_itself:
-            return self._join(store.store_id)
+        if wish.asks_itself and (seat := self._join(store.store_id)) is not None:
+            return seat
         with closing(self._open_transport()) as transport:
             return self._wait(store.store_id, WaitingNode(transport, store, self._config.secret))
 
     def waits_after(self, error: Exception, failed: Node | None) -> bool:
         """Return whether the node should look for a seat again after this error. `failed` is its last incarnation, if it had one."""
-        if not (self._wish.waits or self._wish.rejoins) or not isinstance(error.__cause__ or error, _REFUSALS):
+        if not self._wish.may_wait or not isinstance(error.__cause__ or error, _REFUSALS):
             return False
         if failed is not None:
             failed.release_stores()
@@ -88,11 +93,17 @@ class SeatFinder:
         with closing(self.open_store(ACCEPTOR_STORE)) as acceptor:
             return not was_admitted(acceptor)
 
-    def _join(self, store_id: str) -> Membership:
+    def _join(self, store_id: str) -> Membership | None:
+        """Ask for a seat. If that is refused, a node that may wait returns None: it may have joined before, on a disk that is lost."""
         while True:
             try:
                 with self._connect() as client:
                     return join(client, self._config.name, store_id, lost=self._wish.replaces)
+            except RejectedError as error:
+                if not self._wish.may_wait:
+                    raise
+                _log.warning("node %s waits: %s", self._config.name, error, extra={"event": "waiting"})
+                return None
             except (NotDoneError, OutcomeUnknownError) as error:
                 _log.warning("node %s is not a member yet, and asks again: %s", self._config.name, error, extra={"event": "joining"})
                 time.sleep(_PAUSE_SECONDS)

@@ -1,25 +1,29 @@
 """Let an operator's command find the nodes that wait to become members.
 
-A node that waits has no actors yet. It answers requests for a report on a channel of its own, so that no other request ever meets it.
+A node that waits has no actors yet. It hears requests on a channel of its own, and answers with its store instead of a report. So no
+client takes it for a node that runs.
 """
 
 import itertools
-import json
 import threading
+import time
 from collections.abc import Collection
 from contextlib import suppress
 
 from redpaxos.actors.channels import Channels
 from redpaxos.actors.storage.base import StoreIdentity
+from redpaxos.backup.source import connection_of
 from redpaxos.client import Client
+from redpaxos.errors import NotDoneError
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
-from redpaxos.paxos.messages.wire import AskReport, Report
+from redpaxos.paxos.messages.membership import RegisterStore
+from redpaxos.paxos.messages.wire import AskReport
 from redpaxos.transport.base import Transport, TransportError
 
-# No node can have this name.
+# The target of the requests, and the group of the answers. No node can have this name.
 _WAITING = "waiting/nodes"
 _ANSWER_SECONDS = 0.3
 
@@ -41,18 +45,23 @@ class WaitingNode:
         with suppress(MalformedError, TransportError):
             if Letter(LOG, AskReport()) in self._codec.decode(payload, channel).letters:
                 store = self._store
-                report = Letter(LOG, Report(json.dumps({"node": store.node, "waiting_store": store.store_id}).encode()))
+                answer = Letter(_WAITING, RegisterStore(store.store_id))
                 sender = store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation
                 target = self._channels.outgoing(Channels.sender(channel), store.node)
-                self._transport.publish(target, self._codec.encode(Envelope(*sender, next(self._numbers), (report,)), target))
+                self._transport.publish(target, self._codec.encode(Envelope(*sender, next(self._numbers), (answer,)), target))
                 self.is_asked.set()
 
 
 def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str, Collection[str]]:
     """Return the acceptor stores of the nodes that wait, by name. Two nodes may have been started under one name."""
     found: dict[str, set[str]] = {}
-    for report in client.reports(node=_WAITING, timeout=timeout):
-        # Late answers to other requests come here too.
-        if "waiting_store" in report:
-            found.setdefault(report["node"], set()).add(report["waiting_store"])
+    connection = connection_of(client)
+    with connection.listening((_WAITING, "")) as answers:
+        try:
+            connection.send(_WAITING, LOG, AskReport())
+        except TransportError as error:
+            raise NotDoneError(f"cannot ask the nodes: {error}") from error
+        for source, answer in answers.until(time.monotonic() + timeout):
+            if isinstance(answer, RegisterStore):
+                found.setdefault(source, set()).add(answer.store_id)
     return dict(sorted(found.items()))
