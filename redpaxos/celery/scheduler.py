@@ -33,6 +33,7 @@ from redpaxos.client import Client
 
 # Celery's handler of SIGTERM makes a scheduler if there is none yet. It may interrupt one that is about to connect. So connect() must have
 # nothing left to import, or the handler would find half-imported modules.
+import_module("redpaxos.client.environment")
 import_module("redpaxos.transport.open")
 import_module("redpaxos.transport.redis.threaded")
 
