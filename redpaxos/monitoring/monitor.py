@@ -17,7 +17,8 @@ from redpaxos.node import Node
 _log = logging.getLogger("redpaxos")
 
 _LOOK_SECONDS = 5.0
-_CLOCK_SECONDS = 30.0
+# Clocks are compared at each of so many first looks, while the other nodes may still start, and then once in so many.
+_CLOCK_LOOK_COUNT = 6
 _ANSWER_SECONDS = 3.0
 # However many browsers show the page, the cluster is asked at most this often.
 _OVERVIEW_SECONDS = 1.0
@@ -114,12 +115,12 @@ class Monitor:
         return self._client
 
     def _watch(self) -> None:
-        compared_at = -math.inf
+        look_count = 0
         while not self._stopped.wait(_LOOK_SECONDS):
+            look_count += 1
             try:
                 # If the node is busy or cut off, a later look tries again.
-                if time.monotonic() - compared_at > _CLOCK_SECONDS:
-                    compared_at = time.monotonic()
+                if look_count < _CLOCK_LOOK_COUNT or look_count % _CLOCK_LOOK_COUNT == 0:
                     with suppress(RedpaxosError):
                         self.compare_clocks()
                 with suppress(TimeoutError, RedpaxosError):

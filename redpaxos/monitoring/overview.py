@@ -26,8 +26,7 @@ class Observer:
 
     def overview(self, client: Client, timeout: float = 0.5) -> dict[str, Any]:
         """Return a verdict, warnings, figures, and tables of nodes, leaders and locks. Raises NotDoneError without Redis."""
-        # `client.status()` would not wait for nodes that are no members.
-        reports = sorted(client.reports(timeout=timeout), key=lambda report: (report["node"], report["kind"]))
+        reports = _reports(client, timeout)
         names = sorted({name for report in reports for name in (report["node"], *report["members"])})
         nodes = {name: [report for report in reports if report["node"] == name] for name in names}
         health, troubles = assess(reports), troubles_in(reports)
@@ -68,6 +67,13 @@ class Observer:
             return {}, table("Locks", f"They cannot be read: {error}", (), [])
         waiter_count = sum(len(claims) - 1 for _, claims in locks)
         return {"read_seconds": seconds, "locks": len(locks), "waiters": waiter_count}, self._locks.of(locks)
+
+
+def _reports(client: Client, timeout: float) -> list[Report]:
+    """Return the latest report of each actor. `client.status()` would not wait for nodes that are no members."""
+    # Late answers to the last look come too, also those of nodes that wait and have no actors.
+    latest = {(report["node"], report["kind"]): report for report in client.reports(timeout=timeout) if "kind" in report}
+    return [latest[key] for key in sorted(latest)]
 
 
 def _absent(nodes: dict[str, list[Report]], reports: list[Report], waiting: Collection[str], leader: str) -> Iterator[str]:

@@ -16,6 +16,10 @@ from redpaxos.monitoring.overview import Observer
 
 _PAUSE_SECONDS = 1.0
 _ROW_COUNT = 20
+# A smaller screen gets no notes, fewer columns, and only the last changes of leader.
+_LARGE_WIDTH, _LARGE_HEIGHT = 120, 40
+_WIDE_COLUMNS = ("release", "Redis")
+_SMALL_CHANGE_COUNT = 3
 
 
 def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool) -> NoReturn:
@@ -30,23 +34,31 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
             if as_json:
                 print_json(overview)
             else:
-                (console.print if screen is None else screen.update)(Group(*_drawn(overview)))
+                is_small = screen is not None and (console.width < _LARGE_WIDTH or console.height < _LARGE_HEIGHT)
+                (console.print if screen is None else screen.update)(Group(*_drawn(overview, is_small=is_small)))
             time.sleep(_PAUSE_SECONDS)
 
 
-def _drawn(overview: dict[str, Any]) -> Iterator[RenderableType]:
+def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableType]:
     yield _text(f"{overview['cluster']}: {overview['line']}", "bold green" if overview["well"] else "bold red")
     yield _text("; ".join((time.strftime("%X"), *overview["facts"])), "dim")
     yield from (_text(warning, "yellow") for warning in overview["warnings"])
     for found in overview["tables"]:
-        yield Text.assemble("\n", (found["title"], "bold"), "  ", _text(found["note"], "dim"))
+        note = "" if is_small and found["rows"] else found["note"]
+        yield Text.assemble("\n", (found["title"], "bold"), "  ", _text(note, "dim"))
         if found["rows"]:
-            table = Table(*found["columns"], box=None, pad_edge=False, header_style="dim")
-            for row in found["rows"][:_ROW_COUNT]:
-                table.add_row(*map(_text, row))
-            yield table
+            yield _table(found, is_small=is_small)
 
 
-def _text(text: str, style: str = "") -> Text:
+def _table(found: dict[str, Any], *, is_small: bool) -> Table:
+    """Draw a table. On a small screen it leaves room for the locks, which come last."""
+    places = [place for place, column in enumerate(found["columns"]) if not (is_small and column in _WIDE_COLUMNS)]
+    table = Table(*(found["columns"][place] for place in places), box=None, pad_edge=False, header_style="dim")
+    for row in found["rows"][: _SMALL_CHANGE_COUNT if is_small and "why" in found["columns"] else _ROW_COUNT]:
+        table.add_row(*(_text(row[place], no_wrap=is_small) for place in places))
+    return table
+
+
+def _text(text: str, style: str = "", *, no_wrap: bool = False) -> Text:
     """Return text that neither rich nor the terminal takes for a command."""
-    return Text(printable(text), style)
+    return Text(printable(text), style, no_wrap=no_wrap)

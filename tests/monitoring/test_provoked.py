@@ -17,7 +17,7 @@ from tests.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.strace]
 
-# A node compares clocks twice a minute, and a busy machine may spoil the first try.
+# A node looks for troubles every five seconds, and a busy machine may spoil some looks.
 DEADLINE_SECONDS = 120
 SMALL_DISK = 'mkdir "$0" && mount -t tmpfs -o size=320m disk "$0" && echo $$ >"$0.pid" && exec "$@"'
 SLOW_SYNCS = ("strace", "-D", "-f", "--seccomp-bpf", "-o", os.devnull, "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_exit=60000")

@@ -1,9 +1,11 @@
 """Real nodes with `--http` and `--log-format json`."""
 
 import json
+import os
 import re
 import subprocess
 import sys
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -98,3 +100,17 @@ def test_a_wrong_address_is_refused_before_anything_is_stored(redis_server, tmp_
         assert cluster.exit_code("n1") == 2
         assert told in cluster.log("n1").read_text()
         assert not (tmp_path / "n1").exists()
+
+
+def test_a_terminal_of_80_by_24_has_room_for_the_locks(served):
+    """Starts `status --watch` as a program, which takes its output for a terminal."""
+    cluster, client = served
+    for node in MEMBERS * 2:
+        eventually(lambda node=node: client.transfer_lead(node))
+    command = [sys.executable, "-m", "redpaxos", "status", "--watch", "--cluster", cluster.name, "--redis", cluster.url]
+    environment = os.environ | {"FORCE_COLOR": "1", "TERM": "xterm", "COLUMNS": "80", "LINES": "24"}
+    with client.lock("hangs"), subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as watch:
+        try:
+            assert any(line.startswith("hangs") for line in islice(watch.stdout, 24 * 20))
+        finally:
+            watch.kill()
