@@ -107,7 +107,8 @@ class KeyValueStore:
     """
 
     def __init__(self, session: Session, questions: QueryClient) -> None:
-        self._session = session
+        self.session = session  # The ephemeral keys end with it.
+        self.seconds = session.seconds  # Returns a call's time limit: its own `timeout`, or else the client's.
         self._query_client = questions
 
     # ---- writing -----------------------------------------------------------------------------------------------------------------
@@ -190,8 +191,8 @@ class KeyValueStore:
         One thread may have thousands of commands under way, which may be executed in any order. If too many wait, this waits for room, and
         raises NotDoneError if there is none within `timeout` seconds.
         """
-        seconds = self._session.seconds(timeout)
-        return self._session.submit(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
+        seconds = self.seconds(timeout)
+        return self.session.submit(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
 
     def hand_in(self, command: KeyValueCommand, reply: InterruptibleFuture[KeyValueResult], *, timeout: float) -> None:
         """Start a command that has no time limit, and settle `reply` with its outcome.
@@ -200,13 +201,13 @@ class KeyValueStore:
         seconds; then `reply` is never settled.
         """
         decode = self._decoder(command, timeout)
-        self._session.submit(
+        self.session.submit(
             KEY_VALUE, encode_command(command), decode, timeout=FOREVER_SECONDS, room_timeout=timeout, is_awaited=True, reply=reply
         )
 
     def give_back(self, command: CompareAndSet | Delete, *, is_awaited: bool = False) -> "Future[KeyValueResult]":
         """Start a command that removes a key of this caller. It has no time limit, and this never waits for room."""
-        return self._session.submit(
+        return self.session.submit(
             KEY_VALUE, encode_command(command), self._decoder(command, 0.0), timeout=FOREVER_SECONDS, waits=False, is_awaited=is_awaited
         )
 
@@ -216,25 +217,16 @@ class KeyValueStore:
         Once the future has a result, the ephemeral keys that this client still has last for their whole time, counted from this call. Read
         one to find out whether they had expired before. Raises NotDoneError if there is no room within `timeout` seconds.
         """
-        return self._session.submit("", b"", lambda _: None, timeout=FOREVER_SECONDS, room_timeout=timeout)
-
-    @property
-    def session(self) -> Session:
-        """Return the session with which the ephemeral keys end."""
-        return self._session
-
-    def seconds(self, timeout: float | None) -> float:
-        """Return a call's time limit: its own `timeout`, or else the client's. Raises RejectedError if it is no number of seconds."""
-        return self._session.seconds(timeout)
+        return self.session.submit("", b"", lambda _: None, timeout=FOREVER_SECONDS, room_timeout=timeout)
 
     @property
     def is_closed(self) -> bool:
         """Return whether the client is closed, which also ends its ephemeral keys."""
-        return self._session.is_closed
+        return self.session.is_closed
 
     def why_silent(self, advice: str) -> str:
         """Return why there is no answer: the error of the connection, or the advice if there is none."""
-        return self._session.why_silent(advice)
+        return self.session.why_silent(advice)
 
     # ---- reading -----------------------------------------------------------------------------------------------------------------
 
@@ -327,8 +319,8 @@ class KeyValueStore:
     # ---- sending commands and queries --------------------------------------------------------------------------------------------
 
     def _call(self, command: KeyValueCommand, timeout: float | None) -> KeyValueResult:
-        seconds = self._session.seconds(timeout)
-        return self._session.call(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
+        seconds = self.seconds(timeout)
+        return self.session.call(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
 
     def _decoder(self, command: KeyValueCommand, timeout: float) -> Callable[[bytes], KeyValueResult]:
         """Return a function that reads the result. From now on the session is kept alive for the command's ephemeral keys.
@@ -340,17 +332,17 @@ class KeyValueStore:
         for operation in commands:
             one = operation.write if type(operation) is Expiring else operation
             if one is not operation:
-                self._session.require_release(TTL_RELEASE, "a time to live", timeout)
+                self.session.require_release(TTL_RELEASE, "a time to live", timeout)
             if isinstance(one, (Put, CompareAndSet)) and one.ephemeral:
-                self._session.ephemerals.setdefault(one.key, 0)
+                self.session.ephemerals.setdefault(one.key, 0)
             appends = appends or (isinstance(one, Append) and one.ephemeral)
-        return partial(self._read_tracking_ephemerals, command) if self._session.ephemerals or appends else decode_answer
+        return partial(self._read_tracking_ephemerals, command) if self.session.ephemerals or appends else decode_answer
 
     def _read_tracking_ephemerals(self, command: KeyValueCommand, body: bytes) -> KeyValueResult:
         """Read a result, and note which ephemeral keys exist now. Results may arrive in another order than their revisions."""
         result = decode_answer(body)
         command = command.write if type(command) is Expiring else command
-        ephemerals = self._session.ephemerals
+        ephemerals = self.session.ephemerals
         # A failed comparison has only the revision that it expected.
         revision = result.revision if isinstance(result, Written | Deleted | Branch) else getattr(command, "revision", 0)
         done: Sequence[object] = (command,)
@@ -374,9 +366,9 @@ class KeyValueStore:
 
     def _forget_ephemeral(self, key: str, revision: int) -> None:
         """Note that the key was not ephemeral at this revision, unless it was written later."""
-        if self._session.ephemerals.get(key, 0) <= revision:
-            self._session.ephemerals.pop(key, None)
+        if self.session.ephemerals.get(key, 0) <= revision:
+            self.session.ephemerals.pop(key, None)
 
     def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float | None) -> KeyValueResult:
-        timeout = self._session.seconds(timeout)
+        timeout = self.seconds(timeout)
         return decode_answer(self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout))

@@ -10,14 +10,13 @@ from weakref import ref
 
 from redpaxos import locks
 from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
-from redpaxos.locks.lock import Threads
 from redpaxos.paxos.machines.kv.messages import Condition
 
 _callbacks: set["asyncio.Future[object]"] = set()
 """The callbacks that are running as tasks, to which their loops refer only weakly."""
 
 
-class _Tasks(Threads):
+class _Tasks:
     """Tell the callers of a lock apart by their tasks."""
 
     def current(self) -> Hashable:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import Self, TypedDict
+from typing import Protocol, Self, TypedDict
 from weakref import WeakSet
 
 from msgspec import UNSET, UnsetType
@@ -50,16 +50,16 @@ class LockOptions(TypedDict, total=False):
     reentrant: bool
 
 
-class Threads:
-    """Tell the callers of a lock apart by their threads."""
+class Callers(Protocol):
+    """Tells the callers of a lock apart, if they are no threads."""
 
     def current(self) -> Hashable:
         """Return the caller."""
-        return threading.current_thread()
+        ...
 
     def bind(self, on_lost: Callable[[], object]) -> Callable[[], object]:
         """Return a function by which any thread calls `on_lost` for the caller."""
-        return on_lost
+        ...
 
 
 class Lock(ClaimQueue):
@@ -74,7 +74,7 @@ class Lock(ClaimQueue):
     earlier if the cluster has not heard from the client for the lock's `ttl`; `lost` tells that in time.
     """
 
-    callers = Threads()
+    callers: Callers | None = None  # None if they are threads.
 
     def __init__(
         self,
@@ -194,7 +194,7 @@ class Lock(ClaimQueue):
         timeout, holding = self._store.seconds(timeout), self._releasable()
         if holding is None:
             raise RejectedError(f"{self.NOUN} {self.name!r} is not held{' by this caller' if self._is_reentrant else ''}")
-        if _leave_inner(holding):
+        if self._is_reentrant and _leave_inner(holding):
             return
         token = holding.token
         try:
@@ -235,7 +235,7 @@ class Lock(ClaimQueue):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
         holding = self._releasable()
-        if holding is not None and _leave_inner(holding):
+        if self._is_reentrant and holding is not None and _leave_inner(holding):
             return
         try:
             if error is None:
@@ -249,7 +249,7 @@ class Lock(ClaimQueue):
 
     def _caller(self) -> Hashable:
         """Return the caller's key in `_holdings`."""
-        caller = self.callers.current()
+        caller = threading.current_thread() if self.callers is None else self.callers.current()
         return (self._store.session.client_name, type(self).__qualname__, self._prefix, caller) if self._is_reentrant else caller
 
     def _holding(self) -> Holding:
@@ -284,7 +284,7 @@ class Lock(ClaimQueue):
 
     def _enter(self, holding: Holding) -> None:
         self._latest = holding
-        holding.callbacks.append(None if self._on_lost is None else self.callers.bind(self._on_lost))
+        holding.callbacks.append(self._on_lost if self._on_lost is None or self.callers is None else self.callers.bind(self._on_lost))
         if holding.is_wanted or self._on_lost is not None:
             holding.watch()
 

@@ -1,5 +1,6 @@
 """The replacement for the lock of redis-py. What both must do runs against the original too, on the same server."""
 
+import asyncio
 import subprocess
 import sys
 import time
@@ -225,3 +226,15 @@ assert server.lock("unlimited", lock_class=Lock).acquire()
     subprocess.run([sys.executable, "-c", program], check=True)
     assert direct.lock("unlimited").acquire(60)
     assert direct.lock("limited").locked()
+
+
+def test_a_cancelled_task_leaves_the_queue(direct, name):
+    async def main():
+        lock = redpaxos.redis.asyncio.lock.Lock(None, name, timeout=600, cluster=redpaxos.asyncio.Client(direct))
+        waiting = asyncio.create_task(lock.acquire())
+        await asyncio.to_thread(eventually, lambda: len(held.claims()) == 2)
+        waiting.cancel()
+
+    with direct.lock(name) as held:
+        asyncio.run(main())
+        eventually(lambda: len(held.claims()) == 1)

@@ -6,6 +6,7 @@ from queue import SimpleQueue
 
 import pytest
 
+import redpaxos.asyncio
 from redpaxos import RejectedError
 from redpaxos.client import Client
 from redpaxos.transport.memory import MemoryTransport
@@ -153,3 +154,17 @@ def test_observe_yields_each_leader_and_no_candidate(cluster, works):
 def test_the_client_for_threads_refuses_a_coroutine_function(hub):
     with Client(MemoryTransport(hub), "test") as client, pytest.raises(RejectedError, match=r"redpaxos\.asyncio"):
         client.lead("job", asyncio.sleep)
+
+
+def test_a_program_that_ends_without_stopping_its_leader_cancels_the_work_and_resigns(hub, caplog):
+    works = Works(loop=True)
+
+    async def main():
+        redpaxos.asyncio.Client(client).lead("left", works.until_stopped("a"))
+        assert await asyncio.to_thread(works.next) == ["a begins"]
+
+    with Client(MemoryTransport(hub), "test") as client:
+        asyncio.run(main())
+        eventually(lambda: not client.lock("left").locked())
+    assert works.terms[0].stop.is_set()
+    assert caplog.messages == []

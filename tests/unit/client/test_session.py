@@ -1,6 +1,7 @@
 """Client sessions: operations are sent together and repeated until answered. Each ends once, as done, not done or unknown."""
 
 from itertools import count
+from math import inf
 
 from redpaxos.paxos.client.operation import OperationOutcome
 from redpaxos.paxos.client.session import KEEP_ALIVE, LOCATE, PAUSE, RESEND, ClientSession
@@ -492,3 +493,20 @@ def test_after_an_interruption_operations_are_sent_again_with_their_numbers() ->
     session.handle("p1", results(ResultKind.DONE, 1, 2, 3))
     assert outcomes(session) == [(1, DONE), (2, DONE), (3, DONE)]
     assert session.is_idle
+
+
+def test_a_session_counts_as_heard_from_when_its_latest_answered_operation_was_first_sent() -> None:
+    session = opened()
+    session.now = 5.0
+    submit(session, 2)
+    session.now = 7.0
+    submit(session, 3)
+    session.now = 9.0
+    assert session.heard_at(SESSION) == -inf
+    session.handle("p1", results(ResultKind.ALIVE, 2))
+    session.handle("p1", results(ResultKind.DONE, 1))
+    session.handle("p1", results(ResultKind.REJECTED, 3))
+    assert (session.heard_at(SESSION), session.heard_at(SESSION + 1)) == (5.0, -inf)
+    submit(session, 4)
+    session.handle("p1", results(ResultKind.EXPIRED, 4))
+    assert session.heard_at(SESSION) == -inf
