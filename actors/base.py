@@ -106,7 +106,7 @@ class RoleActor(pykka.ThreadingActor):
                 self._discard_wrong_snapshot(error)
             finally:
                 self._wiring.failed(error)
-                self._wiring.ended()
+                self._end()
             raise
 
     def on_receive(self, message: Any) -> None:
@@ -120,7 +120,7 @@ class RoleActor(pykka.ThreadingActor):
             self._wiring.storage.close()
             self.keep_for_restart()
         finally:
-            self._wiring.ended()
+            self._end()
 
     def on_failure(self, exception_type: Any, exception_value: Any, traceback: Any) -> None:
         """Stop for good. After a failed write or a broken invariant, the state in memory cannot be trusted."""
@@ -131,7 +131,11 @@ class RoleActor(pykka.ThreadingActor):
             self._discard_wrong_snapshot(exception_value)
         finally:
             self._wiring.failed(exception_value)
-            self._wiring.ended()
+            self._end()
+
+    def _end(self) -> None:
+        self._inbox.detach()
+        self._wiring.ended()
 
     def _ban_store(self) -> None:
         """Exclude this store and its copy for good. Each is intact, but lacks the promises that the other has made."""

@@ -57,6 +57,10 @@ class Inbox:
             transport.wake_on(self._reading)
             self._wait = transport.poll
 
+    def detach(self) -> None:
+        """Poll the transport no more. Pykka empties the inbox after the actor has ended, when the node may have released the transport."""
+        self._wait = self._woken.wait
+
     def put(self, message: Any) -> None:
         """Add a message, and wake the actor."""
         self._messages.append(message)

@@ -16,7 +16,7 @@ from redpaxos.membership.waiting import WaitingNode
 from redpaxos.node import MakeStorage, Node, NodeConfig
 from redpaxos.paxos.errors import OldCopyError
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.membership import SEATS_RELEASE, Membership
 from redpaxos.transport.base import Transport
 
 _log = logging.getLogger("redpaxos")
@@ -127,7 +127,7 @@ class SeatFinder:
         if name in self._config.members and not self._was_refused and not _rule_out(reports, name, store_id):
             return None
         members = reported_members(reports)
-        if is_asked and members.store_of(name) != store_id:
+        if is_asked and members.store_of(name) != store_id and any(report.get("release", 1) < SEATS_RELEASE for report in reports):
             # Nodes of earlier releases count new members only when they hear from one.
             members = decided_members(client, reports, time.monotonic() + _QUERY_SECONDS)
         if members.store_of(name) == store_id:

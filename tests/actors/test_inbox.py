@@ -2,6 +2,7 @@
 
 import threading
 import time
+from types import SimpleNamespace
 
 from redpaxos.actors.incoming.inbox import Inbox
 from redpaxos.actors.timers import HeapTimers
@@ -118,3 +119,15 @@ def test_a_closed_inbox_wakes_no_thread() -> None:
     inbox.close()
     inbox.put("late")
     assert not inbox.empty()
+
+
+def test_what_is_left_after_the_actor_has_ended_is_taken_without_the_transport() -> None:
+    polled: list[float] = []
+    inbox = Inbox()
+    inbox.attach(HeapTimers(), SimpleNamespace(wake_on=lambda descriptor: None, poll=polled.append))
+    inbox.put("first")
+    inbox.put("late")
+    assert (inbox.get(), len(polled)) == ("first", 1)
+    inbox.detach()
+    inbox.close()
+    assert (inbox.get(), len(polled)) == ("late", 1)
