@@ -157,14 +157,18 @@ def test_the_client_for_threads_refuses_a_coroutine_function(hub):
 
 
 def test_a_program_that_ends_without_stopping_its_leader_cancels_the_work_and_resigns(hub, caplog):
-    works = Works(loop=True)
-
     async def main():
-        redpaxos.asyncio.Client(client).lead("left", works.until_stopped("a"))
-        assert await asyncio.to_thread(works.next) == ["a begins"]
+        terms = asyncio.Queue()
+
+        async def work(term):
+            terms.put_nowait(term)
+            await asyncio.Event().wait()
+
+        redpaxos.asyncio.Client(client).lead("left", work)
+        return await terms.get()
 
     with Client(MemoryTransport(hub), "test") as client:
-        asyncio.run(main())
+        term = asyncio.run(main())
         eventually(lambda: not client.lock("left").locked())
-    assert works.terms[0].stop.is_set()
+    assert term.stop.is_set()
     assert caplog.messages == []
