@@ -11,9 +11,6 @@ from redpaxos.rpc.futures import InterruptibleFuture, result_of
 from redpaxos.rpc.kv_messages import expect
 from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM
 
-_FIRST_PAUSE_SECONDS = 0.002
-_LAST_PAUSE_SECONDS = 1.0
-
 
 class Counter:
     """A whole number that starts at 0; `client.counter` makes one. Threads may share it.
@@ -40,17 +37,18 @@ class Counter:
         if not is_whole(amount):
             raise RejectedError(f"amount is a whole number, found {reprlib.repr(amount)}")
         seconds = self._store.seconds(timeout)
-        deadline, pause_seconds = time.monotonic() + seconds, _FIRST_PAUSE_SECONDS
+        deadline, pause_seconds = time.monotonic() + seconds, 0.0
         while True:
+            began = time.monotonic()
             before = self._store.get(self._key, timeout=seconds)
             value = _number(before) + amount
             if self._store.cas(self._key, str(value), revision=before.revision if before else 0, timeout=seconds).succeeded:
                 return value
             if time.monotonic() >= deadline:
                 raise NotDoneError(f"nothing was added to counter {self.name!r}: for {seconds} s other callers changed it first")
-            # Without a pause, each addition would make all other callers try again.
+            # Each addition makes all callers try again that have read before it. So they spread out, the more the slower the answers are.
+            pause_seconds = min(3 * max(pause_seconds, time.monotonic() - began), seconds / 2)
             _pause(min(SYSTEM_RANDOM.uniform(0.0, pause_seconds), deadline - time.monotonic()))
-            pause_seconds = min(4 * pause_seconds, _LAST_PAUSE_SECONDS)
 
 
 class Ids:

@@ -7,6 +7,7 @@ import math
 from collections import Counter, defaultdict
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import cache
 from types import SimpleNamespace
 
 from redpaxos.errors import NotDoneError, RedpaxosError
@@ -43,6 +44,7 @@ class Recipe:
         # By name: the highest token of any holder, of one that was alone, and in the store.
         self._tokens, self._lone_tokens, self._written = Counter(), Counter(), Counter()
         self._revision = 0
+        self._is_true_at = cache(self._evaluate)
         # Every run begins with these troubles of holders, and whether each listens.
         self._first_troubles = [("cut off", True), ("stopped", False), ("killed", False)]
         # A leader whose clock is far too fast ends a session before its holder can know.
@@ -57,6 +59,9 @@ class Recipe:
         return decode_result(self.store.query(encode(question))).items
 
     def is_true(self, guard):
+        return self._is_true_at(guard, self.store.revision)
+
+    def _evaluate(self, guard, revision):
         return holds(guard, next(iter(self.read(Get(guard.key))), None))
 
     def check(self):
