@@ -58,13 +58,11 @@ def test_every_name_and_method_has_a_docstring():
     assert [path for path, member in EVERYTHING.items() if not member.__doc__ and path not in overrides] == []
 
 
-@pytest.mark.xfail(strict=False)
 def test_every_docstring_can_be_rendered(trees):
     faults = {DOCSTRINGS[text]: node.astext() for text, tree in trees.items() for node in tree.findall(nodes.system_message)}
     assert faults == {}
 
 
-@pytest.mark.xfail(strict=False)
 def test_every_name_has_an_example_or_stands_in_one_of_its_module(trees):
     missing = []
     for module, members in REFERENCE.items():
@@ -74,7 +72,6 @@ def test_every_name_has_an_example_or_stands_in_one_of_its_module(trees):
     assert not missing, ", ".join(missing)
 
 
-@pytest.mark.xfail(strict=False)
 def test_every_example_that_is_not_run_is_python(trees):
     for text, tree in trees.items():
         for node in tree.findall(nodes.literal_block):

@@ -21,8 +21,6 @@ def test_every_link_leads_to_a_file_and_a_heading(page):
     for target in links(page):
         path, _, anchor = target.partition("#")
         file = (ROOT / page).parent / path if path else ROOT / page
-        if not file.exists() and file.stem in UNWRITTEN.split():
-            continue
         assert file.exists(), f"{page} links to {target}, which is not there"
         assert not anchor or anchor in anchors(file), f"{page} links to {target}, and there is no such heading"
 
@@ -42,3 +40,14 @@ def test_a_page_names_who_acts_and_keeps_no_diary(page):
 
 def test_the_readme_is_short_enough_to_be_read():
     assert len(read("README.md").splitlines()) <= 120
+
+
+def test_the_readme_lists_every_page():
+    assert set(links("README.md")) >= set(PAGES) - {"README.md"}
+
+
+def test_all_pages_together_are_a_short_manual():
+    manual = [page for page in PAGES if page.startswith("docs/")]
+    # A ladder also has its mark and two fences.
+    ladder_count = sum(block.text.count("\n") + 3 for page in manual for block in blocks(page) if block.mark == "ladder")
+    assert sum(read(page).count("\n") for page in manual) - ladder_count <= 2200

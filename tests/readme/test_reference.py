@@ -47,9 +47,11 @@ def test_every_setting_is_listed_with_its_default():
     assert listed == {name: getattr(Settings(), name) for name in Settings.__struct_fields__}
 
 
-def test_every_time_or_size_that_a_page_names_is_in_the_code():
-    named = {name for page in PAGES for name in re.findall(r"`(\w+_(?:seconds|bytes|slots|days))`", read(page))}
-    assert [name for name in sorted(named) if name not in SOURCE] == []
+def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
+    # The names of metrics look the same.
+    text = "".join(read(page) for page in PAGES if page != "docs/monitoring.md")
+    assert set(re.findall(r"`(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(Settings.__struct_fields__)
+    assert [name for name, value in re.findall(r"`(\w+_seconds)` \(([\d.]+)\)", text) if getattr(Settings(), name) != float(value)] == []
 
 
 def test_the_configuration_example_is_taken(tmp_path):
