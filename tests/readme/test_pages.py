@@ -6,17 +6,13 @@ import pytest
 
 from tests.readme.pages import PAGES, ROOT, anchors, blocks, links, prose, read
 
-UNWRITTEN = "members deployment locks jobs migration"
-OLD = "command-line monitoring operations performance recipes upgrading"
-STYLED = [pytest.param(page, marks=pytest.mark.xfail(strict=False)) if (ROOT / page).stem in OLD.split() else page for page in PAGES]
-
 _RIDDLE = re.compile(
     r"\b(?:whoever|nobody|somebody|anybody|everybody|for ever|anew|besides)\b|(?:^|[.:;] )who\b[^?|\n]*[.,]", re.IGNORECASE
 )
 _DIARY = re.compile(r"20\d\d-\d\d-\d\d|\b(?:at|since) [0-9a-f]{7}\b|(?:on|of) (?:a|another) (?:faster|slower|busy) (?:day|machine)")
 
 
-@pytest.mark.parametrize("page", [*STYLED, "CHANGELOG.md"])
+@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
 def test_every_link_leads_to_a_file_and_a_heading(page):
     for target in links(page):
         path, _, anchor = target.partition("#")
@@ -25,13 +21,13 @@ def test_every_link_leads_to_a_file_and_a_heading(page):
         assert not anchor or anchor in anchors(file), f"{page} links to {target}, and there is no such heading"
 
 
-@pytest.mark.parametrize("page", STYLED)
+@pytest.mark.parametrize("page", PAGES)
 def test_lines_of_prose_and_programs_have_at_most_120_characters(page):
     programs = "".join(block.text for block in blocks(page) if block.language == "python")
     assert [line for line in (prose(page) + programs).splitlines() if len(line) > 120 and not line.startswith("|")] == []
 
 
-@pytest.mark.parametrize("page", STYLED)
+@pytest.mark.parametrize("page", PAGES)
 def test_a_page_names_who_acts_and_keeps_no_diary(page):
     # Messages are quoted as the programs print them, and addresses as they are.
     text = re.sub(r"`[^`\n]+`|https://\S+", "", prose(page))
