@@ -52,7 +52,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Written,
     appended_key,
 )
-from redpaxos.rpc.futures import FOREVER_SECONDS, InterruptibleFuture, checked_seconds
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, InterruptibleFuture, checked_seconds
 from redpaxos.rpc.kv_messages import checked_key, checked_value, decode_answer, encode_command, encode_query, expect, with_ttl
 from redpaxos.rpc.queries import Consistency, QueryClient
 from redpaxos.rpc.session import Session
@@ -121,7 +121,7 @@ class KeyValueStore:
         previous: bool = False,
         ephemeral: bool = False,
         ttl: float | timedelta | None = None,
-        timeout: float | None = None,
+        timeout: float = CLIENT_TIMEOUT,
     ) -> Written:
         """Write a value, and return the revision of the write. With `previous`, the result also has what the key had before.
 
@@ -131,11 +131,11 @@ class KeyValueStore:
         command = Put(checked_key(key), checked_value(value), previous, ephemeral)
         return expect(self._call(command if ttl is None else with_ttl(command, ttl), timeout), Written)
 
-    def delete(self, key: str, *, previous: bool = False, timeout: float | None = None) -> Deleted:
+    def delete(self, key: str, *, previous: bool = False, timeout: float = CLIENT_TIMEOUT) -> Deleted:
         """Remove a key. `count` of the result is 0 if it did not exist. With `previous`, the result also has what the key had."""
         return expect(self._call(Delete(checked_key(key), previous=previous), timeout), Deleted)
 
-    def delete_prefix(self, prefix: str, *, timeout: float | None = None) -> Deleted:
+    def delete_prefix(self, prefix: str, *, timeout: float = CLIENT_TIMEOUT) -> Deleted:
         """Remove every key that begins with `prefix`, all at one revision. `count` of the result is their number."""
         return expect(self._call(Delete(checked_key(prefix), prefix=True), timeout), Deleted)
 
@@ -147,7 +147,7 @@ class KeyValueStore:
         revision: int,
         ephemeral: bool = False,
         ttl: float | timedelta | None = None,
-        timeout: float | None = None,
+        timeout: float = CLIENT_TIMEOUT,
     ) -> Swap:
         """Write a value if the key was last written at `revision`; 0 means that the key does not exist.
 
@@ -170,7 +170,7 @@ class KeyValueStore:
         then: Sequence[Operation],
         otherwise: Sequence[Operation] = (),
         *,
-        timeout: float | None = None,
+        timeout: float = CLIENT_TIMEOUT,
     ) -> Branch:
         """Carry out `then` if all conditions are true, and `otherwise` if not, in one step.
 
@@ -185,7 +185,7 @@ class KeyValueStore:
                 raise RejectedError(f"a key's {condition.subject.name.lower()} cannot be compared with {condition.operand!r}")
         return expect(self._call(Transaction(tuple(conditions), tuple(then), tuple(otherwise)), timeout), Branch)
 
-    def submit(self, command: KeyValueCommand, *, timeout: float | None = None) -> "Future[KeyValueResult]":
+    def submit(self, command: KeyValueCommand, *, timeout: float = CLIENT_TIMEOUT) -> "Future[KeyValueResult]":
         """Start a command, and return a future with its result (Written, Deleted, Refused, Found or Branch) or its error.
 
         One thread may have thousands of commands under way, which may be executed in any order. If too many wait, this waits for room, and
@@ -230,7 +230,7 @@ class KeyValueStore:
 
     # ---- reading -----------------------------------------------------------------------------------------------------------------
 
-    def get(self, key: str, *, consistency: Consistency = "linearizable", node: str = "", timeout: float | None = None) -> Item | None:
+    def get(self, key: str, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT) -> Item | None:
         """Return a key's value and revisions, or None if the key does not exist.
 
         By default the result reflects every write that was done before the call, whether the leader answers or `node`; see Consistency.
@@ -248,7 +248,7 @@ class KeyValueStore:
         descending: bool = False,
         consistency: Consistency = "linearizable",
         node: str = "",
-        timeout: float | None = None,
+        timeout: float = CLIENT_TIMEOUT,
     ) -> Found:
         """Return a page of the keys that begin with `prefix`, in code point order, as of one moment.
 
@@ -265,7 +265,7 @@ class KeyValueStore:
         return expect(self._ask(question, consistency, node, timeout), Found)
 
     def items(
-        self, prefix: str = "", *, consistency: Consistency = "linearizable", node: str = "", timeout: float | None = None
+        self, prefix: str = "", *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT
     ) -> Iterator[Item]:
         """Yield every key that begins with `prefix`, in code point order. They are read in pages, each as of its own moment."""
         after: str | None = None
@@ -287,7 +287,7 @@ class KeyValueStore:
         the time is over, up to three seconds later.
         """
         key = checked_key(prefix)
-        begin_seconds = None if timeout is None else max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
+        begin_seconds = CLIENT_TIMEOUT if timeout is None else max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
         revision = self.ls(key, limit=0, timeout=begin_seconds).revision + 1 if from_revision is None else from_revision
         return self._watch(key, max(1, revision), node, timeout)
 
@@ -318,7 +318,7 @@ class KeyValueStore:
 
     # ---- sending commands and queries --------------------------------------------------------------------------------------------
 
-    def _call(self, command: KeyValueCommand, timeout: float | None) -> KeyValueResult:
+    def _call(self, command: KeyValueCommand, timeout: float) -> KeyValueResult:
         seconds = self.seconds(timeout)
         return self.session.call(KEY_VALUE, encode_command(command), self._decoder(command, seconds), timeout=seconds)
 
@@ -369,6 +369,6 @@ class KeyValueStore:
         if self.session.ephemerals.get(key, 0) <= revision:
             self.session.ephemerals.pop(key, None)
 
-    def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float | None) -> KeyValueResult:
+    def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float) -> KeyValueResult:
         timeout = self.seconds(timeout)
         return decode_answer(self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout))

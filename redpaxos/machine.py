@@ -10,6 +10,7 @@ call() raises the same errors as writes to the key-value store, and ask() the sa
 import reprlib
 
 from redpaxos.errors import RejectedError
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.queries import Consistency, QueryClient
 from redpaxos.rpc.session import Session
 
@@ -27,14 +28,14 @@ class MachineClient:
         self._session = session
         self._query_client = questions
 
-    def call(self, command: bytes, *, timeout: float | None = None) -> bytes:
+    def call(self, command: bytes, *, timeout: float = CLIENT_TIMEOUT) -> bytes:
         """Have the machine execute a command once, and return its result."""
         seconds = self._session.seconds(timeout)
         # Keeps the session alive, because the machine may hold something that lasts as long as the session.
         self._session.ephemerals["machine", self._name] = 0
         return self._session.call(self._name, _bytes(command), bytes, timeout=seconds)
 
-    def ask(self, question: bytes, *, consistency: Consistency = "linearizable", node: str = "", timeout: float | None = None) -> bytes:
+    def ask(self, question: bytes, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT) -> bytes:
         """Return the machine's answer to a question. By default it reflects every call that was done before; see Consistency."""
         return self._query_client.ask(self._name, _bytes(question), consistency, node=node, timeout=self._session.seconds(timeout))
 

@@ -9,6 +9,7 @@ from redpaxos.asyncio.lock import Event, Lock
 from redpaxos.kv import Condition
 from redpaxos.locks import Claim, LockOptions
 from redpaxos.recipes import factories
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 __all__ = ["Barrier", "Counter", "Ids", "Party", "Queue", "QueueItem", "ReadWriteLock", "Semaphore", "SharedLock"]
 
@@ -25,7 +26,7 @@ class SharedLock(Lock):
 
     _wrapped: recipes.Semaphore | recipes.ReadLock | recipes.WriteLock
 
-    async def holders(self, *, timeout: float | None = None) -> list[Claim]:
+    async def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that hold it, the oldest first. claims() also has those that wait."""
         return await run_in_greenlet(partial(self._wrapped.holders, timeout=timeout))
 

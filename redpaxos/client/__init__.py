@@ -17,6 +17,7 @@ from redpaxos.paxos.json_channels import check_machine
 from redpaxos.recipes.factories import RecipeFactories
 from redpaxos.rpc.arguments import checked
 from redpaxos.rpc.arguments import to_json as to_json
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 __all__ = ["Client"]
 
@@ -53,7 +54,7 @@ class Client(LogClient, RecipeFactories):
         """
         return Lock(self._store(ttl), name, holder, **options)
 
-    def guard(self, name: str, token: int, *, timeout: float | None = None) -> Condition:
+    def guard(self, name: str, token: int, *, timeout: float = CLIENT_TIMEOUT) -> Condition:
         """Return a condition for `kv.txn()` that is true while a lock is held with this token.
 
         Use it if another process holds the lock, as `redpaxos lock run` does for its command; the holder itself has `lock.guard`. Raises
@@ -69,7 +70,7 @@ class Client(LogClient, RecipeFactories):
         """
         return Leader(self._store(ttl), name, work, holder).start()
 
-    def observe(self, name: str, *, timeout: float | None = None) -> Iterator[Claim | None]:
+    def observe(self, name: str, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
         """Yield the claim of the leader or lock holder of this name, or None if there is none: first the present one, then each change.
 
         Raises NotDoneError if the first answer takes `timeout` seconds, and when the client is closed.

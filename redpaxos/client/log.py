@@ -24,7 +24,7 @@ from redpaxos.paxos.values import Command, Entry
 from redpaxos.rpc.arguments import checked, checked_id, to_json
 from redpaxos.rpc.connection import REPORTS
 from redpaxos.rpc.forgetting import forget_decrees, list_decrees, trim_log
-from redpaxos.rpc.futures import checked_seconds
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, checked_seconds
 from redpaxos.rpc.leadership import Leadership
 from redpaxos.rpc.log_entries import LoggedSlot
 from redpaxos.rpc.outcomes import conclude, to_decision
@@ -39,7 +39,7 @@ class LogClient(BaseClient):
 
     # ---- proposing, deciding and reading the log ---------------------------------------------------------------------------------
 
-    def propose(self, value: Any, *, id: str | None = None, timeout: float | None = None) -> Decision:
+    def propose(self, value: Any, *, id: str | None = None, timeout: float = CLIENT_TIMEOUT) -> Decision:
         """Append a JSON value to the log, and return its entry. With an `id`, it is appended only once, however often it is proposed.
 
         Raises
@@ -54,7 +54,7 @@ class LogClient(BaseClient):
             raise IdUsedError(f"id {request_id!r} was used before, for another value: the log has that, and nothing was appended", decision)
         return decision
 
-    def decide(self, name: str, value: Any, *, id: str | None = None, timeout: float | None = None) -> Decision:
+    def decide(self, name: str, value: Any, *, id: str | None = None, timeout: float = CLIENT_TIMEOUT) -> Decision:
         """Propose a JSON value for a decree, and return the value that was chosen.
 
         A decree is a name that gets one value, once and for all. So every caller gets the same value, and `mine` says whether it is this
@@ -64,7 +64,7 @@ class LogClient(BaseClient):
         command = Command(request_id, to_json(value))
         return self.carry_out(checked(check_decree, name), request_id, command, timeout)
 
-    def decision(self, name: str, *, timeout: float | None = None) -> Decision:
+    def decision(self, name: str, *, timeout: float = CLIENT_TIMEOUT) -> Decision:
         """Ask a quorum for the value of a decree, and return it.
 
         Raises UndecidedError if the decree has no value yet, RejectedError if the name is invalid, and NotDoneError if there is no answer
@@ -81,7 +81,7 @@ class LogClient(BaseClient):
                 f"no answer about decree {name!r} within {timeout} s: {self._connection.why_silent('is a quorum running')}"
             ) from error
 
-    def log(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float | None = None) -> Iterator[Decision]:
+    def log(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT) -> Iterator[Decision]:
         """Yield the log from a revision on, in order, with nothing missing and nothing twice.
 
         - With `follow`, it waits for further entries, for ever.
@@ -94,12 +94,12 @@ class LogClient(BaseClient):
         for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout):
             yield to_decision(entry, mine=False)
 
-    def entries(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float | None = None) -> Iterator[Entry]:
+    def entries(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT) -> Iterator[Entry]:
         """Yield the log as log() does, but each value as the JSON text that was proposed."""
         # A generator of its own keeps a reference to the client, which would otherwise be closed during the reading.
         yield from self._log_reader.entries(from_revision, follow=follow, node=node, timeout=self._connection.seconds(timeout))
 
-    def slots(self, from_slot: int = 0, *, follow: bool = False, node: str = "", timeout: float | None = None) -> Iterator[LoggedSlot]:
+    def slots(self, from_slot: int = 0, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT) -> Iterator[LoggedSlot]:
         """Yield every slot that is still kept, from a slot on: the log, and recent operations on the key-value store and other machines.
 
         With `node` it reads from this node, otherwise from any. With `follow` it waits for further slots, for ever. Raises RejectedError if
@@ -107,7 +107,7 @@ class LogClient(BaseClient):
         """
         yield from self._log_reader.slots(from_slot, follow=follow, node=node, timeout=self._connection.seconds(timeout))
 
-    def end_slot(self, *, node: str = "", timeout: float | None = None) -> int:
+    def end_slot(self, *, node: str = "", timeout: float = CLIENT_TIMEOUT) -> int:
         """Return the first slot that `node`, or any node, has not executed yet. Raises NotDoneError as slots() does."""
         return self._log_reader.end_slot(node=node, timeout=self._connection.seconds(timeout))
 
@@ -119,11 +119,11 @@ class LogClient(BaseClient):
         entry = self._log_reader.learned(checked(check_decree, name), timeout)
         return to_decision(entry, mine=False) if entry is not None else None
 
-    def end_revision(self, *, node: str = "", timeout: float | None = None) -> int:
+    def end_revision(self, *, node: str = "", timeout: float = CLIENT_TIMEOUT) -> int:
         """Return the revision of the next entry to come, as `node`, or any node, knows it. Raises NotDoneError as log() does."""
         return self._log_reader.end_revision(node=node, timeout=self._connection.seconds(timeout))
 
-    def transfer_lead(self, node: str, *, timeout: float | None = None) -> None:
+    def transfer_lead(self, node: str, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Make a node the leader of the log, and return once it leads.
 
         Raises RejectedError if it can never lead, NotDoneError if it does not and the present leader goes on, and OutcomeUnknownError if it
@@ -161,11 +161,11 @@ class LogClient(BaseClient):
 
     # ---- letting go --------------------------------------------------------------------------------------------------------------
 
-    def first_revision(self, *, node: str = "", timeout: float | None = None) -> int:
+    def first_revision(self, *, node: str = "", timeout: float = CLIENT_TIMEOUT) -> int:
         """Return the revision at which the log begins: 1 unless it is trimmed. Raises NotDoneError as log() does."""
         return self._log_reader.first_revision(node=node, timeout=self._connection.seconds(timeout))
 
-    def trim(self, before: int, *, timeout: float | None = None) -> int:
+    def trim(self, before: int, *, timeout: float = CLIENT_TIMEOUT) -> int:
         """Forget the values of the entries below a revision, on every node and for good. Return where the log begins.
 
         Their ids stay used for as long as the setting `kept_id_days` says. Raises RejectedError if the log has not come so far.
@@ -173,11 +173,11 @@ class LogClient(BaseClient):
         first = self._log_reader.trimmed_end = trim_log(self._connection, before, self._connection.seconds(timeout))
         return first
 
-    def begin_log_at(self, revision: int, *, timeout: float | None = None) -> None:
+    def begin_log_at(self, revision: int, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Let a log that has no entry yet begin at this revision, as a restore does. Raises RejectedError if it has one."""
         self._log_reader.trimmed_end = trim_log(self._connection, revision, self._connection.seconds(timeout), is_beginning=True)
 
-    def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float | None = None) -> Iterator[str]:
+    def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float = CLIENT_TIMEOUT) -> Iterator[str]:
         """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order. A quorum answers for each page."""
         timeout = self._connection.seconds(timeout)
         if prefix != "":
@@ -185,7 +185,7 @@ class LogClient(BaseClient):
         listed = list_decrees(self._connection, prefix, partial(self.decision, timeout=timeout), timeout)
         yield from (name for name, is_forgotten in listed if is_forgotten == forgotten)
 
-    def forget(self, name: str, *, prefix: bool = False, timeout: float | None = None) -> int:
+    def forget(self, name: str, *, prefix: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
         """Forget the value of a decree for good or, with `prefix`, of all whose names begin so. Return how many still had their value.
 
         Their names are never decided again, and raise ForgottenError. This raises UndecidedError if the decree has no value, NotDoneError
@@ -205,7 +205,7 @@ class LogClient(BaseClient):
 
     # ---- requests ----------------------------------------------------------------------------------------------------------------
 
-    def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float | None) -> Decision:
+    def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
         """Have a command chosen in a group. Without a command, return what was chosen. Callers check the arguments."""
         timeout = self._connection.seconds(timeout)
         deadline = time.monotonic() + timeout

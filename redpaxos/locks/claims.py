@@ -21,7 +21,7 @@ from msgspec import Struct
 from redpaxos.errors import HistoryLostError, LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.kv import Append, Branch, Condition, Delete, Found, Item, KeyValueStore, Range, Subject, Transaction, Written, appended_key
 from redpaxos.paxos.machines.kv.messages import KeyValueResult
-from redpaxos.rpc.futures import InterruptibleFuture, result_of
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, InterruptibleFuture, result_of
 
 T = TypeVar("T")
 
@@ -64,16 +64,16 @@ class ClaimQueue:
         self._value = (holder or f"{socket.gethostname()}:{os.getpid()}").encode(errors="replace")  # Of each claim of this object.
         self._lookahead = 1  # This many of the claims ahead are read at once; the others only if the rule goes on.
 
-    def locked(self, *, timeout: float | None = None) -> bool:
+    def locked(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
         """Return whether a new caller would have to wait: for a lock, whether any caller holds it."""
         last = self._store.ls(self._prefix, limit=self._lookahead, descending=True, timeout=timeout)
         return self._obstacle(self._ahead(last, 0, timeout)) is not None
 
-    def claims(self, *, timeout: float | None = None) -> list[Claim]:
+    def claims(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims: first the holder's, then those of the callers that wait, in order."""
         return list(map(self._to_claim, self._store.items(self._prefix, timeout=timeout)))
 
-    def observe(self, *, timeout: float | None = None) -> Iterator[Claim | None]:
+    def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
         """Yield the holder's claim, or None if there is none: first the present one, and then at each change.
 
         A holder that came and went between two looks is left out. Raises NotDoneError if the first answer takes `timeout` seconds, and when
@@ -163,7 +163,7 @@ class ClaimQueue:
                     raise
         return None
 
-    def _ahead(self, page: Found, skip: int, timeout: float | None) -> Iterator[Item]:
+    def _ahead(self, page: Found, skip: int, timeout: float) -> Iterator[Item]:
         """Yield the claims of a descending page without its first `skip`, and then all claims before them."""
         yield from page.items[skip:]
         while page.more:
@@ -202,7 +202,7 @@ def remove_claim(store: KeyValueStore, key: str) -> None:
         store.give_back(Delete(key)).add_done_callback(retry)
 
 
-def locks_of(store: KeyValueStore, prefix: str = "", *, timeout: float | None = None) -> Iterator[tuple[str, list[Claim]]]:
+def locks_of(store: KeyValueStore, prefix: str = "", *, timeout: float = CLIENT_TIMEOUT) -> Iterator[tuple[str, list[Claim]]]:
     """Yield each held lock whose name begins with `prefix`, with its claims: first the holder's, then those that wait.
 
     >>> with cluster.lock("report"):
@@ -217,7 +217,7 @@ def locks_of(store: KeyValueStore, prefix: str = "", *, timeout: float | None = 
     yield from claims.items()
 
 
-def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float | None = None) -> Condition:
+def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = CLIENT_TIMEOUT) -> Condition:
     """Return a condition that is true while the lock is held with this token. Raises LockLostError if it is not.
 
     >>> with cluster.lock("report") as lock:

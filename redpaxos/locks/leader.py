@@ -20,6 +20,7 @@ from redpaxos.locks.claims import Claim, remove_claim
 from redpaxos.locks.holding import SURE_PART, Event, log, start_thread
 from redpaxos.locks.lock import Lock
 from redpaxos.paxos.machines.kv.messages import KeyValueResult
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 _PAUSE_SECONDS = 1.0
 """Between two campaigns, so that work which fails at once does not flood the log."""
@@ -99,7 +100,7 @@ class Leader:
         """Return whether the work runs in this process, and was not told to stop."""
         return (term := self._term) is not None and not term.stop.is_set()
 
-    def observe(self, *, timeout: float | None = None) -> Iterator[Claim | None]:
+    def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
         """Yield who leads, as `client.observe` does."""
         return self._candidate.observe(timeout=timeout)
 

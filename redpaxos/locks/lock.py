@@ -20,7 +20,7 @@ from redpaxos.errors import LockLostError, LockTimeoutError, NotDoneError, Outco
 from redpaxos.kv import CompareAndSet, Condition, Deleted, Item, KeyValueStore, Subject
 from redpaxos.locks.claims import ClaimQueue, remove_claim
 from redpaxos.locks.holding import Event, Holding, log
-from redpaxos.rpc.futures import FOREVER_SECONDS, checked_seconds
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_seconds
 from redpaxos.rpc.session import Session
 
 _FRESH_PART = 1 / 2
@@ -135,7 +135,7 @@ class Lock(ClaimQueue):
         *,
         blocking: bool | None = None,
         blocking_timeout: float | None = None,
-        timeout: float | None = None,
+        timeout: float = CLIENT_TIMEOUT,
     ) -> bool:
         """Acquire the lock, and return True. Returns False if other callers held it for `wait` seconds.
 
@@ -145,7 +145,7 @@ class Lock(ClaimQueue):
         seconds = _seconds_to_wait(wait, blocking_timeout, self._wait)
         if not ((self._is_blocking or wait is not UNSET) if blocking is None else blocking):
             seconds = 0.0
-        elif timeout is not None and wait is UNSET and seconds == FOREVER_SECONDS:
+        elif timeout is not CLIENT_TIMEOUT and wait is UNSET and seconds == FOREVER_SECONDS:
             self._advise(timeout)
         timeout, owner = self._store.seconds(timeout), self._caller()
         if (mine := self._holdings.get(owner)) is not None:
@@ -158,7 +158,7 @@ class Lock(ClaimQueue):
             self._drop(mine)
         return self._make_claim(seconds, timeout, partial(self._take, owner, timeout))
 
-    def holds(self, *, timeout: float | None = None) -> bool:
+    def holds(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
         """Return whether the lock is still held. If so, it stays held for its whole `ttl`, counted from the beginning of this call.
 
         Plan to finish a little earlier, because the clocks of two machines never run quite alike. Raises NotDoneError if there is no answer
@@ -181,11 +181,11 @@ class Lock(ClaimQueue):
             holding.set()
         return is_held
 
-    def owned(self, *, timeout: float | None = None) -> bool:
+    def owned(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
         """Return whether the calling thread or task has acquired the lock, and holds() it still."""
         return self._caller() in self._holdings and self.holds(timeout=timeout)
 
-    def release(self, *, timeout: float | None = None) -> None:
+    def release(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Release the lock, which is free in any case after its `ttl` at the latest.
 
         Raises LockLostError if it was not held until now, OutcomeUnknownError if this is not known within `timeout` seconds, and

@@ -7,7 +7,7 @@ from contextlib import suppress
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.kv import Found, Get, Item, KeyValueStore, Put
 from redpaxos.recipes.keys import is_whole, prefix_of
-from redpaxos.rpc.futures import InterruptibleFuture, result_of
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, InterruptibleFuture, result_of
 from redpaxos.rpc.kv_messages import expect
 from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM
 
@@ -25,11 +25,11 @@ class Counter:
         self._store = store
         self.name = name
 
-    def value(self, *, timeout: float | None = None) -> int:
+    def value(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
         """Return the sum of all additions that were done before the call."""
         return _number(self._store.get(self._key, timeout=timeout))
 
-    def add(self, amount: int = 1, *, timeout: float | None = None) -> int:
+    def add(self, amount: int = 1, *, timeout: float = CLIENT_TIMEOUT) -> int:
         """Add `amount`, which may be negative, and return the new value.
 
         Raises NotDoneError if nothing was added within `timeout` seconds, and OutcomeUnknownError if the amount may have been added.
@@ -64,7 +64,7 @@ class Ids:
         self._store = store
         self.name = name
 
-    def next(self, *, timeout: float | None = None) -> int:
+    def next(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
         """Return an id that is higher than every id given before the call. It takes one command, however many callers there are.
 
         After NotDoneError or OutcomeUnknownError call it again. The second may leave a gap.

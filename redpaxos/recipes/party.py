@@ -9,6 +9,7 @@ from redpaxos.errors import LockLostError
 from redpaxos.kv import Condition, Item, KeyValueStore
 from redpaxos.locks import Event, Lock
 from redpaxos.recipes.keys import await_change, deadline_of, prefix_of
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 
 class Place(Lock):
@@ -52,19 +53,19 @@ class Party:
         """Return a condition for `kv.txn()` that is true only while this member is here. Raises RejectedError before join()."""
         return self._place.guard
 
-    def join(self, *, timeout: float | None = None) -> None:
+    def join(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Become a member, unless this object is one. Raises NotDoneError if there is no answer within `timeout` seconds."""
         if not self._place.token or self._place.lost.is_set():
             self._place.release_nowait()
             self._place.acquire(self._store.seconds(timeout), timeout=timeout)
 
-    def leave(self, *, timeout: float | None = None) -> None:
+    def leave(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Stop being a member, if this object is one. After OutcomeUnknownError it is gone when `ttl` is over at the latest."""
         if self._place.token:
             with suppress(LockLostError):
                 self._place.release(timeout=timeout)
 
-    def members(self, *, timeout: float | None = None) -> list[str]:
+    def members(self, *, timeout: float = CLIENT_TIMEOUT) -> list[str]:
         """Return the `holder` of each member, the oldest first. The caller need not be a member."""
         return [claim.holder for claim in self._place.claims(timeout=timeout)]
 

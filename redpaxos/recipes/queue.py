@@ -16,6 +16,7 @@ from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, Re
 from redpaxos.kv import Append, Condition, Delete, Found, Get, Item, KeyValueStore, Operation, Put, Subject, appended_key
 from redpaxos.locks import Event, Lock
 from redpaxos.recipes.keys import await_change, deadline_of, is_whole, prefix_of
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.kv_messages import checked_value, expect
 
 _PAGE_COUNT = 64
@@ -64,7 +65,7 @@ class QueueItem:
         """Return an event that is set before another worker can claim the item, as `Lock.lost` is."""
         return self._lock.lost
 
-    def done(self, then: Sequence[Operation] = (), *, timeout: float | None = None) -> None:
+    def done(self, then: Sequence[Operation] = (), *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Remove the item from the queue, and carry out `then` in the same transaction. So these writes are done once for each item.
 
         Raises LockLostError if the claim has ended, and nothing was done. After NotDoneError the item is given back. After
@@ -77,7 +78,7 @@ class QueueItem:
         finally:
             self._lock.release_nowait()
 
-    def release(self, *, timeout: float | None = None) -> None:
+    def release(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Give the item back to the queue, at its former place. Raises the errors of `Lock.release`."""
         self._check_claimed()
         self._lock.release(timeout=timeout)
@@ -113,7 +114,7 @@ class Queue:
         self._store = store
         self.name = name
 
-    def put(self, value: bytes | str, *, priority: int = 100, timeout: float | None = None) -> int:
+    def put(self, value: bytes | str, *, priority: int = 100, timeout: float = CLIENT_TIMEOUT) -> int:
         """Add an item, and return its id. `priority` is from 0 to 999, and lower ones come first. Raises the errors of `kv.put`."""
         if not is_whole(priority) or not 0 <= priority <= 999:
             raise RejectedError(f"priority is a whole number from 0 to 999, found {reprlib.repr(priority)}")
@@ -136,7 +137,7 @@ class Queue:
             else:
                 raise EmptyError(f"queue {self.name!r} had no free item within {timeout} s")
 
-    def size(self, *, timeout: float | None = None) -> int:
+    def size(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
         """Return how many items are not done, the claimed ones included. This reads a key for each."""
         return sum(not self._is_claim(item) for item in self._store.items(self._order, timeout=timeout))
 

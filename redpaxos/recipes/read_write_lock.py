@@ -9,6 +9,7 @@ from typing import Unpack
 
 from redpaxos.kv import Item, KeyValueStore
 from redpaxos.locks import Claim, Lock, LockOptions
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 
 class _Side(Lock):
@@ -21,7 +22,7 @@ class _Side(Lock):
         super().__init__(store, name, holder, **options)
         self._value = self.MODE + self._value
 
-    def holders(self, *, timeout: float | None = None) -> list[Claim]:
+    def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that hold the lock: those of readers, or that of one writer. claims() also has those that wait."""
         readers: list[Claim] = []
         for item in self._store.items(self._prefix, timeout=timeout):
@@ -78,7 +79,7 @@ class ReadWriteLock:
         self.write = WriteLock(store, name, holder, **options)
         self.name = name
 
-    def holders(self, *, timeout: float | None = None) -> list[Claim]:
+    def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that hold the lock: those of readers, or that of one writer."""
         return self.read.holders(timeout=timeout)
 

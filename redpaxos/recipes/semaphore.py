@@ -11,6 +11,7 @@ from typing import Unpack
 from redpaxos.kv import Item, KeyValueStore
 from redpaxos.locks import Claim, Lock, LockOptions
 from redpaxos.recipes.keys import checked_count
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 
 class Semaphore(Lock):
@@ -32,7 +33,7 @@ class Semaphore(Lock):
         self.permits = self._lookahead = checked_count("permits", permits)
         self._value = b"%d %b" % (permits, self._value)
 
-    def holders(self, *, timeout: float | None = None) -> list[Claim]:
+    def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that have a permit, the oldest first. claims() also has those that wait."""
         holders: list[Claim] = []
         allowed: int | None = None

@@ -19,7 +19,7 @@ from redis import exceptions
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Condition, Delete, Expiring, Item, KeyValueStore, Operation, Put, Subject
 from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue, remove_claim
-from redpaxos.rpc.futures import FOREVER_SECONDS
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
 
 TTL_SECONDS = 10.0
 """A lock without a time limit, and a place in the queue, last this long after the cluster has last heard from their process."""
@@ -50,7 +50,7 @@ class TokenQueue(ClaimQueue):
     def acquire(self, wait: float, life: float | None) -> bool:
         """Wait for the lock, and hold it for `life` seconds or, without them, as long as the session lasts."""
         with _errors_of_redis():
-            return self._make_claim(wait, self._store.seconds(None), partial(self._take, life))
+            return self._make_claim(wait, self._store.seconds(CLIENT_TIMEOUT), partial(self._take, life))
 
     def is_locked(self) -> bool:
         """Return whether any token holds the lock."""

@@ -35,7 +35,7 @@ from redpaxos.paxos.messages.wire import (
     WireMessage,
 )
 from redpaxos.paxos.storage.releases import RELEASE
-from redpaxos.rpc.futures import TIMEOUT_SECONDS, YIELD_TO_LOOP, checked_seconds, result_of
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, TIMEOUT_SECONDS, YIELD_TO_LOOP, checked_seconds, result_of
 from redpaxos.transport.base import Transport, TransportClosedError, TransportDownError, TransportError
 
 Key = tuple[str, str]
@@ -155,9 +155,9 @@ class Connection:
         """Whether this process is a fork of the one that made the connection. It then has a copy, and no thread that receives answers."""
         return os.getpid() != self._process
 
-    def seconds(self, timeout: float | None) -> float:
+    def seconds(self, timeout: float) -> float:
         """Return a call's time limit: its own `timeout`, or else the client's. Raises RejectedError if it is no number of seconds."""
-        return self._timeout if timeout is None else checked_seconds("timeout", timeout)
+        return self._timeout if timeout is CLIENT_TIMEOUT else checked_seconds("timeout", timeout)
 
     def check_process(self) -> None:
         """Raise RejectedError in a fork. Nodes would take its messages for the parent's, and the parent's next ones for repetitions."""

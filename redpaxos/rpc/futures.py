@@ -22,6 +22,15 @@ FOREVER_SECONDS = 1e9
 TIMEOUT_SECONDS = 10.0
 """How long a call waits for the cluster, unless the call or its client says otherwise."""
 
+
+class _ClientTimeout(float):
+    def __repr__(self) -> str:
+        return "CLIENT_TIMEOUT"
+
+
+CLIENT_TIMEOUT: float = _ClientTimeout(TIMEOUT_SECONDS)
+"""The default of a call's `timeout`, which stands for that of its client. None would read as no limit."""
+
 YIELD_TO_LOOP: ContextVar[Callable[[Future[Any], float | None], None] | None] = ContextVar(
     "redpaxos.rpc.futures.YIELD_TO_LOOP", default=None
 )
