@@ -8,11 +8,12 @@ import queue
 import reprlib
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import chain, pairwise
 from types import TracebackType
 from typing import Self
 
-from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.kv import Append, Condition, Delete, Found, Get, Item, KeyValueStore, Operation, Put, Subject, appended_key
 from redpaxos.locks import Event, Lock
 from redpaxos.recipes.keys import await_change, deadline_of, is_whole, prefix_of
@@ -44,6 +45,8 @@ class _ItemLock(Lock):
 
 class QueueItem:
     """An item that this worker has claimed. A `with` calls done() at its end, or gives the item back after an exception.
+
+    Without one of these, the claim lasts until the client is closed, even if nothing refers to this object any more.
 
     >>> mails = cluster.queue("mails")
     >>> id = mails.put("to ann")
@@ -93,6 +96,10 @@ class QueueItem:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
         if error is None and self._lock.token:
             self.done()
+        elif isinstance(error, Exception):
+            # The worker's next get() has to find the item. Only a worker that is interrupted or cancelled does not wait.
+            with suppress(RedpaxosError):
+                self.release()
         self._lock.release_nowait()
 
 

@@ -6,6 +6,7 @@ In a round one process, the victim, holds every recipe under a name of its own. 
 trouble lasts twice the time to live, and until successors hold everything and have written. Then the victim goes on.
 """
 
+import logging
 import multiprocessing
 import os
 import signal
@@ -120,6 +121,7 @@ class _Victim:
     """Runs in a process of its own, and reports pairs of a subject and a fact."""
 
     def __init__(self, url, round_name, pipe):
+        logging.disable(logging.WARNING)
         self._round_name, self._pipe = round_name, pipe
         self._sending, self._is_late = threading.Lock(), threading.Event()
         with redpaxos.connect(url, cluster="test", timeout=_PATIENCE_SECONDS) as self._client:
@@ -295,6 +297,7 @@ def play(directory, round_count, lane_count):
 
 
 def _play_part(round_count):
+    logging.disable(logging.WARNING)
     with tempfile.TemporaryDirectory() as directory:
         try:
             return Ended(str(dict(sorted(play(Path(directory), round_count, _LANE_COUNT).items()))))

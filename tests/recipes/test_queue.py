@@ -90,8 +90,8 @@ def test_a_worker_that_lost_its_claim_writes_nothing(cluster):
 def test_many_workers_do_each_item_once(cluster, threads):
     mails = cluster.queue("q/claim/")
     ids = list(threads.map(mails.put, map(str, range(40))))
-    # More claims than fit the first page.
-    items = list(threads.map(lambda _: mails.get(), ids))
+    # In the end the items and their claims do not fit the first page.
+    items = [mails.get() for _ in range(28)] + list(threads.map(lambda _: mails.get(), ids[28:]))
     list(threads.map(lambda item: item.done([Append("sent/", item.value)]), items))
     assert sorted(int(item.value) for item in cluster.kv.ls("sent/").items) == list(range(40))
 
