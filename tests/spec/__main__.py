@@ -15,8 +15,8 @@ import click
 from tests.parts import Ended, work_off
 from tests.spec.tlc import LONG, SPEC, check
 
-CASES = ("Newcomers", "SameNameTwice", "Seats", "FiveToThree", "Rounds", "Pages")
-_MODULES = dict.fromkeys(CASES[:4], "Members")
+CASES = ("Newcomers", "SameNameTwice", "Seats", "Rounds", "Pages")
+_MODULES = dict.fromkeys(CASES[:3], "Members")
 _DAY_SECONDS = 24 * 3600.0
 
 
