@@ -128,9 +128,7 @@ def test_a_ratio_is_taken_within_each_round() -> None:
 
 
 def test_a_plot_is_an_svg_with_a_bar_for_each_figure() -> None:
-    picture = ElementTree.fromstring(
-        bars("a <title>", ["1", "10"], {"one": [3.0, 4000.0], "other": [nan, 70.0], "silent": [inf, nan]})
-    )
+    picture = ElementTree.fromstring(bars("a <title>", ["1", "10"], {"one": [3.0, 4000.0], "other": [nan, 70.0], "silent": [inf, nan]}))
 
     # Three of the rectangles belong to the legend.
     assert len(picture.findall("{http://www.w3.org/2000/svg}rect")) == 3 + 3
