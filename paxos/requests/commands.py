@@ -34,7 +34,7 @@ _REQUEST_BYTES = 256
 """The approximate size of a request without its value."""
 _ATTEMPT_BYTES = 100
 """The approximate size of each attempt after the first."""
-NO_QUORUM = "no quorum of acceptors answered; before they vote for the first time, all have to be up"
+NO_QUORUM = "no quorum of acceptors answered; redpaxos status shows which are missing, and why"
 
 
 Key = str | tuple[int]
