@@ -30,7 +30,7 @@ else
 	@$(BIN)/python -m pytest --quiet -n $(WORKERS) --dist loadfile $(COVERING:%=--ignore=%)
 endif
 
-check: lint test oldest ## Before you submit, 5 minutes: what CI runs, with the linter and the types
+check: lint test oldest site ## Before you submit, 5 minutes: what CI runs, with the linter and the types
 
 lint: $(VENV)/.ready-dev
 	@$(BIN)/ruff format --check --quiet . || { echo "Not formatted: run $(BIN)/ruff format ."; exit 1; }
