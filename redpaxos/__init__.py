@@ -15,9 +15,9 @@ For users
     machine        calls a state machine of your own
     asyncio/       the same for asyncio
     redis/         replaces the lock of redis-py
-    celery/        a scheduler for Celery's beat
-    once           runs a function once for each key
-    apscheduler    a job store that several schedulers share
+    celery/        schedulers for Celery's beat, and a task that runs once
+    once/          runs a function once for each key
+    apscheduler/   a job store that several schedulers share
     decisions      the result of a proposal
     errors         the errors, by what became of a request
     node           runs a node
@@ -27,7 +27,7 @@ For users
 Inside
     rpc/           sends a client's requests and receives the answers
     backup/        writes a backup, and restores it
-    membership     adds or replaces a member
+    membership/    adds, removes or replaces a member
     config         the configuration file
     redis_server   starts a Redis server for the demo and the tests
     monitoring/    a node's metrics, probes, page and early warnings
