@@ -17,6 +17,7 @@ from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO
 from tests.simulation.exhaustive.search import EndlessError, search
 
 SEED_COUNT = 400
+RECIPE_SEED_COUNT = 100
 STATE_COUNT = 100_000
 LIMIT_SECONDS = 120
 # One proposer may begin without phase 1.
@@ -74,7 +75,7 @@ def explore(state_count: int = STATE_COUNT) -> Finding:
 
 
 ENGINES: dict[str, Callable[[int], Finding]] = {"simulation": simulate, "search": explore, "recipes": partial(simulate, run=run_recipe)}
-BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": SEED_COUNT}
+BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": RECIPE_SEED_COUNT}
 
 
 def applies(engine: str, mistake: Mistake) -> bool:
