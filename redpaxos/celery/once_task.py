@@ -1,10 +1,11 @@
 """Carry out a Celery task once, however often the broker delivers it."""
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 from celery import Task
-from celery.exceptions import Reject
+from celery.exceptions import Reject, Retry
 from kombu.utils import json
 
 from redpaxos.errors import NotDoneError, RedpaxosError
@@ -60,13 +61,20 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         request.is_once_running = True
         job = Job(client_of(self._cluster), key, self._rules, _encode, json.loads)
         try:
-            return job.run(work)
+            return job.run(partial(_raising_retry, work))
         except RedpaxosError as error:
             # A worker that was replaced must not report a failure: the next delivery gets the result of its successor.
             comes_again = job.was_replaced or (isinstance(error, NotDoneError) and not job.has_started)
             if comes_again and is_delivered and self.acks_late and not request.is_eager:
                 raise Reject(error, requeue=True) from error
             raise
+
+
+def _raising_retry(work: Callable[[], Any]) -> Any:
+    """Run the task. One that returns `retry(throw=False)` is not done, as one that raises it."""
+    if isinstance(result := work(), Retry):
+        raise result
+    return result
 
 
 def _encode(result: Any) -> bytes:

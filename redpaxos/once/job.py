@@ -5,6 +5,7 @@
 - A cancellation, Ctrl-C and SystemExit leave the note, as a death does: they end the work at any line.
 """
 
+import inspect
 import reprlib
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -100,6 +101,9 @@ class Job:
             try:
                 with self._working():
                     result = work()
+                if inspect.iscoroutine(result):
+                    result.close()
+                    raise RejectedError(f"the function of {self._key!r} returned a coroutine: put `once` directly above the `async def`")
             except Exception:
                 self._fail()
                 raise

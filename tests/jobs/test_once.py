@@ -302,3 +302,12 @@ def test_tasks_wait_without_threads_and_a_cancelled_worker_counts_as_dead(client
     assert len(set(asyncio.run(asyncio.wait_for(main(), DEADLINE_SECONDS)))) == 1
     assert inspect.iscoroutinefunction(work)
     assert work.__doc__.startswith("Work until")
+
+
+def test_a_coroutine_that_a_plain_function_returns_is_refused_and_not_noted_as_done(client):
+    async def pay():
+        pytest.fail("it runs outside the lock")
+
+    with pytest.raises(RejectedError, match="put `once` directly above the `async def`"):
+        once(client, key="hidden")(lambda: pay())()  # noqa: PLW0108 - as a decorator would hide it.
+    assert once(client, key="hidden")(lambda: "paid")() == "paid"

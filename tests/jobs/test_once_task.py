@@ -108,3 +108,14 @@ def test_a_wrong_option_is_refused_when_the_task_is_made(task, options):
 
     with pytest.raises(RejectedError):
         task(**options)(pay)
+
+
+def test_a_task_that_returns_its_retry_is_not_done(task):
+    runs = []
+
+    @task(bind=True)
+    def pay(self):
+        runs.append(self.request.retries)
+        return self.retry(countdown=0, throw=False) if len(runs) == 1 else "paid"
+
+    assert (pay.apply().result, runs) == ("paid", [0, 1])
