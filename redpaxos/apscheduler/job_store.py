@@ -54,6 +54,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._cluster = checked_cluster(cluster)
         self._name = name
         self._looked_at = datetime.now(UTC)  # The jobs that were due until then have been offered to this scheduler.
+        self._is_away = False  # Whether the cluster did not answer then.
         self._finished: str | None = None  # The job whose last run the scheduler is starting, and which it removes next.
         self._unreadable: dict[str, int] = {}  # The jobs that were logged as unreadable: the revision that created each key.
 
@@ -68,7 +69,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
 
     def get_due_jobs(self, now: datetime) -> Iterator[Job]:
         """Claim the jobs that are due, each only when the scheduler asks for it. So a crash loses one run at most."""
-        self._looked_at = now
+        self._looked_at, self._is_away = now, False
         try:
             for job_id in self._timetable.due_ids(now):
                 if (job := self._claim(job_id, now)) is not None:
@@ -77,10 +78,13 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         except RedpaxosError as error:
             # An exception from here would end the scheduler's thread.
             _log.error("no job is started until the cluster answers: %s", error)
+            self._is_away = True
 
     def get_next_run_time(self) -> datetime:
         """Return when the scheduler should look again: at the next run, or soon, since other schedulers may add jobs."""
         soon = datetime.now(UTC) + _POLL
+        if self._is_away:
+            return soon
         try:
             return min(self._timetable.next_run(self._looked_at) or soon, soon)
         except RedpaxosError:

@@ -4,7 +4,7 @@ import reprlib
 import time
 from contextlib import suppress
 
-from redpaxos.errors import HistoryLostError, RejectedError
+from redpaxos.errors import HistoryLostError, NotDoneError, RejectedError
 from redpaxos.kv import KeyValueStore
 from redpaxos.rpc.futures import FOREVER_SECONDS, checked_seconds
 from redpaxos.rpc.kv_messages import checked_key
@@ -42,5 +42,6 @@ def deadline_of(timeout: float | None) -> float:
 
 def await_change(store: KeyValueStore, prefix: str, revision: int, deadline: float) -> None:
     """Wait until a key with this prefix has changed after `revision`, but not beyond the deadline. May return earlier."""
-    with suppress(HistoryLostError):
+    # If the cluster is away, the caller's next read says so, after the client's timeout.
+    with suppress(HistoryLostError, NotDoneError):
         next(store.watch(prefix, revision + 1, timeout=min(max(0.0, deadline - time.monotonic()), _CHECK_SECONDS)), None)
