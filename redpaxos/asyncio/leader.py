@@ -97,3 +97,5 @@ class Leader(AsyncWrapper[locks.Leader]):
             raise
         if not task.cancelled():
             task.result()
+        elif not term.stop.is_set():
+            raise RuntimeError("the work was cancelled, though it still led: it may have awaited a task that was cancelled")

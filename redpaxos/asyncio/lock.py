@@ -2,30 +2,67 @@
 
 import asyncio
 import inspect
-from collections.abc import Callable, Hashable
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextlib import suppress
-from functools import partial
-from typing import Any, Self
+from contextvars import ContextVar
+from functools import partial, update_wrapper
+from typing import Any, ParamSpec, Self, TypeVar
 from weakref import ref
 
 from redpaxos import locks
 from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
 from redpaxos.paxos.machines.kv.messages import Condition
 
+P = ParamSpec("P")
+T = TypeVar("T")
+
 _callbacks: set["asyncio.Future[object]"] = set()
 """The callbacks that are running as tasks, to which their loops refer only weakly."""
+
+
+_calling_task: ContextVar[Hashable] = ContextVar("redpaxos.asyncio.lock.calling_task", default=None)
+
+
+def _current_task() -> Hashable:
+    try:
+        task = asyncio.current_task()
+    except RuntimeError:  # This thread has no event loop.
+        return None
+    # Weakly, so that a task whose loop was closed can be collected, and then releases what it holds.
+    return None if task is None else ref(task)
+
+
+async def _act_for(method: Callable[..., Awaitable[T]], task: Hashable, /, *args: Any, **kwargs: Any) -> T:
+    former = _calling_task.set(task)
+    try:
+        return await method(*args, **kwargs)
+    finally:
+        with suppress(ValueError):  # A task that is collected ends in another context.
+            _calling_task.reset(former)
+
+
+class _NotingCaller(partial[Any]):
+    """Notes the task at the call, before the coroutine runs. As a partial, it still counts as a coroutine function."""
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        return super().__call__(_current_task(), *args, **kwargs)
+
+
+class _CallersMethod(AsyncMethod[locks.Lock, P, T]):
+    """A method that acts for the task that calls it, even if `wait_for` or `shield` runs it in another one."""
+
+    def __get__(
+        self, wrapper: AsyncWrapper[locks.Lock] | None, kind: type[AsyncWrapper[locks.Lock]]
+    ) -> Callable[P, Coroutine[Any, Any, T]]:
+        method = super().__get__(wrapper, kind)
+        return method if wrapper is None else update_wrapper(_NotingCaller(_act_for, method), method)
 
 
 class _Tasks:
     """Tell the callers of a lock apart by their tasks."""
 
     def current(self) -> Hashable:
-        try:
-            task = asyncio.current_task()
-        except RuntimeError:  # A thread without an event loop reads a property.
-            return None
-        # Weakly, so that a task whose loop was closed can be collected, and then releases what it holds.
-        return None if task is None else ref(task)
+        return _current_task() if (named := _calling_task.get()) is None else named
 
     def bind(self, on_lost: Callable[[], object]) -> Callable[[], object]:
         loop = asyncio.get_running_loop()
@@ -71,11 +108,11 @@ class Lock(AsyncWrapper[locks.Lock]):
             await cluster.kv.txn([lock.guard], [Put("invoice/7", b"paid")])
     """
 
-    acquire = AsyncMethod(locks.Lock.acquire)
-    holds = AsyncMethod(locks.Lock.holds)
-    owned = AsyncMethod(locks.Lock.owned)
+    acquire = _CallersMethod(locks.Lock.acquire)
+    holds = _CallersMethod(locks.Lock.holds)
+    owned = _CallersMethod(locks.Lock.owned)
     locked = AsyncMethod(locks.Lock.locked)
-    release = AsyncMethod(locks.Lock.release)
+    release = _CallersMethod(locks.Lock.release)
     claims = AsyncMethod(locks.Lock.claims)
     observe = AsyncIteration(locks.Lock.observe)
 
@@ -104,11 +141,12 @@ class Lock(AsyncWrapper[locks.Lock]):
         return Event(self._wrapped.lost)
 
     def release_nowait(self) -> None:
-        """Release the lock if it is held, without waiting for an answer. This does not tell whether it was lost."""
+        """Release the lock if this task has acquired it, without waiting for an answer. This does not tell whether it was lost."""
         self._wrapped.release_nowait()
 
     async def __aenter__(self) -> Self:
-        await run_in_greenlet(self._wrapped.__enter__)
+        if not await self.acquire():
+            raise self._wrapped._timeout_error()  # noqa: SLF001 - its twin.
         return self
 
     async def __aexit__(self, *error: Any) -> None:

@@ -73,7 +73,9 @@ class Holding(Event):
         self.key = ""  # Of the claim; empty until the lock is acquired.
         self.token = 0  # 0 before the lock is acquired, and after it is released.
         self.session_number = 0
-        self.owner: Hashable = None
+        self.owner: Hashable = None  # The thread or task that has acquired it.
+        self.scope: object = None  # Of the lock.
+        self._releasers: list[Hashable] = []  # The other callers that have offered to release it; the first one does.
         # For each acquire() that was not released yet, what to call at the loss. Only a reentrant lock has several.
         self.callbacks: list[Callable[[], object] | None] = []
         self.is_wanted = False  # Whether a caller has asked about the loss.
@@ -97,6 +99,11 @@ class Holding(Event):
             except RuntimeError:  # No thread can be started: the interpreter ends, or there are too many.
                 _call(callback)
         return True
+
+    def take_over(self, caller: Hashable) -> bool:
+        """Return whether this caller, which is not the owner, is the first to ask, and so may release the lock."""
+        self._releasers.append(caller)
+        return self._releasers[0] == caller
 
     def watch(self) -> None:
         """From now on, or from when the lock is acquired, set the event even if no caller looks at it."""

@@ -26,7 +26,7 @@ from redpaxos.rpc.session import Session
 _FRESH_PART = 1 / 2
 """A new holder renews its session first, if the cluster has confirmed nothing for this part of the ttl."""
 
-_reentrant_holdings: dict[Hashable, Holding] = {}
+_reentrant_holdings: dict[Holding, None] = {}
 """Those of all reentrant locks, so that a caller may enter through another object than the first time."""
 _advised: WeakSet[Session] = WeakSet()
 """The sessions for which the log has said what `timeout` means."""
@@ -74,6 +74,7 @@ class Lock(ClaimQueue):
     earlier if the cluster has not heard from the client for the lock's `ttl`; `lost` tells that in time.
     """
 
+    IS_COUNTED = False  # Whether one caller may hold it several times, each time with a claim of its own.
     callers: Callers | None = None  # None if they are threads.
 
     def __init__(
@@ -96,8 +97,10 @@ class Lock(ClaimQueue):
         self._is_blocking = blocking
         self._on_lost = on_lost
         self._is_reentrant = reentrant
-        # By their owners. A thread whose holding was lost must not get the token of the next thread that uses this object.
+        # Those that are not released, the oldest first. A thread whose holding was lost must not get the token of the next thread.
         self._holdings = _reentrant_holdings if reentrant else {}
+        # Tells the holdings of this lock from those of other reentrant locks.
+        self._scope = (store.session.client_name, type(self), self._prefix) if reentrant else None
         self._latest = Holding(store)
         # Has `_latest` until a caller acquires the lock. A list, so that only one of several threads can take it.
         self._unused = [self._latest]
@@ -147,8 +150,8 @@ class Lock(ClaimQueue):
             seconds = 0.0
         elif timeout is not CLIENT_TIMEOUT and wait is UNSET and seconds == FOREVER_SECONDS:
             self._advise(timeout)
-        timeout, owner = self._store.seconds(timeout), self._caller()
-        if (mine := self._holdings.get(owner)) is not None:
+        timeout = self._store.seconds(timeout)
+        if self._holdings and (self._is_reentrant or not self.IS_COUNTED) and (mine := self._own()) is not None:
             if self._is_reentrant:
                 return self._reenter(mine)
             if self.holds(timeout=timeout):
@@ -156,7 +159,7 @@ class Lock(ClaimQueue):
                     return False
                 raise RejectedError(f"{self.NOUN} {self.name!r} is held already by this caller: release it first, or pass reentrant=True")
             self._drop(mine)
-        return self._make_claim(seconds, timeout, partial(self._take, owner, timeout))
+        return self._make_claim(seconds, timeout, partial(self._take, self._caller(), timeout))
 
     def holds(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
         """Return whether the lock is still held. If so, it stays held for its whole `ttl`, counted from the beginning of this call.
@@ -183,13 +186,13 @@ class Lock(ClaimQueue):
 
     def owned(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
         """Return whether the calling thread or task has acquired the lock, and holds() it still."""
-        return self._caller() in self._holdings and self.holds(timeout=timeout)
+        return self._own() is not None and self.holds(timeout=timeout)
 
     def release(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Release the lock, which is free in any case after its `ttl` at the latest.
 
-        Raises LockLostError if it was not held until now, OutcomeUnknownError if this is not known within `timeout` seconds, and
-        RejectedError if it was not acquired.
+        A caller that has not acquired it releases for the oldest that has, unless the lock is reentrant. Raises LockLostError if it was not
+        held until now, OutcomeUnknownError if this is not known within `timeout` seconds, and RejectedError if it was not acquired.
         """
         timeout, holding = self._store.seconds(timeout), self._releasable()
         if holding is None:
@@ -215,19 +218,17 @@ class Lock(ClaimQueue):
             raise LockLostError(f"{self.NOUN} {self.name!r} was lost while it was needed: others may have held it since")
 
     def release_nowait(self) -> None:
-        """Release the lock if it is held, without waiting for an answer. This does not tell whether it was lost."""
-        if (holding := self._releasable()) is not None and not _leave_inner(holding):
+        """Release the lock if this caller has acquired it, without waiting for an answer. This does not tell whether it was lost."""
+        if (holding := self._own()) is not None and not _leave_inner(holding):
             self._drop(holding)
 
     def __enter__(self) -> Self:
-        owner = self._caller()
-        before = self._holdings.get(owner)
+        before = self._own() if self._holdings else None
         try:
             if not self.acquire():
-                when = f" within {self._wait:g} s" if self._is_blocking and self._wait else ""
-                raise LockTimeoutError(f"{self.NOUN} {self.name!r} was not free{when}")
+                raise self._timeout_error()
         except BaseException:
-            if (holding := self._holdings.get(owner)) is not before and holding is not None:
+            if (holding := self._own()) is not before and holding is not None:
                 # A signal handler raised just after the lock was acquired, and __exit__() will not be called.
                 self._drop(holding)
             raise
@@ -245,21 +246,47 @@ class Lock(ClaimQueue):
             if holding is not None and holding.token:
                 self._drop(holding)
 
+    def _timeout_error(self) -> LockTimeoutError:
+        when = f" within {self._wait:g} s" if self._is_blocking and self._wait else ""
+        return LockTimeoutError(f"{self.NOUN} {self.name!r} was not free{when}")
+
     # ---- holdings ----------------------------------------------------------------------------------------------------------------
 
     def _caller(self) -> Hashable:
-        """Return the caller's key in `_holdings`."""
-        caller = threading.current_thread() if self.callers is None else self.callers.current()
-        return (self._store.session.client_name, type(self).__qualname__, self._prefix, caller) if self._is_reentrant else caller
+        """Return the calling thread or task."""
+        return threading.current_thread() if self.callers is None else self.callers.current()
+
+    def _own(self) -> Holding | None:
+        """Return the caller's last holding that it has not released."""
+        caller = self._caller()
+        # A copy, because other threads acquire and release meanwhile.
+        for holding in reversed(list(self._holdings)):
+            if holding.owner == caller and holding.scope == self._scope:
+                return holding
+        return None
 
     def _holding(self) -> Holding:
-        """Return the caller's own holding or else the latest, since a holder may pass this object on to other threads."""
-        return self._holdings.get(self._caller(), self._latest)
+        """Return the caller's own holding or else the only one, since a holder may pass this object on to other threads."""
+        if (mine := self._own()) is not None:
+            return mine
+        unreleased = [holding for holding in list(self._holdings) if holding.scope == self._scope]
+        if len(unreleased) > 1:
+            # A helper of a holder that has lost the lock must not get the guard of the next one.
+            advice = "read token, guard and lost where it was acquired, and pass those on"
+            raise RejectedError(
+                f"several callers have acquired this object of {self.NOUN} {self.name!r}, and this is none of them: {advice}"
+            )
+        return unreleased[0] if unreleased else self._latest
 
     def _releasable(self) -> Holding | None:
-        """Return the holding that the caller may release."""
-        holding = self._holdings.get(self._caller(), None if self._is_reentrant else self._latest)
-        return holding if holding is not None and holding.token else None
+        """Return the caller's own holding, or else take the oldest over for it to release."""
+        if (mine := self._own()) is not None or self._is_reentrant:
+            return mine
+        for holding in list(self._holdings):
+            # Several callers may come here at once, and only one gets each.
+            if holding.take_over(self._caller()):
+                return holding
+        return None
 
     def _take(self, owner: Hashable, timeout: float, claim: Item) -> None:
         """Begin to hold the lock with this claim."""
@@ -272,11 +299,13 @@ class Lock(ClaimQueue):
             holding = self._unused.pop()
         except IndexError:
             holding = Holding(self._store)
-        holding.key, holding.session_number, holding.owner, holding.token = claim.key, claim.session, owner, claim.revision
-        self._holdings[owner] = holding
+        holding.owner, holding.scope = owner, self._scope
+        holding.key, holding.session_number, holding.token = claim.key, claim.session, claim.revision
+        self._holdings[holding] = None
         self._enter(holding)
 
     def _reenter(self, holding: Holding) -> bool:
+        self._store.session.check_process()
         if holding.is_set():
             raise LockLostError(f"{self.NOUN} {self.name!r} was lost while it was needed: release it before you acquire it again")
         self._enter(holding)
@@ -291,9 +320,8 @@ class Lock(ClaimQueue):
     def _forget(self, holding: Holding) -> None:
         """Note that the lock is not held any more."""
         holding.unwatch()
-        holding.token = 0
-        if self._holdings.get(holding.owner) is holding:
-            del self._holdings[holding.owner]
+        holding.token, holding.callbacks = 0, []
+        self._holdings.pop(holding, None)
 
     def _drop(self, holding: Holding) -> None:
         """Release the lock without waiting for an answer."""

@@ -1,6 +1,6 @@
 """Know which members of a party are alive. A member is a claim that never has to wait."""
 
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from contextlib import suppress
 from types import TracebackType
 from typing import Self
@@ -16,6 +16,7 @@ class Place(Lock):
     """A key that says that its caller is here, until the caller leaves or its session ends."""
 
     NOUN = "the place in"
+    IS_COUNTED = True
 
     def __init__(self, store: KeyValueStore, name: str, prefix: str, holder: str) -> None:
         super().__init__(store, name, holder)
@@ -26,6 +27,12 @@ class Place(Lock):
 
     def _caller(self) -> None:
         """All threads share the one place."""
+
+    def _take(self, owner: Hashable, timeout: float, claim: Item) -> None:
+        super()._take(owner, timeout, claim)
+        # Callers that came together have made a claim each.
+        for surplus in list(self._holdings)[1:]:
+            self._drop(surplus)
 
 
 class Party:

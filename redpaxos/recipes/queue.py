@@ -42,6 +42,9 @@ class _ItemLock(Lock):
         super().__init__(store, name)
         self._prefix = key + _CLAIM
 
+    def _caller(self) -> None:
+        """A worker may hand its item to any thread."""
+
 
 class QueueItem:
     """An item that this worker has claimed. A `with` calls done() at its end, or gives the item back after an exception.

@@ -21,12 +21,13 @@ class Semaphore(Lock):
     ...     [claim.holder for claim in second.holders()], second.locked()
     (['ann', 'bob'], True)
 
-    Threads may share it, and each gets one permit. A permit ends with its holder, as a lock does. If callers disagree about `permits`,
-    the smallest number among the holders and the next caller counts.
+    Threads may share it. Each acquire() takes one permit, which ends with its holder, as a lock does. If callers disagree about
+    `permits`, the smallest number among the holders and the next caller counts.
     """
 
     ROOT = "semaphore/"
     NOUN = "semaphore"
+    IS_COUNTED = True
 
     def __init__(self, store: KeyValueStore, name: str, permits: int, holder: str = "", **options: Unpack[LockOptions]) -> None:
         super().__init__(store, name, holder, **options)

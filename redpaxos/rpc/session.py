@@ -68,7 +68,7 @@ class Session:
         self._client_session = ClientSession(connection.name, numbers, settings)
         # What the cluster keeps as long as this session lasts, with its revision. While there is any, the session is kept alive.
         self.ephemerals = self._client_session.ephemerals
-        self.require_release = connection.require_release
+        self.require_release, self.check_process = connection.require_release, connection.check_process
         self.seconds = connection.seconds
         self.before_close = connection.before_close
         self.client_name = connection.name
