@@ -138,6 +138,8 @@ def _usage_line(error: click.ClickException) -> str:
     if isinstance(error, click.NoSuchOption) and error.option_name.lstrip("-.")[:1].isdigit():
         line = f"{line.rstrip('.')} (write -- before a value that begins with a dash)"
     context = getattr(error, "ctx", None)
+    if isinstance(error, click.NoSuchOption) and context is not None and isinstance(context.command, click.Group):
+        line = f"{line.rstrip('.')} (options follow the command)"
     if context is None:
         return line
     return f"{line} See {context.command_path} --help" if line.endswith("?") else f"{line.rstrip('.')}; see {context.command_path} --help"

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Unpack
 
 from redpaxos.client.log import LogClient
+from redpaxos.errors import RejectedError
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks import Claim, Leader, Lock, LockOptions, Term, guard_of
 from redpaxos.locks.claims import ClaimQueue
@@ -52,6 +53,8 @@ class Client(LogClient, RecipeFactories):
 
         Raises RejectedError if an argument is invalid.
         """
+        if "timeout" in options:
+            raise RejectedError("a lock has no timeout: write ttl= for how long it outlasts a dead holder, or wait= for how long to wait")
         return Lock(self._store(ttl), name, holder, **options)
 
     def guard(self, name: str, token: int, *, timeout: float = CLIENT_TIMEOUT) -> Condition:

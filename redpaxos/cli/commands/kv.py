@@ -185,6 +185,7 @@ def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) ->
 
 @kv.command(short_help="Print every change to keys that begin with PREFIX.")
 @click.argument("prefix", type=Text(), default="")
+@click.option("--prefix", "is_prefix", is_flag=True, expose_value=False, help="Changes nothing: a watch always takes a prefix.")
 @click.option("--from-revision", type=Revision(), metavar="REVISION", help="First revision.  [default: the next change]")
 @click.option("--node", type=Text(), default="", metavar="NAME", help="Read from this node.  [default: any node]")
 @with_cluster
