@@ -97,7 +97,8 @@ class NodeConfig(Struct, frozen=True):
         if not self.roles or set(self.roles) - set(ROLES):
             raise ConfigurationError(f"roles {','.join(self.roles) or '(none)'}: choose among {','.join(ROLES)}")
         if "acceptor" in self.roles and self.name not in self.members and not self.is_newcomer:
-            raise ConfigurationError(f"node {self.name} is not among the members {','.join(self.members)}, so it cannot be an acceptor")
+            reason = f"node {self.name} is not among the members {','.join(self.members)}, so it cannot be an acceptor"
+            raise ConfigurationError(f"{reason}: at a first start, correct its name or --members; to join a cluster, add --waits")
         if "acceptor" not in self.roles and self.is_newcomer:
             raise ConfigurationError(f"node {self.name} would be a member without an acceptor, so it could not vote")
         if self.storage not in STORAGES:

@@ -165,7 +165,7 @@ class Peers:
         is_asked = not theirs and self._other_members_count[source] % _ASK_EVERY == 1
         is_transient = self._other_members_count[source] < _ASK_EVERY
         answer = Send(source, Members(mine)) if source != self._node and (is_behind or is_asked) else None
-        reason = f"node {source} has other members than {mine.shown}: check --members, and start a new member with --joins or --replaces"
+        reason = f"node {source} has other members than {mine.shown}: check --members of both, and restart the one with a typo"
         return EnvelopeRejectedError("other members", source, reason, answer, is_transient=is_transient)
 
     def handle_mismatch(self, source: str, message: StoreMismatch) -> str:

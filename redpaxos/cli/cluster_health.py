@@ -72,6 +72,8 @@ def release_line(reports: list[Report]) -> str:
         return f"{line}, and older nodes take no part: upgrade {', '.join(old)}"
     if all(report.get("release", 1) == release for report in reports):
         return line
+    if _different_members(reports):
+        return line
     needs = {member: "is up" for report in reports for member in report["members"]}
     # The leader also knows of nodes that are no members, whose reports may have come too late.
     leaders = [report for report in reports if report.get("phase") == "leading"]

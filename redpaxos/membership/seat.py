@@ -3,7 +3,7 @@
 import logging
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from typing import NamedTuple
 
 from redpaxos.actors.incoming.peers import PeerStoreMismatchError
@@ -110,14 +110,16 @@ class SeatFinder:
 
     def _wait(self, store_id: str, waiting: WaitingNode) -> Membership | None:
         logged = ""
-        while True:
-            try:
-                with self._connect() as client:
+        with ExitStack() as stack:
+            client = None
+            while True:
+                try:
+                    client = client or stack.enter_context(self._connect())
                     return self._look(client, store_id, waiting)
-            except (NotDoneError, OutcomeUnknownError, RejectedError) as error:
-                if logged != (logged := str(error)):
-                    _log.warning("node %s waits: %s", self._config.name, error, extra={"event": "waiting"})
-                waiting.is_asked.wait(_PAUSE_SECONDS)
+                except (NotDoneError, OutcomeUnknownError, RejectedError) as error:
+                    if logged != (logged := str(error)):
+                        _log.warning("node %s waits: %s", self._config.name, error, extra={"event": "waiting"})
+                    waiting.is_asked.wait(_PAUSE_SECONDS)
 
     def _look(self, client: Client, store_id: str, waiting: WaitingNode) -> Membership | None:
         """Return what find() does, or raise an error that says what the node waits for."""

@@ -17,12 +17,15 @@ Found = TypeVar("Found")
 
 _PAUSE_SECONDS = 0.1
 _STATUS_SECONDS = 0.5
+_TELL_SECONDS = 1.0
 
 
 class MemberCommand:
     """One command of an operator. Repeating it does what is left."""
 
-    def __init__(self, client: Client, timeout: float, *, insists: bool = False) -> None:
+    def __init__(self, client: Client, timeout: float, *, insists: bool = False, tell: Callable[[str], None] = lambda reason: None) -> None:
+        """`tell` gets each reason for which the command waits for more than a moment, once."""
+        self._tell = tell
         self._client = client
         self._deadline = time.monotonic() + timeout
         self._insists = insists
@@ -70,8 +73,8 @@ class MemberCommand:
 
     def _check_count(self, members: Membership, count: int, advice: str) -> None:
         if count % 2 == 0 and count != len(members.members) and not self._insists:
-            reason = f"both go on without {count // 2 - 1} of them, and {count} have one more that can fail"
-            raise RejectedError(f"{count} members are no safer than {count - 1}: {reason}; {advice}, or insist with --force")
+            reason = f"{count} members are no safer than {count - 1}, since both survive the loss of {count // 2 - 1}"
+            raise RejectedError(f"this would leave {count} members, and {reason}: {advice}, or insist with --force")
 
     def _store_of(self, name: str) -> str:
         stores = waiting_stores(self._client).get(name, ())
@@ -85,33 +88,38 @@ class MemberCommand:
         """Have one change decided, and give the nodes time to take it in."""
         members = self._retry(lambda: change(timeout=max(_STATUS_SECONDS, self._deadline - time.monotonic())))
         self._has_begun = True
+        newcomers = {name for name, _ in members.newcomers[-1:] if not members.has_shrunk}
+        expected = (voters(self.reports) & {*members.members}) | newcomers
         with suppress(OutcomeUnknownError):
-            self._retry(partial(self._require_settled, members))
+            self._retry(partial(self._require_settled, members, expected), tells=False)
         return members
 
-    def _require_settled(self, members: Membership) -> None:
-        """Raise NotDoneError unless the nodes that answer count these members, vote and have a leader."""
+    def _require_settled(self, members: Membership, expected: set[str]) -> None:
+        """Raise NotDoneError unless the expected nodes, and all members that answer, count these members, vote and have a leader."""
         announce(self._client, members)
         # A node that waits looks for the decision when it is asked.
-        waiting = waiting_stores(self._client, _PAUSE_SECONDS)
+        waiting_stores(self._client, _PAUSE_SECONDS)
         self._members()
         present = [report for report in self.reports if report["node"] in members.members]
         is_counted = all(report["membership"]["number"] >= members.number for report in present)
         is_busy = any(report.get("refreshing") or not report.get("admitted", True) for report in present)
-        newcomers = {name for name, _ in members.newcomers[-1:] if not members.has_shrunk}
-        if not is_counted or is_busy or newcomers & {*waiting} or newcomers - voters(present):
+        if not is_counted or is_busy or expected - voters(present):
             raise NotDoneError("the nodes have not taken the change in yet")
-        if not any(report.get("phase") == "leading" for report in self.reports):
+        if not any(report.get("phase") == "leading" and report["membership"]["number"] >= members.number for report in self.reports):
             raise NotDoneError("no node leads yet")
 
-    def _retry(self, attempt: Callable[[], Found]) -> Found:
+    def _retry(self, attempt: Callable[[], Found], *, tells: bool = True) -> Found:
         """Repeat an attempt until the time is over. Nodes restart after each change, and a new one may still be starting."""
+        tell_at, told = time.monotonic() + _TELL_SECONDS, set()
         while True:
             try:
                 return attempt()
             except (NotDoneError, OutcomeUnknownError) as error:
                 self._has_begun |= isinstance(error, OutcomeUnknownError)
                 if time.monotonic() < self._deadline:
+                    if tells and time.monotonic() > tell_at and str(error) not in told:
+                        told.add(str(error))
+                        self._tell(str(error))
                     time.sleep(_PAUSE_SECONDS)
                 elif self._has_begun:
                     raise OutcomeUnknownError(f"{error}; a part may be done: see member list, and repeat the command", "") from error

@@ -20,7 +20,8 @@ FIVE = ("n1", "n2", "n3", "n4", "n5")
 
 def run(cluster, line):
     result = CliRunner().invoke(cli, [*line.split(), "--cluster", cluster.name, "--redis", cluster.url])
-    return result.exit_code, result.output.strip()
+    # A command that succeeds may say on standard error what it has waited for.
+    return result.exit_code, (result.output if result.exit_code else result.stdout).strip()
 
 
 def refusal(cluster, line):
@@ -64,6 +65,7 @@ def loaded(cluster):
         assert client.decide("colour", "red", timeout=20).value == "green"
 
 
+@pytest.mark.prove
 def test_a_leader_that_lost_its_disk_comes_back_under_its_name_twice_and_the_old_disk_is_refused(redis_server, tmp_path):
     """Seven nodes start, and the members change twice."""
     with Cluster(redis_server, tmp_path, name="again") as cluster:
@@ -163,8 +165,8 @@ def test_a_cluster_shrinks_to_one_member_and_grows_again_under_the_former_names(
             await_voters(cluster, 0)
             cluster.kill("n5")
             assert "n4 is running" in refusal(cluster, "member replace n4 n6")
-            code, output = run(cluster, "member replace n5 n6 --timeout 1")
-            assert (code, "no node n6 waits" in output) == (4, True)
+            code, output = run(cluster, "member replace n5 n6 --timeout 5")
+            assert (code, "trying for up to 5 s: no node n6 waits" in output) == (4, True)
             assert run(cluster, "member remove n1 --force") == (0, "the members are n2,n3,n4,n5; n5 does not answer")
             code, output = run(cluster, "member remove n2 n3 --force --timeout 20")
             assert (code, "without n3, 1 of the members n4,n5 would vote" in output) == (5, True)

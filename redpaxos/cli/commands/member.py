@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster, Text, output_option, timeout_option, with_cluster
 from redpaxos.cli.output import print_json, printable
 
@@ -93,7 +94,7 @@ def _carry_out(
     for name in names:
         check_name("node", name)
     with cluster.connect() as client:
-        command = MemberCommand(client, timeout, insists=insists)
+        command = MemberCommand(client, timeout, insists=insists, tell=lambda reason: say(f"trying for up to {timeout:g} s: {reason}"))
         members = change(command)
     states = {name: _state(name, members, command.reports) for name in members.members}
     if as_json:
