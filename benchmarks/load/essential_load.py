@@ -13,7 +13,7 @@ from benchmarks.load.one_by_one import decide_for
 from benchmarks.measuring import Job, Sample
 
 # By name, because it has no types, and where types are checked `paxos` is ours.
-essential: Any = import_module("redpaxos.paxos.essential")
+essential: Any = import_module("paxos.essential")
 
 VOTERS = ("a1", "a2", "a3")
 PROPOSER = "p1"
