@@ -8,13 +8,11 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
 from redpaxos.paxos.joining.changes import learned_members
 from redpaxos.paxos.membership import Membership, decode_members, encode_members, first_members
-from redpaxos.paxos.storage.records import ADMITTED, PeerStore
+from redpaxos.paxos.storage.records import ADMITTED, CORRECTED, PeerStore
 from redpaxos.paxos.storage.releases import Releases
 
-# No node has such a name, so these keep the members beside the peers' stores: the first members of a store, each correction of them, and
-# those after each change.
+# No node has such a name, so these keep the members beside the peers' stores: the first members of a store, and those after each change.
 _FIRST = "/members"
-_CORRECTED = "/members-corrected/"
 _LATER = "/members/"
 # The seat that an acceptor's store took under a former member's name, before it had voted.
 _SEAT = "/seat/"
@@ -38,14 +36,14 @@ def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[st
             if not any(map(_is_used, stores.values())):
                 advice += ", or if those were a mistake, remove this node's data directory, on which no other node relies yet"
             raise StoreMismatchError(f"the {name} store of node {node} belongs to members {expected}, expected {asked.shown}: {advice}")
-        store.write((PeerStore(f"{_CORRECTED}{len(given)}" if given else _FIRST, asked.shown),), sync=True)
+        store.write((PeerStore(f"{CORRECTED}{len(given)}" if given else _FIRST, asked.shown),), sync=True)
 
 
 def _given_members(store: Storage) -> list[str]:
     """Return the members with which the store was first used, and each correction of them."""
     known = store.peer_stores()
-    count = sum(name.startswith(_CORRECTED) for name in known)
-    return [known[_FIRST], *(known[f"{_CORRECTED}{number + 1}"] for number in range(count))] if _FIRST in known else []
+    count = sum(name.startswith(CORRECTED) for name in known)
+    return [known[_FIRST], *(known[f"{CORRECTED}{number + 1}"] for number in range(count))] if _FIRST in known else []
 
 
 def _is_used(store: Storage) -> bool:

@@ -175,6 +175,10 @@ class Node:
             for store in stores:
                 store.close()
             raise
+        if 2 * len(set(self.config.members)) < len(self._membership.members):
+            # The cluster could lose all these disks, and the nodes would take their next start for a first one.
+            advice = "node %s: its --members, on empty disks, would begin a second cluster; start every node with --members %s"
+            log.warning(advice, self.config.name, self._membership.shown, extra={"event": "outgrown_members"})
         former, self._former = self._former, None
         with self._changing_actors:
             for kind, storage in zip(kinds, stores, strict=True):

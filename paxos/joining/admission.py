@@ -23,7 +23,7 @@ from redpaxos.paxos.messages.replicas import AskSnapshot
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, Heartbeat, Prepare, Probe, Report
 from redpaxos.paxos.role_group import Role, RoleGroup
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import ABSTAINS, ADMITTED, REFRESHED, PeerStore
+from redpaxos.paxos.storage.records import ABSTAINS, ADMITTED, CORRECTED, REFRESHED, PeerStore
 
 AdmissionMessage = Begin | Expired | RegisterStore | StoreRegistered
 
@@ -67,8 +67,11 @@ class Admission:
         # Groups in which this store never promises or votes. It got votes there for two values at one ballot when it replaced a lost
         # member.
         self.abstains = _abstentions(self._known)
+        # An answer counts only among the members for which it was given. So each correction of them begins other records.
+        correction_count = sum(name.startswith(CORRECTED) for name in self._known)
+        self._registered_by = f"{_REGISTERED_BY}{correction_count}/" if correction_count else _REGISTERED_BY
         # The other members that have registered this store.
-        self.answered_by = {other for other in self._quorum.members if self._known.get(_REGISTERED_BY + other) == store_id}
+        self.answered_by = {other for other in self._quorum.members if self._known.get(self._registered_by + other) == store_id}
         self.needed_count = context.quorum.admit_count
         self._pause_seconds = context.settings.ask_seconds
         # What the store has yet to learn, after a member was removed.
@@ -133,7 +136,7 @@ class Admission:
             return NOTHING
         self.answered_by.add(source)
         # A member that has answered need not be there again if this node restarts before its admission.
-        effects = Effects(persist=(PeerStore(_REGISTERED_BY + source, self._store_id),))
+        effects = Effects(persist=(PeerStore(self._registered_by + source, self._store_id),))
         return effects + self._admit() if self._quorum.admits(self.answered_by) else effects
 
     def _admit(self) -> Effects:

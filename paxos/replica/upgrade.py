@@ -21,6 +21,8 @@ UpgradeMessage = Elected | Expired | FindLeader | Upgraded
 # The leader waits for so many heartbeats for the reports, and asks again after the second number.
 _ANSWER_HEARTBEATS = 3
 _ROUND_HEARTBEATS = 20
+# A client that wants members to leave has given up after this time.
+_LEAVING_MILLISECONDS = 5000
 
 
 class ClusterUpgrade:
@@ -35,8 +37,10 @@ class ClusterUpgrade:
         # Programs may expect their first value in slot 0. So an empty log turns only if a client waits for that.
         self._next_slot = next_slot
         self._is_awaited = False
-        # Members that need not answer, until the end of the next round of questions.
+        # Members that need not answer, until the end of the next round of questions, or until that time.
         self._leaving: frozenset[str] = frozenset()
+        self._leaving_until = 0
+        self._time = context.time
         # Heartbeats since the leader asked for reports; 0 if it has not.
         self._heartbeat_count = 0
 
@@ -47,7 +51,9 @@ class ClusterUpgrade:
                 return self._heartbeat() if message.timer == HEARTBEAT and self._releases.cluster < self._own_offer else NOTHING
             case FindLeader():
                 self._is_awaited |= message.needed_release > self._releases.cluster
-                self._leaving |= self._members.intersection(message.leaving)
+                if message.leaving:
+                    self._leaving = self._members.intersection(message.leaving)
+                    self._leaving_until = self._time.milliseconds + _LEAVING_MILLISECONDS
                 return NOTHING
             case Elected():
                 self._heartbeat_count = 0
@@ -59,6 +65,8 @@ class ClusterUpgrade:
                 assert_never(message)
 
     def _heartbeat(self) -> Effects:
+        if self._time.milliseconds > self._leaving_until:
+            self._leaving = frozenset()
         offered, present = self._releases.offered, self._releases.cluster
         members_offer = all(offered.get(member, 0) > present for member in self._members - self._leaving)
         if not (members_offer or self._heartbeat_count) or not (self._is_awaited or self._next_slot()):

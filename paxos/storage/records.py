@@ -132,6 +132,9 @@ ADMITTED = "/admitted"
 REFRESHED = "/refreshed/"
 """Prefix of a PeerStore's name, followed by the number of a membership in which this acceptor has refreshed its votes."""
 
+CORRECTED = "/members-corrected/"
+"""Prefix of a PeerStore's name, followed by 1, 2, 3 …: the first members, as they were corrected before the store took part."""
+
 COPIED = "/copied"
 """Name of the PeerStore that says that a copy of the own store has taken part, so neither may take part again."""
 

@@ -1,7 +1,7 @@
 """Have the members decide one change: a node joins, replaces a member, or is removed.
 
-Each change is a decree of its own (paxos/membership.py). The checks here only keep the cluster able to go on. Safety does not depend on
-them: it is made by the nodes (paxos/joining/).
+Each change is a decree of its own (paxos/membership.py). The checks here keep the cluster able to go on, also after the loss of a disk.
+That no two values are chosen does not depend on them (paxos/joining/).
 """
 
 import secrets
@@ -62,10 +62,25 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
             raise NotDoneError(f"without {name}, {count}: start {', '.join(sorted({*wanted.members} - voting))} first")
         if not any(report["kind"] == "proposer" and report["has_state"] and report["node"] != name for report in reports):
             raise NotDoneError(f"without {name}, no node could lead: start another one with the role proposer first")
+        require_replicas(members, {name, *then}, reports)
         _require_release(client, wanted, "removing a member", {name, *then}, timeout)
         return wanted
 
     return _change(client, lambda members: name in members.former and name not in members.members, propose, timeout)
+
+
+def require_replicas(members: Membership, leaving: set[str], reports: Reports) -> None:
+    """Raise RejectedError if too few of the members that stay could keep the truncated part of the log.
+
+    After a removal each acceptor drops the votes that another one has dropped. So only the replicas' snapshots have these slots.
+    """
+    replicas = {report["node"] for report in reports if report.get("has_state")} & {*members.members}
+    staying = {*members.members} - leaving
+    alone = {report["node"] for report in reports if tuple(report["actors"]) == ("acceptor",)} & staying
+    needed_count = (len(staying) + 1) // 2
+    if alone and replicas and len(replicas & staying) < needed_count:
+        reason = f"{needed_count} of the members that stay must run with all roles, since no snapshots are on {', '.join(sorted(alone))}"
+        raise RejectedError(f"{reason}: remove or replace the members that are only acceptors first")
 
 
 def reported_members(reports: Reports) -> Membership:

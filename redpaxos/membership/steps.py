@@ -51,6 +51,9 @@ class MemberCommand:
         members = self._members()
         if lost in members.former and lost not in members.members and name in members.members:
             return members
+        is_running = any(report["node"] == name for report in self.reports)
+        if name == lost and name in members.returned and is_running and name not in waiting_stores(self._client):
+            return members
         _refuse_impossible(partial(members.joined, name, "", 0, lost=lost))
         if lost in voters(self.reports):
             raise RejectedError(f"{lost} is running: only a node that is gone for good can be replaced")
@@ -114,6 +117,10 @@ class MemberCommand:
         while True:
             try:
                 return attempt()
+            except RejectedError as error:
+                if self._has_begun:
+                    raise OutcomeUnknownError(f"{error}; a part may be done: see member list", "") from error
+                raise
             except (NotDoneError, OutcomeUnknownError) as error:
                 self._has_begun |= isinstance(error, OutcomeUnknownError)
                 if time.monotonic() < self._deadline:

@@ -17,8 +17,10 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.wiring import Wiring
 from redpaxos.errors import NodeFailedError
 from redpaxos.node import MakeStorage, Node, NodeConfig
+from redpaxos.paxos.membership import first_members
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import ADMITTED, PeerStore, Record, RoundUsed
+from redpaxos.textbook import memory_network
 from redpaxos.transport.base import Deliver, Transport, TransportError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
@@ -99,15 +101,26 @@ def open_threads() -> set[str]:
     return {thread.name for thread in threading.enumerate() if "redpaxos" in thread.name or "Actor" in thread.name}
 
 
-def test_a_store_is_refused_with_other_members_than_it_was_made_for(cluster: Cluster) -> None:
+def test_a_store_is_refused_with_other_members_than_it_was_admitted_among(cluster: Cluster) -> None:
     store = MemoryStorage("demo", "n1", "acceptor-of-n1")
     closed: list[str] = []
     store.close = lambda: closed.append("acceptor")  # type: ignore[method-assign]
     cluster.start("n1", make_storage=lambda _: store, roles=("acceptor",)).stop()
+    store.write([PeerStore(ADMITTED, "acceptor-of-n1")], sync=True)
     with pytest.raises(StoreMismatchError, match="belongs to members n1,n2,n3, expected n1: "):
         cluster.start("n1", ("n1",), make_storage=lambda _: store, roles=("acceptor",))
     assert closed == ["acceptor", "acceptor"]
     cluster.start("n1", ("n3", "n2", "n1"), make_storage=lambda _: store, roles=("acceptor",))
+
+
+def test_a_node_warns_while_its_members_alone_could_begin_another_cluster(caplog: pytest.LogCaptureFixture) -> None:
+    grown = first_members(("n1",)).joined("n2", "store-2", 1).joined("n3", "store-3", 2)
+    for members, count in ((("n1", "n2", "n3"), 0), (("n1",), 1)):
+        config = NodeConfig("n1", "grown", members, roles=("learner",))
+        node = Node(config, memory_network()(), lambda _: MemoryStorage("grown", "n1"), membership=grown)
+        node.start()
+        node.stop()
+        assert caplog.text.count("--members n1,n2,n3") == count
 
 
 def test_a_single_member_that_lost_one_of_its_stores_does_not_start(cluster: Cluster) -> None:

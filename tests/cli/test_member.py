@@ -2,12 +2,15 @@
 
 import json
 import shutil
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 import pytest
 from click.testing import CliRunner
 
 from redpaxos.cli import cli
+from redpaxos.errors import RejectedError
+from redpaxos.membership.changes import require_replicas
+from redpaxos.paxos.membership import first_members
 from tests.integration.cluster import Cluster, eventually
 from tests.integration.load import Load, working
 from tests.readme.pages import blocks
@@ -77,7 +80,8 @@ def test_a_leader_that_lost_its_disk_comes_back_under_its_name_twice_and_the_old
             cluster.start("n3", options=WAITS)
             eventually(lambda: "n3 is missing: it waits on a new disk" in run(cluster, "status --timeout 0.3")[1])
             assert "use member replace n3" in refusal(cluster, "member add n3")
-            assert run(cluster, "member replace n3") == (0, "the members are n1,n2,n3")
+            for _ in range(2):
+                assert run(cluster, "member replace n3") == (0, "the members are n1,n2,n3")
             eventually(lambda: client.transfer_lead("n3"))
             await_more(3)
 
@@ -113,6 +117,14 @@ def test_members_are_added_and_removed_two_at_a_time_and_a_removed_one_stays_out
             cluster.start("n2", options=REJOINS)
             assert "n2 is not a member any more" in last_line(cluster, "n2")
             cluster.kill("n3")
+
+
+@pytest.mark.parametrize(("leaving", "is_allowed"), [({"n1", "n2"}, False), ({"n1", "a4"}, True), ({"a4", "a5"}, True)])
+def test_a_removal_leaves_enough_members_that_keep_snapshots(leaving, is_allowed):
+    reports = [{"node": name, "actors": ["acceptor", "proposer"], "has_state": True} for name in ("n1", "n2", "n3", "no member")]
+    reports += [{"node": name, "actors": ["acceptor"]} for name in ("a4", "a5")]
+    with nullcontext() if is_allowed else pytest.raises(RejectedError, match="2 of the members that stay must run with all roles"):
+        require_replicas(first_members(("n1", "n2", "n3", "a4", "a5")), leaving, reports)
 
 
 def test_a_first_start_survives_a_typo_and_a_crash_and_status_says_who_is_missing(redis_server, tmp_path):

@@ -27,7 +27,7 @@ from redpaxos.paxos.messages.wire import (
     WireMessage,
 )
 from redpaxos.paxos.quorum import Quorum, flexible, majority
-from redpaxos.paxos.storage.records import ADMITTED, PeerStore, Promised
+from redpaxos.paxos.storage.records import ADMITTED, CORRECTED, PeerStore, Promised
 from tests.unit.node_context import FIRST, context, keep, started
 
 STORE = "store-1"
@@ -117,6 +117,15 @@ def test_a_restart_between_the_last_answer_and_the_admission_is_admitted_at_once
     store_reader = MemoryStorage("demo", "a1", STORE)
     store_reader.write([PeerStore(f"/acquainted/{other}", STORE) for other in ("a2", "a3")], sync=True)
     assert Admission(context("a1"), store_reader, STORE).handle("a1", Begin()).persist == (PeerStore(ADMITTED, STORE),)
+
+
+def test_answers_from_before_the_members_were_corrected_do_not_count() -> None:
+    store_reader = MemoryStorage("demo", "a1", STORE)
+    store_reader.write([PeerStore("/acquainted/a2", STORE), PeerStore(f"{CORRECTED}1", "a1,a2,a3")], sync=True)
+    admission = Admission(context("a1"), store_reader, STORE)
+    store_reader.write(admission.handle("a3", StoreRegistered(STORE)).persist, sync=True)
+    assert not admission.is_admitted
+    assert Admission(context("a1"), store_reader, STORE).answered_by == {"a3"}
 
 
 def test_registrations_of_a_lost_store_do_not_admit_another() -> None:

@@ -86,6 +86,13 @@ def test_a_member_that_is_about_to_leave_keeps_the_cluster_back_only_if_it_answe
     assert old.beats(50, {"a1": 2, "a2": 2}) == NOTHING, "the client has stopped asking"
 
 
+def test_a_member_that_should_have_left_long_ago_keeps_the_cluster_back():
+    leader = Leader()
+    leader.role.handle("client-1", FindLeader(2, ("a3",)))
+    leader.context.time.milliseconds += 60_000
+    assert leader.beats(50, {"a1": 2, "a2": 2}) == NOTHING
+
+
 def test_a_setting_keeps_the_cluster_back():
     assert Leader(highest_release=1).beats(50, ALL_NEW) == NOTHING
     with pytest.raises(ConfigurationError, match="at most 3"):
