@@ -6,8 +6,6 @@ import pytest
 
 from tests.readme.pages import PAGES, ROOT, anchors, blocks, links, prose, read
 
-_TO_BE_REWRITTEN = pytest.mark.xfail(reason="docs/performance.md waits for its new figures")
-STYLED = [pytest.param(page, marks=_TO_BE_REWRITTEN) if page == "docs/performance.md" else page for page in PAGES]
 _RIDDLE = re.compile(
     r"\b(?:whoever|nobody|somebody|anybody|everybody|for ever|anew|besides)\b|(?:^|[.:;] )who\b[^?|\n]*[.,]", re.IGNORECASE
 )
@@ -23,13 +21,13 @@ def test_every_link_leads_to_a_file_and_a_heading(page):
         assert not anchor or anchor in anchors(file), f"{page} links to {target}, and there is no such heading"
 
 
-@pytest.mark.parametrize("page", STYLED)
+@pytest.mark.parametrize("page", PAGES)
 def test_lines_of_prose_and_programs_have_at_most_120_characters(page):
     programs = "".join(block.text for block in blocks(page) if block.language == "python")
     assert [line for line in (prose(page) + programs).splitlines() if len(line) > 120 and not line.startswith("|")] == []
 
 
-@pytest.mark.parametrize("page", STYLED)
+@pytest.mark.parametrize("page", PAGES)
 def test_a_page_names_who_acts_and_keeps_no_diary(page):
     # Messages are quoted as the programs print them, and addresses as they are.
     text = re.sub(r"`[^`\n]+`|https://\S+", "", prose(page))
@@ -44,7 +42,6 @@ def test_the_readme_lists_every_page():
     assert set(links("README.md")) >= set(PAGES) - {"README.md"}
 
 
-@_TO_BE_REWRITTEN
 def test_all_pages_together_are_a_short_manual():
     manual = [page for page in PAGES if page.startswith("docs/")]
     # A ladder also has its mark and two fences.
