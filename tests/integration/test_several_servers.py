@@ -69,9 +69,15 @@ def test_nodes_that_share_no_server_agree_through_one_that_has_both(cluster, cli
     for node, url in (("n1", server.url), ("n2", second.url)):
         cluster.url = url
         cluster.start(node)
-    for leader in ("n3", "n1", "n3", "n2"):
-        eventually(lambda leader=leader: client.transfer_lead(leader))
-        client.kv.put("leader", leader, timeout=20)
+
+    def lead_by_way_of_n3(node):
+        # Only n3 can hand over to both. A node that has just started may depose it once more, and then both steps are repeated.
+        for leader in ("n3", node):
+            client.transfer_lead(leader)
+            client.kv.put("leader", leader, timeout=20)
+
+    for node in ("n1", "n2"):
+        eventually(lambda node=node: lead_by_way_of_n3(node))
 
 
 def test_status_shows_the_servers_however_they_are_named(cluster, server, tmp_path):
