@@ -22,7 +22,7 @@ demo: $(VENV)/.ready-user ## See three nodes agree, lose one, and go on
 	@$(BIN)/redpaxos demo
 
 # `make test TESTS=tests/unit` runs a part, without the coverage that is asked of the whole.
-test: $(VENV)/.ready-dev ## Before each commit, 4 minutes: all tests; TESTS=tests/unit runs a part, in seconds
+test: $(VENV)/.ready-dev ## Before each commit, 5 to 10 minutes: all tests; TESTS=tests/unit runs a part, in seconds
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
@@ -30,7 +30,7 @@ else
 	@$(BIN)/python -m pytest --quiet -n $(WORKERS) --dist loadfile $(COVERING:%=--ignore=%)
 endif
 
-check: lint test oldest site ## Before you submit, 5 minutes: what CI runs, with the linter and the types
+check: lint test oldest site ## Before you submit, 2 minutes more: what CI runs, with the linter and the types
 
 lint: $(VENV)/.ready-dev
 	@$(BIN)/ruff format --check --quiet . || { echo "Not formatted: run $(BIN)/ruff format ."; exit 1; }
