@@ -60,21 +60,17 @@ from redpaxos.errors import (
 )
 
 if TYPE_CHECKING:
-    from redpaxos.client import Client
-    from redpaxos.decisions import Decision
-    from redpaxos.kv import KeyValueStore
-    from redpaxos.locks import Lock
+    from redpaxos.client import Client as Client
+    from redpaxos.decisions import Decision as Decision
+    from redpaxos.kv import KeyValueStore as KeyValueStore
+    from redpaxos.locks import Lock as Lock
     from redpaxos.transport.open import Servers
 
 __all__ = [
     "AddressError",
-    "Client",
-    "Decision",
     "ForgottenError",
     "HistoryLostError",
     "IdUsedError",
-    "KeyValueStore",
-    "Lock",
     "LockLostError",
     "LockTimeoutError",
     "NodeFailedError",
@@ -87,6 +83,7 @@ __all__ = [
     "connect",
 ]
 
+# Not in __all__: `from redpaxos import *` would replace a program's own Lock or Client.
 _LAZY = {"Client": "redpaxos.client", "Decision": "redpaxos.decisions", "KeyValueStore": "redpaxos.kv", "Lock": "redpaxos.locks"}
 
 

@@ -76,6 +76,7 @@ class Lock(ClaimQueue):
 
     IS_COUNTED = False  # Whether one caller may hold it several times, each time with a claim of its own.
     callers: Callers | None = None  # None if they are threads.
+    _assigned_token: int | None = None  # Programs' tests patch `token`. That changes only what it reads.
 
     def __init__(
         self,
@@ -108,7 +109,15 @@ class Lock(ClaimQueue):
     @property
     def token(self) -> int:
         """Return the fencing token, which is higher than that of every earlier holder; 0 while the lock is not held."""
-        return self._holding().token
+        return self._holding().token if self._assigned_token is None else self._assigned_token
+
+    @token.setter
+    def token(self, token: int) -> None:
+        self._assigned_token = token
+
+    @token.deleter
+    def token(self) -> None:
+        self._assigned_token = None
 
     @property
     def guard(self) -> Condition:

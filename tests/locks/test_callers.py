@@ -140,3 +140,16 @@ def test_a_leader_whose_work_is_cancelled_by_mistake_campaigns_again(run, caplog
 
     run(body)
     assert "the work was cancelled" in caplog.text
+
+
+def test_a_program_may_patch_the_token(hub):
+    with Client(MemoryTransport(hub), "test") as client, client.lock("patched") as lock:
+        token = lock.token
+        with mock.patch.object(lock, "token", token + 7):
+            assert lock.token == token + 7
+        assert lock.token == token
+
+
+def test_importing_everything_replaces_no_lock_or_client_of_the_program():
+    assert {"Lock", "Client"}.isdisjoint(redpaxos.__all__)
+    assert redpaxos.Client is Client
