@@ -31,6 +31,7 @@ from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decree_fast_path import DecreeFastPath
 from redpaxos.paxos.requests.decree_lists import DecreeLister
 from redpaxos.paxos.requests.decrees import DecreeBudget, DecreeHandler
+from redpaxos.paxos.requests.demand import Demand
 from redpaxos.paxos.requests.key_expiry import KeyExpiry
 from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
@@ -135,6 +136,7 @@ def _state_roles(context: NodeContext, store_reader: StoreReader, replica: Repli
     leading: list[Role] = [Retention(context, store_reader, replica, proposer), KeyExpiry(replica.executor, proposer)] if proposer else []
     return [
         query_handler,
+        Demand(context),
         SnapshotSource(store_reader, replica, context.time),
         Truncation(context, store_reader, replica),
         ClusterUpgrade(context, lambda: replica.next_slot),

@@ -1,12 +1,16 @@
 """The decision broadcaster: tells the other learners what was decided.
 
 Acceptors send their votes only to the proposer, the distinguished learner of its ballot. It counts them and informs the other learners,
-which have not seen the values before. The log's leader sends decisions at once, but then holds back the next ones for a moment and sends
-them together. Three kinds of decision never wait: large values, decrees, and slots that a fresh read on another node needs. A lost
-message does no harm, since learners that are behind ask. Lamport, "Paxos Made Simple", section 2.3; ladder 2 in docs/protocol.md.
+which have not seen the values before. A lost message does no harm, since learners that are behind ask.
+
+The log's leader sends decisions at once, but then holds back the next ones and sends them together, which costs the others far less. The
+pause is short while clients read at other nodes (paxos/requests/demand.py), and lasts until the next heartbeat otherwise. Three kinds of
+decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos Made Simple", section 2.3;
+ladder 2 in docs/protocol.md.
 """
 
 from functools import partial
+from math import inf
 from typing import assert_never, get_args
 
 from redpaxos.paxos.ballot import ZERO, Ballot
@@ -20,6 +24,10 @@ from redpaxos.paxos.values import SLOW_VALUE_BYTES
 DecisionBroadcasterMessage = Elected | Deposed | Chosen | Expired | SlotsAwaited
 
 BROADCAST = "tell"
+UNSENT_COUNT = 32
+"""The leader holds back at most this many decisions."""
+_DEMAND_MILLISECONDS = 5000
+"""The pause stays short for this long after another node has awaited slots. A client that waits there asks again sooner."""
 
 
 class DecisionBroadcaster:
@@ -35,12 +43,14 @@ class DecisionBroadcaster:
         self._ballot: Ballot = ZERO
         # Decisions at this ballot that were not sent yet.
         self._unsent: list[Decided] = []
+        self._unsent_bytes = 0
         self._is_timer_running = False
         # Decisions below this slot are sent at once, because a fresh read on another node waits for them.
         self._awaited_end = 0
         self._time = context.time
-        # The time from which the next decisions are sent at once.
-        self._next_broadcast_at = 0
+        # When decisions were last sent, and until when other nodes want them promptly.
+        self._sent_at = -inf
+        self._demanded_until = 0
 
     def handle(self, source: str, message: DecisionBroadcasterMessage) -> Effects:
         """Note a decision, or send the ones that wait."""
@@ -48,14 +58,16 @@ class DecisionBroadcaster:
             case Chosen():
                 if message.ballot == self._ballot and not (message.numbering and message.numbering.is_trimmed):
                     self._unsent.append(Decided(message.ballot, message.slot, message.value))
+                    self._unsent_bytes += len(message.value)
                 return NOTHING
             case Elected():
-                self._ballot = message.ballot
+                # Clients may wait at other nodes, which only the former leader knows.
+                self._ballot, self._demanded_until = message.ballot, self._time.milliseconds + _DEMAND_MILLISECONDS
                 return NOTHING
             case Deposed():
                 return self._broadcast()
             case SlotsAwaited():
-                self._awaited_end = message.end_slot
+                self._awaited_end, self._demanded_until = message.end_slot, self._time.milliseconds + _DEMAND_MILLISECONDS
                 return self._broadcast()
             case Expired():
                 return self._expired(message)
@@ -66,15 +78,15 @@ class DecisionBroadcaster:
         """Send the decisions that wait, or start the timer that will."""
         if not self._unsent:
             return NOTHING
-        if self._time.milliseconds >= self._next_broadcast_at or not self._may_wait or any(map(self._is_urgent, self._unsent)):
+        now = self._time.milliseconds
+        pause_seconds = self._settings.tell_seconds if now < self._demanded_until else self._settings.heartbeat_seconds
+        is_full = len(self._unsent) >= UNSENT_COUNT or self._unsent_bytes > SLOW_VALUE_BYTES
+        if is_full or not self._may_wait or self._unsent[0].slot < self._awaited_end or now >= self._sent_at + 1000 * pause_seconds:
             return self._broadcast()
         if self._is_timer_running:
             return NOTHING
         self._is_timer_running = True
-        return Effects(timers=(StartTimer(BROADCAST, self._settings.tell_seconds),))
-
-    def _is_urgent(self, decision: Decided) -> bool:
-        return decision.slot < self._awaited_end or len(decision.value) > SLOW_VALUE_BYTES
+        return Effects(timers=(StartTimer(BROADCAST, pause_seconds),))
 
     def _expired(self, message: Expired) -> Effects:
         if message.timer == BROADCAST:
@@ -89,8 +101,7 @@ class DecisionBroadcaster:
         if not self._unsent:
             return NOTHING
         sends = tuple(map(partial(Send, LEARNERS), self._unsent))
-        self._unsent = []
-        self._next_broadcast_at = self._time.milliseconds + round(self._settings.tell_seconds * 1000)
+        self._unsent, self._unsent_bytes, self._sent_at = [], 0, self._time.milliseconds
         timers = (CancelTimer(BROADCAST),) if self._is_timer_running else ()
         self._is_timer_running = False
         return Effects(send=sends, timers=timers)

@@ -15,6 +15,7 @@ from typing import assert_never, get_args
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
+from redpaxos.paxos.consensus.decision_broadcaster import UNSENT_COUNT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
@@ -246,7 +247,8 @@ class Candidate:
     def _probe_reply(self, source: str, message: ProbeReply) -> Effects:
         phase = self.phase
         self.highest = max(self.highest, message.highest)
-        self._chosen_end = max(self._chosen_end, message.chosen_through)
+        # Acceptors also know of the decisions that the leader held back, which no other learner has.
+        self._chosen_end = max(self._chosen_end, message.chosen_through - UNSENT_COUNT)
         if source in self._quorum.members and self._context.asked(message.number):
             self._acceptors_heard.add(source)
             self._priorities[source] = message.priority

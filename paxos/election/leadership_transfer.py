@@ -29,6 +29,7 @@ from redpaxos.paxos.messages.local import (
     PrepareToStop,
     ReadyToStop,
     ResumeProposing,
+    SlotsAwaited,
     StepDown,
 )
 from redpaxos.paxos.messages.wire import OVERLOADED, LeadershipTransferred, OutcomeKind, TransferLeadership
@@ -147,7 +148,7 @@ class LeadershipTransfer:
 
     def _ask_again(self, phase: AwaitingReady) -> Effects:
         question = Send(phase.transferee or PROPOSERS, AskReady(self._ballot, self._proposer.next_slot))
-        return Effects(send=(question,), timers=(self._timer(),))
+        return Effects(send=(question,), timers=(self._timer(),), send_local=(SlotsAwaited(self._proposer.next_slot),))
 
     # ---- the transferee --------------------------------------------------------------------------------------------------------------
 

@@ -90,7 +90,7 @@ class Proposed(Struct, frozen=True, gc=False):
 
 
 class SlotsAwaited(Struct, frozen=True, gc=False):
-    """The query handler reports that another replica waits until it has executed every slot below this one."""
+    """Another node waits until it has executed every slot below this one: for its clients, or to take over the lead."""
 
     end_slot: Slot
 

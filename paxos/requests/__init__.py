@@ -10,6 +10,7 @@ decree_fast_path  decides an uncontested decree in fewer steps
 operations        change the state machines, within a session
 queries           read the state machines, without a write
 pending_queries   queries that wait for an answer
+demand            tells the leader that clients read at this node
 watches           clients that wait for changes
 log_pages         read the log
 """

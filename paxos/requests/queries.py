@@ -28,6 +28,7 @@ from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, F
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import Result, ResultKind, Results
 from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.requests.demand import DEMAND
 from redpaxos.paxos.requests.pending_queries import QUERY_BYTES, ConfirmationRound, PendingQueries, PendingQuery, PendingRead, query_bytes
 from redpaxos.paxos.requests.watches import Asker, Watchers
 
@@ -97,7 +98,7 @@ class QueryHandler:
             case LeaderConfirmed():
                 return self._confirmed(source, message)
             case ReadIndexReply():
-                return self._read_index_reply(message)
+                return NOTHING if message.number == DEMAND.number else self._read_index_reply(message)
             case Executed():
                 self._end_slot = message.slot + 1
                 self._changed = self._changed or self._change_count != self._executor.change_count

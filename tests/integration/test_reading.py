@@ -36,11 +36,18 @@ def make_storage(node: str, store: str) -> MemoryStorage:
 
 
 @pytest.fixture
-def hub(monkeypatch: pytest.MonkeyPatch) -> Iterator[MemoryHub]:
+def settings() -> Settings:
+    return SLOW
+
+
+@pytest.fixture
+def hub(monkeypatch: pytest.MonkeyPatch, settings: Settings) -> Iterator[MemoryHub]:
     """Return the hub of three nodes whose leader sends its decisions only with the next heartbeat. Clients soon ask again."""
     monkeypatch.setattr("redpaxos.rpc.log_reader._ATTEMPT_SECONDS", 0.1)
     made = MemoryHub()
-    nodes = [Node(NodeConfig(name, "test", MEMBERS, settings=SLOW), MemoryTransport(made), partial(make_storage, name)) for name in MEMBERS]
+    nodes = [
+        Node(NodeConfig(name, "test", MEMBERS, settings=settings), MemoryTransport(made), partial(make_storage, name)) for name in MEMBERS
+    ]
     for node in nodes:
         node.start()
     yield made
@@ -59,6 +66,14 @@ def read(client: Client, consistency: Consistency, node: str = "") -> bytes:
     """Return the value of x that this client reads."""
     item = client.kv.get("x", consistency=consistency, node=node)
     return item.value if item is not None else b""
+
+
+@pytest.mark.parametrize("settings", [Settings(tell_seconds=600.0, heartbeat_seconds=600.0, election_timeout_seconds=1200.0)])
+def test_a_reader_at_a_follower_does_not_wait_for_the_next_heartbeat(hub: MemoryHub) -> None:
+    with Client(MemoryTransport(hub), "test") as client:
+        for node in MEMBERS:
+            client.kv.put("x", node)
+            assert read(client, "session", node) == node.encode()
 
 
 def test_a_session_read_reflects_answers_of_all_sessions_even_after_a_stale_read(hub: MemoryHub) -> None:

@@ -25,6 +25,7 @@ from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decree_lists import DecreeLister
 from redpaxos.paxos.requests.decrees import DecreeHandler
+from redpaxos.paxos.requests.demand import Demand
 from redpaxos.paxos.requests.key_expiry import KeyExpiry
 from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
@@ -131,6 +132,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         *learning,
         Follower,
         QueryHandler,
+        Demand,
         SnapshotSource,
         Truncation,
         ClusterUpgrade,
@@ -148,6 +150,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         JsonAnnouncer,
         CommandHandler,
         QueryHandler,
+        Demand,
         SnapshotSource,
         Truncation,
         ClusterUpgrade,

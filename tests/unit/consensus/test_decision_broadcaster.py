@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, DecisionBroadcaster
+from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, UNSENT_COUNT, DecisionBroadcaster
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG, decree_group
@@ -14,6 +14,7 @@ from tests.unit.node_context import BLUE, FIRST, RIVAL, SETTINGS, batch, context
 
 SECOND = Ballot(2, "p1")
 WAIT = Effects(timers=(StartTimer(BROADCAST, SETTINGS.tell_seconds),))
+WAIT_LONG = Effects(timers=(StartTimer(BROADCAST, SETTINGS.heartbeat_seconds),))
 
 
 class Stage:
@@ -24,13 +25,18 @@ class Stage:
         self.broadcaster = DecisionBroadcaster(group, context("p1", time=self.time))
         self.time.milliseconds = 1000
         self.broadcaster.handle("p1", Elected(FIRST, 0))
-        self.choose(9)
-        assert self.broadcaster.flush() == Effects(send=decided(9))
+        self.tell_at(1000)
 
     def choose(self, *slots: int, ballot: Ballot = FIRST) -> None:
         """Choose a value in each of these slots."""
         for slot in slots:
             assert self.broadcaster.handle("p1", Chosen(slot, ballot, batch(BLUE))) == NOTHING
+
+    def tell_at(self, milliseconds: int) -> None:
+        """Let this time come, and send a decision then."""
+        self.time.milliseconds = milliseconds
+        self.choose(9)
+        assert self.broadcaster.flush() == Effects(send=decided(9))
 
 
 def decided(*slots: int, ballot: Ballot = FIRST) -> tuple[Send, ...]:
@@ -139,3 +145,39 @@ def test_a_large_value_is_sent_at_once(stage: Stage) -> None:
     stage.choose(0)
     stage.broadcaster.handle("p1", Chosen(1, FIRST, long))
     assert stage.broadcaster.flush() == Effects(send=(*decided(0), Send(LEARNERS, Decided(FIRST, 1, long))))
+
+
+def test_values_that_are_large_together_are_sent_at_once(stage: Stage) -> None:
+    half = batch(Command("", b"x" * (SLOW_VALUE_BYTES // 2)))
+    for first in (0, 2):
+        stage.broadcaster.handle("p1", Chosen(first, FIRST, half))
+        assert stage.broadcaster.flush() == WAIT
+        stage.broadcaster.handle("p1", Chosen(first + 1, FIRST, half))
+        assert len(stage.broadcaster.flush().send) == 2
+
+
+def test_only_so_many_decisions_are_held_back(stage: Stage) -> None:
+    stage.choose(*range(UNSENT_COUNT - 1))
+    assert stage.broadcaster.flush() == WAIT
+    stage.choose(UNSENT_COUNT - 1)
+    assert stage.broadcaster.flush().send == decided(*range(UNSENT_COUNT))
+
+
+def test_decisions_that_no_other_node_awaits_are_held_back_for_a_heartbeat(stage: Stage) -> None:
+    stage.tell_at(6000)
+    stage.choose(0)
+    assert stage.broadcaster.flush() == WAIT_LONG
+    stage.time.milliseconds += round(1000 * SETTINGS.heartbeat_seconds) - 1
+    assert stage.broadcaster.flush() == NOTHING
+    stage.time.milliseconds += 1
+    assert stage.broadcaster.flush() == Effects(send=decided(0), timers=(CancelTimer(BROADCAST),))
+
+
+@pytest.mark.parametrize(("milliseconds", "wait"), [(14_999, WAIT), (15_000, WAIT_LONG)])
+@pytest.mark.parametrize("reason", [SlotsAwaited(0), Elected(FIRST, 0)])
+def test_the_pause_is_short_for_five_seconds_after_other_nodes_may_have_readers(stage: Stage, reason, milliseconds, wait) -> None:
+    stage.time.milliseconds = 10_000
+    stage.broadcaster.handle("p1", reason)
+    stage.tell_at(milliseconds)
+    stage.choose(0)
+    assert stage.broadcaster.flush() == wait

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from redpaxos.paxos.ballot import ZERO, Ballot
+from redpaxos.paxos.consensus.decision_broadcaster import UNSENT_COUNT
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.election.candidate import ELECTION, Campaigning, Candidate, Leading, PreVoting, Waiting
@@ -320,9 +321,16 @@ def test_constrained_a_candidate_that_is_behind_skips_one_election_only() -> Non
     leads: list[int] = []
     for number in range(1, 8):
         candidate.handle("p1", Expired(ELECTION))
-        heard = [candidate.handle(acceptor, leaderless(number, chosen_through=5)) for acceptor in ("a1", "a2", "a3")]
+        heard = [candidate.handle(acceptor, leaderless(number, chosen_through=UNSENT_COUNT + 1)) for acceptor in ("a1", "a2", "a3")]
         leads += [number] * heard.count(sending_local(StartCampaign(ZERO)))
     assert leads[0] == 2
+
+
+def test_a_candidate_that_lacks_only_what_the_leader_held_back_skips_no_election() -> None:
+    candidate = pre_voting(next_slot=5)
+    for acceptor in ("a1", "a2"):
+        candidate.handle(acceptor, leaderless(chosen_through=5 + UNSENT_COUNT))
+    assert isinstance(candidate.phase, Campaigning)
 
 
 def test_a_candidate_that_has_caught_up_skips_no_election() -> None:
@@ -584,5 +592,5 @@ def test_a_candidate_that_is_behind_again_skips_an_election_again() -> None:
     candidate.handle("p1", Deposed(LEADER))
     candidate.handle("p1", Expired(ELECTION))
     for acceptor in ("a1", "a2"):
-        candidate.handle(acceptor, leaderless(2, chosen_through=9))
+        candidate.handle(acceptor, leaderless(2, chosen_through=UNSENT_COUNT + 6))
     assert isinstance(candidate.phase, Waiting)

@@ -26,6 +26,7 @@ from redpaxos.paxos.messages.local import (
     PrepareToStop,
     ReadyToStop,
     ResumeProposing,
+    SlotsAwaited,
     StartCampaign,
     StepDown,
 )
@@ -37,6 +38,7 @@ SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, patienc
 TICK = StartTimer(LEADERSHIP_TRANSFER, 0.05)
 TAKE_OVER_TICKS = 4
 READY_TICKS = 6
+TELL = sending_local(SlotsAwaited(0))  # The transferee needs the decisions that are held back.
 REQUEST = TransferLeadership("p2", 7, 1)
 
 
@@ -62,7 +64,7 @@ def leading() -> LeadershipTransfer:
 def awaiting_ready() -> LeadershipTransfer:
     """Return a leader that was asked to transfer leadership to p2."""
     transfer = leading()
-    assert transfer.handle("client", REQUEST) == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,))
+    assert transfer.handle("client", REQUEST) == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
     return transfer
 
 
@@ -116,7 +118,10 @@ def test_leadership_passes_when_the_transferee_is_ready_and_nothing_is_in_flight
 
 
 def test_messages_that_may_be_lost_are_sent_again() -> None:
-    assert awaiting_ready().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,))
+    assert (
+        awaiting_ready().handle("p1", Expired(LEADERSHIP_TRANSFER))
+        == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
+    )
     assert awaiting_takeover().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(send=(Send("p2", TakeOver(FIRST)),), timers=(TICK,))
     assert proposing_paused().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(timers=(TICK,))
 
@@ -283,7 +288,7 @@ def test_a_follower_may_stop_at_once() -> None:
 
 def test_a_stopping_leader_transfers_to_the_first_node_that_is_ready() -> None:
     transfer = leading()
-    assert transfer.handle("p1", PrepareToStop()) == Effects(send=(Send(PROPOSERS, AskReady(FIRST, 0)),), timers=(TICK,))
+    assert transfer.handle("p1", PrepareToStop()) == Effects(send=(Send(PROPOSERS, AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
     transfer.handle("p3", Ready(FIRST))
     assert transfer.phase == ProposingPaused("p3", TAKE_OVER_TICKS)
     transfer.handle("p1", NothingInFlight())

@@ -17,6 +17,7 @@ from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, F
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import Promise, Result, ResultKind, Results
 from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.requests.demand import DEMAND
 from redpaxos.paxos.requests.queries import CONFIRM, CONTINUE, QueryHandler
 from redpaxos.paxos.requests.watches import Watchers
 from redpaxos.paxos.settings import Settings
@@ -427,6 +428,14 @@ def test_a_read_without_the_leaders_reply_is_refused_in_the_end() -> None:
     stage.ask()
     assert stage.wait(8) == NOTHING
     assert stage.wait(1).send == (refused(),)
+
+
+def test_the_reply_to_a_demand_is_no_late_reply() -> None:
+    stage = Stage()
+    stage.handler.handle("p1", Following("p2"))
+    assert stage.handler.handle("p2", ReadIndexReply(DEMAND.number, 0)) == NOTHING
+    stage.ask()
+    assert stage.wait(5).send == (refused(),)
 
 
 def test_a_read_that_waits_too_long_for_a_slot_is_refused() -> None:
