@@ -301,13 +301,16 @@ def _say_up(running: "_Running", *, as_json: bool) -> None:
         print_json({"node": config.name, "cluster": config.cluster, "event": "up"})
     else:
         click.echo(f"node {config.name} of cluster {config.cluster} is up")
-    _collect_garbage_seldom()
+    _tune_interpreter()
 
 
-def _collect_garbage_seldom() -> None:
-    """Run the garbage collector rarely: a node creates few reference cycles, and a search takes longer the more it has in memory."""
+def _tune_interpreter() -> None:
+    """Collect garbage rarely, and switch between threads soon."""
+    # A node creates few reference cycles, and a search takes longer the more it has in memory.
     gc.freeze()
     gc.set_threshold(100_000, 50, 100)
+    # By default an acceptor would wait 5 ms with each step of a vote, while the learner beside it executes.
+    sys.setswitchinterval(0.0002)
 
 
 def _is_unexplained(record: logging.LogRecord) -> bool:
