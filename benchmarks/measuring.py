@@ -24,7 +24,7 @@ class Job(Struct, frozen=True):
     seconds: float
     value_bytes: int = 64
     # "each" command its own message; "together", what waits in one message; "client", threads that use redpaxos.Client;
-    # "processes", a process for each outstanding lock.
+    # "processes", a process for each outstanding lock; "unconfirmed", as "client" with locks that do not wait for their release.
     style: str = "each"
     # Begins every id and name, so that no two measurements share one; the same for clients that compete.
     prefix: str = ""

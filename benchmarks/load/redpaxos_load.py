@@ -44,7 +44,7 @@ class SocketLoad:
             return run_in_processes(
                 job, partial(_open_lock, self._url, self._cluster, self._secret), __name__, "redpaxos.transport.redis.threaded"
             )
-        if job.style == "client":
+        if job.style in ("client", "unconfirmed"):
             client = self._shared_client()
             return run_futures(client, job) if job.load == "put" and job.outstanding > 1 else run_threads(client, job)
         window = Window(job, time.perf_counter())
@@ -175,7 +175,7 @@ def run_threads(client: Client, job: Job) -> Sample:
             elif job.load == "put":
                 client.kv.put(name, b"v" * job.value_bytes)
             elif job.load == "lock":
-                with client.lock(f"{job.prefix}-{thread}"):
+                with client.lock(f"{job.prefix}-{thread}", confirm_release=job.style != "unconfirmed"):
                     pass
             else:
                 client.decide(name, value)

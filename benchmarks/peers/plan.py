@@ -81,7 +81,8 @@ def cases_of(plan: Plan, ours: str, signed: str, over_tcp: str, peers: Mapping[s
         cases += [Case(signed, Job("put", most, plan.seconds, size, style=style)) for style in ("each", "together")]
     others = [Job(load, count, plan.seconds) for load in ("read", "decree") for count in (1, 100)]
     others += [Job("lock", 100, plan.seconds, style="processes"), Job("lock", 1, plan.seconds, style="client")]
-    return cases + [case for job in others for case in _side_by_side(job, ours, peers)]
+    cases += [case for job in others for case in _side_by_side(job, ours, peers)]
+    return cases + _side_by_side(Job("lock", 1, plan.seconds, style="unconfirmed"), ours, peers)[:1]
 
 
 def _side_by_side(job: Job, ours: str, peers: Mapping[str, Sequence[str]]) -> list[Case]:

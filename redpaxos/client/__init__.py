@@ -49,7 +49,7 @@ class Client(LogClient, RecipeFactories):
         - `holder` is what others see as the lock's holder, by default HOST:PID.
         - The lock is lost when the client is closed, or when the cluster has not heard from it for `ttl` seconds (at most 86,400).
         - Locks with the same `ttl` share a session and its thread until the client is closed, so use only a few different values.
-        - `wait`, `blocking`, `blocking_timeout`, `on_lost` and `reentrant` are described in LockOptions.
+        - `wait`, `blocking`, `blocking_timeout`, `on_lost`, `reentrant` and `confirm_release` are described in LockOptions.
 
         Raises RejectedError if an argument is invalid.
         """

@@ -39,6 +39,8 @@ class LockOptions(TypedDict, total=False):
     - `blocking_timeout`: the same, as redis-py calls it. `blocking=False` is `wait=0`.
     - `on_lost`: called without arguments when `lost` is set, on a thread of its own. In asyncio the event loop calls it.
     - `reentrant`: the thread or task that holds the lock may acquire it again, also through another reentrant object of this client.
+    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves half of the time
+      of a free lock. Other clients may find it held a moment longer, and a claim that an operator has removed raises no error.
 
     >>> lock = cluster.lock("report", wait=5, on_lost=lambda: print("stop!"), reentrant=True)
     """
@@ -48,6 +50,7 @@ class LockOptions(TypedDict, total=False):
     blocking_timeout: float | None
     on_lost: Callable[[], object] | None
     reentrant: bool
+    confirm_release: bool
 
 
 class Callers(Protocol):
@@ -89,6 +92,7 @@ class Lock(ClaimQueue):
         blocking_timeout: float | None = None,
         on_lost: Callable[[], object] | None = None,
         reentrant: bool = False,
+        confirm_release: bool = True,
     ) -> None:
         """Prepare to use the lock `name`. The session of `store` has to expire after the lock's `ttl`."""
         super().__init__(store, name, holder)
@@ -98,6 +102,7 @@ class Lock(ClaimQueue):
         self._is_blocking = blocking
         self._on_lost = on_lost
         self._is_reentrant = reentrant
+        self._confirms_release = confirm_release
         # Those that are not released, the oldest first. A thread whose holding was lost must not get the token of the next thread.
         self._holdings = _reentrant_holdings if reentrant else {}
         # Tells the holdings of this lock from those of other reentrant locks.
@@ -210,6 +215,10 @@ class Lock(ClaimQueue):
             return
         token = holding.token
         try:
+            if not self._confirms_release and not holding.is_set():
+                # By this process's clock the session cannot have ended yet.
+                self._drop(holding)
+                return
             self._forget(holding)
             given_back = holding.store.give_back(CompareAndSet(holding.key, token, None), is_awaited=True)
             left = self._result_within(given_back, timeout)

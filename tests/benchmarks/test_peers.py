@@ -74,7 +74,8 @@ def test_the_neighbours_of_a_case_are_those_that_it_is_compared_with() -> None:
     cases = cases_of(QUICK, OURS, SIGNED, OVER_TCP, {"a": ("put", "lock"), "b": ("lock",)})
 
     lock = Job("lock", 1, QUICK.seconds, style="client")
-    assert cases[-3:] == [Case(OURS, lock), Case("a", lock), Case("b", lock)]
+    unconfirmed = Job("lock", 1, QUICK.seconds, style="unconfirmed")
+    assert cases[-4:] == [Case(OURS, lock), Case("a", lock), Case("b", lock), Case(OURS, unconfirmed)]
 
 
 def test_a_peer_that_lacks_something_is_left_out_with_what_it_lacks(tmp_path: Path) -> None:

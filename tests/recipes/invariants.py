@@ -120,10 +120,13 @@ class Recipe:
     def patience(self):
         return self.ttl * self.chance.choice((0, 0.1, 1, 5, 5))
 
+    def options(self):
+        return {"ttl": self.ttl, "wait": self.patience(), "confirm_release": self.chance.random() < 0.5}
+
 
 class Lock(Recipe):
     def use(self, user):
-        with user.client.lock("it", ttl=self.ttl, wait=self.patience()) as lock:
+        with user.client.lock("it", **self.options()) as lock:
             return self.work(user, lock)
 
 
@@ -145,13 +148,13 @@ class Semaphore(Recipe):
 
     def use(self, user):
         permits = self.chance.choice((1, 2, 2, 2, 3, 3))
-        with user.client.semaphore("it", permits, ttl=self.ttl, wait=self.patience()) as permit:
+        with user.client.semaphore("it", permits, **self.options()) as permit:
             return self.work(user, permit, allowed=permits)
 
 
 class ReadWriteLock(Recipe):
     def use(self, user):
-        lock = user.client.read_write_lock("it", ttl=self.ttl, wait=self.patience())
+        lock = user.client.read_write_lock("it", **self.options())
         side, allowed = self.chance.choice(((lock.read, math.inf), (lock.write, 1)))
         with side:
             return self.work(user, side, allowed=allowed)

@@ -1,0 +1,74 @@
+"""With `confirm_release=False` a holder does not wait for its release, unless the lock may have been lost."""
+
+import pytest
+
+from redpaxos import LockLostError, NotDoneError
+
+
+def test_the_holder_goes_on_without_an_answer_and_the_lock_is_freed_later(cluster, cable, connect):
+    other = connect().lock("job")
+    with cluster.lock("job", ttl=600, confirm_release=False) as lock:
+        token, cable.is_cut = lock.token, True
+    assert lock.token == 0
+    assert not other.acquire(blocking=False)
+    cable.is_cut = False
+    assert other.acquire(60)
+    assert other.token > token
+
+
+def test_a_client_never_finds_its_own_released_claim_in_the_way(cluster):
+    tokens = []
+    for _ in range(50):
+        with cluster.lock("job", blocking=False, confirm_release=False) as lock:
+            tokens.append(lock.token)
+    assert not lock.locked()
+    assert tokens == sorted(set(tokens))
+
+
+def test_locked_waits_for_a_release_that_was_lost_on_its_way(cluster, cable):
+    with cluster.lock("job", ttl=600, confirm_release=False) as lock:
+        cable.is_cut = True
+    with pytest.raises(NotDoneError, match="no answer"):
+        lock.locked(timeout=0.05)
+    cable.is_cut = False
+    assert not lock.locked(timeout=60)
+
+
+def test_a_holder_whose_time_ran_out_still_gets_the_error(cluster, cable, connect):
+    lock = cluster.lock("job", ttl=0.6, confirm_release=False)
+    lock.acquire()
+    cable.is_cut = True
+    assert connect().lock("job").acquire(60)
+    cable.is_cut = False
+    with pytest.raises(LockLostError):
+        lock.release()
+
+
+def test_a_removed_claim_is_an_error_only_if_the_holder_has_noticed(cluster):
+    with cluster.lock("job", confirm_release=False):
+        cluster.kv.delete_prefix("lock/job/")
+    lock = cluster.lock("job", confirm_release=False)
+    lock.acquire()
+    cluster.kv.delete_prefix("lock/job/")
+    assert not lock.holds()
+    with pytest.raises(LockLostError):
+        lock.release()
+
+
+def test_a_late_release_does_not_touch_the_next_holder(cluster, cable, connect):
+    other = connect()
+    with cluster.lock("job", ttl=600, confirm_release=False) as lock:
+        other.kv.delete_prefix("lock/job/")
+        assert (successor := other.lock("job")).acquire(60)
+    assert lock.locked()
+    assert successor.holds()
+
+
+def test_permits_and_both_sides_of_a_read_write_lock_take_the_option(cluster, cable):
+    prices = cluster.read_write_lock("prices", ttl=600, confirm_release=False)
+    permit = cluster.semaphore("exports", 1, ttl=600, confirm_release=False)
+    with prices.read, permit:
+        cable.is_cut = True
+    cable.is_cut = False
+    assert prices.write.acquire(blocking=False)
+    assert permit.acquire(blocking=False)
