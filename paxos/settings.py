@@ -26,7 +26,7 @@ class Settings(Struct, frozen=True):
     backoff_cap_seconds: float = 1.0
     # A command that was not proposed within this time is answered with "not done".
     patience_seconds: float = 3.0
-    # While clients read at other nodes, the leader tells them of decisions at most this often; otherwise once for each heartbeat.
+    # The leader holds decisions back for this long, to send them together; those that no other node needs yet, for up to a heartbeat.
     tell_seconds: float = 0.005
     # A learner that misses a slot waits this long before it asks for it.
     ask_seconds: float = 0.05

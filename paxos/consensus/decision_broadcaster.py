@@ -4,9 +4,11 @@ Acceptors send their votes only to the proposer, the distinguished learner of it
 which have not seen the values before. A lost message does no harm, since learners that are behind ask.
 
 The log's leader sends decisions at once, but then holds back the next ones and sends them together, which costs the others far less. The
-pause is short while clients read at other nodes (paxos/requests/demand.py), and lasts until the next heartbeat otherwise. Three kinds of
-decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos Made Simple", section 2.3;
-ladder 2 in docs/protocol.md.
+pause is short while clients read at other nodes (paxos/requests/demand.py). It is also short for entries, which clients list at any node
+without naming a slot, and for a request for digests. Otherwise it lasts until the next heartbeat.
+
+Three kinds of decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos Made Simple",
+section 2.3; ladder 2 in docs/protocol.md.
 """
 
 from functools import partial
@@ -17,17 +19,17 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer
 from redpaxos.paxos.groups import is_decree
-from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Expired, SlotsAwaited
+from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Executed, Expired, SlotsAwaited
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.values import SLOW_VALUE_BYTES
 
-DecisionBroadcasterMessage = Elected | Deposed | Chosen | Expired | SlotsAwaited
+DecisionBroadcasterMessage = Elected | Deposed | Chosen | Executed | Expired | SlotsAwaited
 
 BROADCAST = "tell"
 UNSENT_COUNT = 32
 """The leader holds back at most this many decisions."""
 _DEMAND_MILLISECONDS = 5000
-"""The pause stays short for this long after another node has awaited slots. A client that waits there asks again sooner."""
+"""The pause stays short for this long after another node has awaited slots. A client that waits there repeats its read within that time."""
 
 
 class DecisionBroadcaster:
@@ -44,7 +46,8 @@ class DecisionBroadcaster:
         # Decisions at this ballot that were not sent yet.
         self._unsent: list[Decided] = []
         self._unsent_bytes = 0
-        self._is_timer_running = False
+        # The pause of the running timer; infinite while none runs.
+        self._timer_seconds = inf
         # Decisions below this slot are sent at once, because a fresh read on another node waits for them.
         self._awaited_end = 0
         self._time = context.time
@@ -59,6 +62,11 @@ class DecisionBroadcaster:
                 if message.ballot == self._ballot and not (message.numbering and message.numbering.is_trimmed):
                     self._unsent.append(Decided(message.ballot, message.slot, message.value))
                     self._unsent_bytes += len(message.value)
+                return NOTHING
+            case Executed():
+                if message.entries or message.digest:
+                    # For this cycle, which starts the timer.
+                    self._demanded_until = max(self._demanded_until, self._time.milliseconds + 1)
                 return NOTHING
             case Elected():
                 # Clients may wait at other nodes, which only the former leader knows.
@@ -83,14 +91,14 @@ class DecisionBroadcaster:
         is_full = len(self._unsent) >= UNSENT_COUNT or self._unsent_bytes > SLOW_VALUE_BYTES
         if is_full or not self._may_wait or self._unsent[0].slot < self._awaited_end or now >= self._sent_at + 1000 * pause_seconds:
             return self._broadcast()
-        if self._is_timer_running:
+        if self._timer_seconds <= pause_seconds:
             return NOTHING
-        self._is_timer_running = True
+        self._timer_seconds = pause_seconds
         return Effects(timers=(StartTimer(BROADCAST, pause_seconds),))
 
     def _expired(self, message: Expired) -> Effects:
         if message.timer == BROADCAST:
-            self._is_timer_running = False
+            self._timer_seconds = inf
         elif message.timer != HEARTBEAT:
             return NOTHING
         # Decisions go out before a heartbeat. Otherwise nodes would hear of chosen slots that they miss, and skip an election if this
@@ -102,6 +110,6 @@ class DecisionBroadcaster:
             return NOTHING
         sends = tuple(map(partial(Send, LEARNERS), self._unsent))
         self._unsent, self._unsent_bytes, self._sent_at = [], 0, self._time.milliseconds
-        timers = (CancelTimer(BROADCAST),) if self._is_timer_running else ()
-        self._is_timer_running = False
+        timers = (CancelTimer(BROADCAST),) if self._timer_seconds < inf else ()
+        self._timer_seconds = inf
         return Effects(send=sends, timers=timers)

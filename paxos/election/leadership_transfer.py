@@ -158,7 +158,7 @@ class LeadershipTransfer:
         if message.priority == 0:
             return self._end(OutcomeKind.REJECTED, f"{source} has priority 0, so it never leads")
         self.phase = ProposingPaused(source, self._take_over_ticks)
-        return Effects(timers=(self._timer(),), send_local=(PauseProposing(source),))
+        return Effects(timers=(self._timer(),), send_local=(SlotsAwaited(self._proposer.next_slot), PauseProposing(source)))
 
     def _is_acceptable(self, source: str, priority: int) -> bool:
         """Return whether `source` is the wanted transferee, or offers to lead because it has a higher priority than this node."""

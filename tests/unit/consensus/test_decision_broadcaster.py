@@ -7,9 +7,9 @@ from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, UNSENT_COUN
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Expired, SlotsAwaited
+from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Executed, Expired, SlotsAwaited
 from redpaxos.paxos.messages.wire import Decided
-from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command
+from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command, Entry
 from tests.unit.node_context import BLUE, FIRST, RIVAL, SETTINGS, batch, context
 
 SECOND = Ballot(2, "p1")
@@ -181,3 +181,17 @@ def test_the_pause_is_short_for_five_seconds_after_other_nodes_may_have_readers(
     stage.tell_at(milliseconds)
     stage.choose(0)
     assert stage.broadcaster.flush() == wait
+
+
+@pytest.mark.parametrize("executed", [Executed(1, FIRST, (Entry(1, 1, FIRST, "", b"1"),)), Executed(1, FIRST, (), digest=7)])
+def test_an_entry_or_a_request_for_digests_shortens_the_pause_once(stage: Stage, executed: Executed) -> None:
+    stage.tell_at(6000)
+    stage.choose(0)
+    assert stage.broadcaster.handle("p1", Executed(0, FIRST, ())) + stage.broadcaster.flush() == WAIT_LONG
+    stage.choose(1)
+    assert stage.broadcaster.handle("p1", executed) + stage.broadcaster.flush() == WAIT
+    stage.time.milliseconds += 1
+    assert stage.broadcaster.flush() == NOTHING
+    assert stage.broadcaster.handle("p1", Expired(BROADCAST)) == Effects(send=decided(0, 1))
+    stage.choose(2)
+    assert stage.broadcaster.flush() == WAIT_LONG

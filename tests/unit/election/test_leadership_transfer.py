@@ -71,7 +71,7 @@ def awaiting_ready() -> LeadershipTransfer:
 def proposing_paused() -> LeadershipTransfer:
     """Return a leader that has paused proposing, because p2 is ready."""
     transfer = awaiting_ready()
-    assert transfer.handle("p2", Ready(FIRST)) == Effects(timers=(TICK,), send_local=(PauseProposing("p2"),))
+    assert transfer.handle("p2", Ready(FIRST)) == TELL + Effects(timers=(TICK,), send_local=(PauseProposing("p2"),))
     return transfer
 
 
@@ -337,7 +337,7 @@ def test_a_node_that_offers_to_lead_may_do_so_if_its_priority_is_higher() -> Non
     transfer = leading()
     assert transfer.handle("p2", Ready(FIRST, 1)) == NOTHING
     assert transfer.handle("p2", Ready(RIVAL, 2)) == NOTHING
-    assert transfer.handle("p2", Ready(FIRST, 2)) == Effects(timers=(TICK,), send_local=(PauseProposing("p2"),))
+    assert transfer.handle("p2", Ready(FIRST, 2)) == TELL + Effects(timers=(TICK,), send_local=(PauseProposing("p2"),))
 
 
 def test_a_node_with_priority_0_is_no_transferee() -> None:
