@@ -59,6 +59,7 @@ class BaseClient:
         """Close the client and its transport; idempotent.
 
         - Requests under way end at once, with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
+        - It first waits for releases of locks with `confirm_release=False`, each at most the client's `timeout` from its beginning.
         - In a forked process this does nothing, because the transport belongs to the parent.
         - In a signal handler that interrupted a call of a client, this returns at once. The client closes once that call goes on.
         """

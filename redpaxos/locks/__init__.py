@@ -1,9 +1,10 @@
 """Locks with fencing tokens, and leaders.
 
-lock     one holder at a time, as callers use it
-leader   runs a function on one of many processes
-claims   the queue of claims in the key-value store, and whose turn it is
-holding  one time of holding a lock, and how its loss is noticed
+lock      one holder at a time, as callers use it
+leader    runs a function on one of many processes
+claims    the queue of claims in the key-value store, and whose turn it is
+removals  removes claims while their callers go on
+holding   one time of holding a lock, and how its loss is noticed
 """
 
 from redpaxos.locks.claims import LOCKS, Claim, guard_of, locks_of

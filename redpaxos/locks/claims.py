@@ -15,15 +15,14 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import TypeVar
-from weakref import WeakKeyDictionary
 
 from msgspec import Struct
 
-from redpaxos.errors import HistoryLostError, LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
-from redpaxos.kv import Append, Branch, Condition, Delete, Found, Item, KeyValueStore, Range, Subject, Transaction, Written, appended_key
+from redpaxos.errors import HistoryLostError, LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.kv import Append, Branch, Condition, Found, Item, KeyValueStore, Range, Subject, Transaction, Written, appended_key
+from redpaxos.locks.removals import await_removals, remove_claim
 from redpaxos.paxos.machines.kv.messages import KeyValueResult
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, InterruptibleFuture, result_of
-from redpaxos.rpc.session import Session
 
 T = TypeVar("T")
 
@@ -35,9 +34,6 @@ NAME_LENGTH = 1000
 """With a longer name, the key of a claim would have too many characters."""
 _CHECK_SECONDS = 10.0
 """How often a waiting caller checks that it still has its place in the queue."""
-
-_removals: "WeakKeyDictionary[Session, dict[str, Future[KeyValueResult]]]" = WeakKeyDictionary()
-"""The removals of each session's claims that are under way and that no caller waits for, by key."""
 
 
 class Claim(Struct, frozen=True):
@@ -70,8 +66,11 @@ class ClaimQueue:
         self._lookahead = 1  # This many of the claims ahead are read at once; the others only if the rule goes on.
 
     def locked(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
-        """Return whether a new caller would have to wait: for a lock, whether any caller holds it."""
-        self._await_own_removals(timeout)
+        """Return whether a new caller would have to wait: for a lock, whether any caller holds it.
+
+        It first waits up to `timeout` seconds for releases of this client that are under way.
+        """
+        await_removals(self._store, self._prefix, self._store.seconds(timeout))
         last = self._store.ls(self._prefix, limit=self._lookahead, descending=True, timeout=timeout)
         return self._obstacle(self._ahead(last, 0, timeout)) is not None
 
@@ -183,13 +182,6 @@ class ClaimQueue:
             # New claims would prolong the watch.
             any(change.value is None or time.monotonic() >= until for change in changes)
 
-    def _await_own_removals(self, timeout: float) -> None:
-        """Wait until the claims are gone that this session has released without waiting. A read could overtake their removal."""
-        for key, left in list(_removals.get(self._store.session, {}).items()):
-            if key.startswith(self._prefix):
-                with suppress(OutcomeUnknownError):  # The session has ended.
-                    self._result_within(left, self._store.seconds(timeout))
-
     def _remove_new_claim(self, entered: "Future[KeyValueResult]") -> None:
         """Remove this claim, if it was made."""
         if entered.exception() is None and isinstance(claim := entered.result(), Branch):
@@ -202,20 +194,6 @@ class ClaimQueue:
         except TimeoutError as error:
             reason = self._store.why_silent("are a quorum and Redis in reach")
             raise NotDoneError(f"no answer within {timeout:.1f} s: {reason}") from error
-
-
-def remove_claim(store: KeyValueStore, key: str) -> None:
-    """Remove a claim without waiting for an answer, and repeat that until it is done."""
-    removals = _removals.setdefault(store.session, {})
-
-    def retry(left: "Future[KeyValueResult]") -> None:
-        removals.pop(key, None)
-        if isinstance(left.exception(), NotDoneError) and not store.is_closed:
-            remove_claim(store, key)
-
-    with suppress(RedpaxosError):
-        removals[key] = left = store.give_back(Delete(key))
-        left.add_done_callback(retry)
 
 
 def locks_of(store: KeyValueStore, prefix: str = "", *, timeout: float = CLIENT_TIMEOUT) -> Iterator[tuple[str, list[Claim]]]:

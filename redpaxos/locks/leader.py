@@ -16,9 +16,10 @@ from msgspec import Struct
 
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Branch, Condition, Item, KeyValueStore, appended_key
-from redpaxos.locks.claims import Claim, remove_claim
+from redpaxos.locks.claims import Claim
 from redpaxos.locks.holding import SURE_PART, Event, log, start_thread
 from redpaxos.locks.lock import Lock
+from redpaxos.locks.removals import remove_claim
 from redpaxos.paxos.machines.kv.messages import KeyValueResult
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 

@@ -18,8 +18,9 @@ from msgspec import UNSET, UnsetType
 
 from redpaxos.errors import LockLostError, LockTimeoutError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import CompareAndSet, Condition, Deleted, Item, KeyValueStore, Subject
-from redpaxos.locks.claims import ClaimQueue, remove_claim
+from redpaxos.locks.claims import ClaimQueue
 from redpaxos.locks.holding import Event, Holding, log
+from redpaxos.locks.removals import remove_claim
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_seconds
 from redpaxos.rpc.session import Session
 
@@ -39,8 +40,8 @@ class LockOptions(TypedDict, total=False):
     - `blocking_timeout`: the same, as redis-py calls it. `blocking=False` is `wait=0`.
     - `on_lost`: called without arguments when `lost` is set, on a thread of its own. In asyncio the event loop calls it.
     - `reentrant`: the thread or task that holds the lock may acquire it again, also through another reentrant object of this client.
-    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves half of the time
-      of a free lock. Other clients may find it held a moment longer, and a claim that an operator has removed raises no error.
+    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves almost half of the
+      time of a free lock. Its claim stays a moment longer, and a loss that `lost` has not noticed raises no error.
 
     >>> lock = cluster.lock("report", wait=5, on_lost=lambda: print("stop!"), reentrant=True)
     """
@@ -207,23 +208,27 @@ class Lock(ClaimQueue):
 
         A caller that has not acquired it releases for the oldest that has, unless the lock is reentrant. Raises LockLostError if it was not
         held until now, OutcomeUnknownError if this is not known within `timeout` seconds, and RejectedError if it was not acquired.
+        With `confirm_release=False` it returns at once instead, unless `lost` is set.
         """
         timeout, holding = self._store.seconds(timeout), self._releasable()
         if holding is None:
             raise RejectedError(f"{self.NOUN} {self.name!r} is not held{' by this caller' if self._is_reentrant else ''}")
         if self._is_reentrant and _leave_inner(holding):
             return
-        token = holding.token
+        token, is_lost = holding.token, False
         try:
-            if not self._confirms_release and not holding.is_set():
-                # By this process's clock the session cannot have ended yet.
-                self._drop(holding)
+            is_lost = holding.is_set()
+            if not (self._confirms_release or is_lost):
+                self._drop(holding, linger_seconds=min(timeout, holding.store.session.ttl))
                 return
             self._forget(holding)
             given_back = holding.store.give_back(CompareAndSet(holding.key, token, None), is_awaited=True)
             left = self._result_within(given_back, timeout)
         except (NotDoneError, OutcomeUnknownError) as error:
             self._drop(holding)
+            if is_lost and isinstance(error, OutcomeUnknownError) and not holding.store.is_closed:
+                # The cluster has answered that the session has ended.
+                raise self._lost_error() from error
             raise OutcomeUnknownError(
                 f"no answer in time whether {self.NOUN} {self.name!r} was held until now; it is free after its ttl at the latest", ""
             ) from error
@@ -233,7 +238,7 @@ class Lock(ClaimQueue):
             raise
         if not isinstance(left, Deleted):
             holding.set()
-            raise LockLostError(f"{self.NOUN} {self.name!r} was lost while it was needed: others may have held it since")
+            raise self._lost_error()
 
     def release_nowait(self) -> None:
         """Release the lock if this caller has acquired it, without waiting for an answer. This does not tell whether it was lost."""
@@ -263,6 +268,9 @@ class Lock(ClaimQueue):
             # An error inside the `with` matters more than the lock, and may be a time limit: do not wait for an answer.
             if holding is not None and holding.token:
                 self._drop(holding)
+
+    def _lost_error(self) -> LockLostError:
+        return LockLostError(f"{self.NOUN} {self.name!r} was lost while it was needed: others may have held it since")
 
     def _timeout_error(self) -> LockTimeoutError:
         when = f" within {self._wait:g} s" if self._is_blocking and self._wait else ""
@@ -341,12 +349,12 @@ class Lock(ClaimQueue):
         holding.token, holding.callbacks = 0, []
         self._holdings.pop(holding, None)
 
-    def _drop(self, holding: Holding) -> None:
+    def _drop(self, holding: Holding, *, linger_seconds: float = 0.0) -> None:
         """Release the lock without waiting for an answer."""
         try:
             self._forget(holding)
         finally:
-            remove_claim(holding.store, holding.key)
+            remove_claim(holding.store, holding.key, linger_seconds=linger_seconds)
 
     def _advise(self, timeout: float) -> None:
         """Say once what a caller that knows `threading` has probably meant. A warning would fail tests that rely on this meaning."""

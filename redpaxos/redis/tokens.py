@@ -18,7 +18,8 @@ from redis import exceptions
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Condition, Delete, Expiring, Item, KeyValueStore, Operation, Put, Subject
-from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue, remove_claim
+from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue
+from redpaxos.locks.removals import remove_claim
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
 
 TTL_SECONDS = 10.0

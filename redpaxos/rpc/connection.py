@@ -121,7 +121,7 @@ class Connection:
     def __init__(self, transport: Transport, cluster: str, secret: bytes, timeout: float = TIMEOUT_SECONDS) -> None:
         self._timeout = checked_seconds("timeout", timeout)
         # The client calls these before it closes, while it still works.
-        self.before_close: dict[Callable[[], None], None] = {}
+        self.before_close: dict[Callable[[], object], None] = {}
         self.name = CLIENT_PREFIX + secrets.token_hex(6)
         self._process = os.getpid()
         self._transport = transport

@@ -1,12 +1,14 @@
 """A holder learns that its lock is lost, before another caller has it."""
 
 import threading
+from concurrent.futures import Future
 from contextlib import suppress
 from queue import SimpleQueue
 
 import pytest
 
-from redpaxos import LockLostError
+from redpaxos import LockLostError, OutcomeUnknownError
+from redpaxos.kv import KeyValueStore
 from tests.integration.cluster import eventually
 
 TTL = 0.9
@@ -28,6 +30,20 @@ def test_a_holder_that_is_cut_off_is_told_before_the_next_one_has_the_lock(clust
     with pytest.raises(LockLostError):
         lock.release()
     assert lock.lost.wait(0)
+
+
+@pytest.mark.parametrize(("is_noticed", "error"), [(True, LockLostError), (False, OutcomeUnknownError)])
+def test_a_release_whose_session_ends_under_it_is_a_loss_if_the_holder_knew_of_one(cluster, monkeypatch, is_noticed, error):
+    """After a pause, the answer to a keep-alive may end the session while the release is under way."""
+    lock = cluster.lock("job", ttl=600)
+    lock.acquire()
+    cluster.kv.delete_prefix("lock/job/")
+    assert not (is_noticed and lock.holds())
+    ended = Future()
+    ended.set_exception(OutcomeUnknownError("the session has ended", ""))
+    monkeypatch.setattr(KeyValueStore, "give_back", lambda *_, **__: ended)
+    with pytest.raises(error):
+        lock.release()
 
 
 def test_a_lock_is_not_lost_while_the_cluster_answers(cluster):

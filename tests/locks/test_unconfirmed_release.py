@@ -1,8 +1,16 @@
 """With `confirm_release=False` a holder does not wait for its release, unless the lock may have been lost."""
 
+import subprocess
+import sys
+import time
+from concurrent.futures import wait
+
 import pytest
 
 from redpaxos import LockLostError, NotDoneError
+from redpaxos.client import Client
+from tests.integration.test_forked_client import REFUSED, in_a_fork
+from tests.locks.conftest import Cable
 
 
 def test_the_holder_goes_on_without_an_answer_and_the_lock_is_freed_later(cluster, cable, connect):
@@ -18,8 +26,8 @@ def test_the_holder_goes_on_without_an_answer_and_the_lock_is_freed_later(cluste
 
 def test_a_client_never_finds_its_own_released_claim_in_the_way(cluster):
     tokens = []
-    for _ in range(50):
-        with cluster.lock("job", blocking=False, confirm_release=False) as lock:
+    for ttl in (10, 10, 20) * 20:
+        with cluster.lock("job", ttl=ttl, blocking=False, confirm_release=False) as lock:
             tokens.append(lock.token)
     assert not lock.locked()
     assert tokens == sorted(set(tokens))
@@ -32,6 +40,52 @@ def test_locked_waits_for_a_release_that_was_lost_on_its_way(cluster, cable):
         lock.locked(timeout=0.05)
     cable.is_cut = False
     assert not lock.locked(timeout=60)
+
+
+def test_a_fork_does_not_wait_for_the_release_of_its_parent(hub):
+    with Client(cable := Cable(hub), "test") as client:
+        with client.lock("forked", ttl=600, confirm_release=False) as lock:
+            cable.is_cut = True
+        assert in_a_fork(lock.locked) == REFUSED
+        cable.is_cut = False
+
+
+def test_closing_the_client_waits_for_a_release_that_has_to_be_sent_again(cluster, cable, connect, threads):
+    with cluster.lock("job", ttl=600, confirm_release=False):
+        cable.is_cut = True
+    closing = threads.submit(cluster.close)
+    assert connect().lock("job").locked()
+    assert not wait([closing], 0.1).done
+    cable.is_cut = False
+    closing.result(60)
+    assert not connect().lock("job").locked()
+
+
+def test_closing_waits_no_longer_than_the_release_would_have(cluster, cable):
+    lock = cluster.lock("job", ttl=600, confirm_release=False)
+    lock.acquire()
+    cable.is_cut = True
+    lock.release(timeout=0.05)
+    started = time.monotonic()
+    cluster.close()
+    assert time.monotonic() - started < 5
+
+
+@pytest.mark.processes
+def test_a_program_that_ends_without_closing_its_client_has_released_the_lock():
+    program = """if True:
+        import atexit
+        atexit.register(lambda: print(other.lock("job").locked()))
+        from tests.locks.conftest import Cable, Client, MemoryHub, MemoryStorage, Node, NodeConfig
+        hub = MemoryHub()
+        Node(NodeConfig("n1", "test", ("n1",)), Cable(hub), lambda _: MemoryStorage(cluster="test", node="n1")).start()
+        client, other = Client(cable := Cable(hub), "test"), Client(Cable(hub), "test")
+        with client.lock("job", ttl=600, confirm_release=False):
+            cable.is_cut = True
+        assert other.lock("job").locked()
+        cable.is_cut = False
+    """
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True).stdout == "False\n"
 
 
 def test_a_holder_whose_time_ran_out_still_gets_the_error(cluster, cable, connect):

@@ -15,7 +15,7 @@ class Store:
     def __init__(self, machine, session):
         self._machine = machine
         self._session = session
-        self.session = SimpleNamespace(ttl=10.0, heard_at=lambda number: time.monotonic())
+        self.session = SimpleNamespace(client_name="client", ttl=10.0, heard_at=lambda number: time.monotonic())
 
     def seconds(self, timeout):
         return 10.0
