@@ -40,8 +40,8 @@ class LockOptions(TypedDict, total=False):
     - `blocking_timeout`: the same, as redis-py calls it. `blocking=False` is `wait=0`.
     - `on_lost`: called without arguments when `lost` is set, on a thread of its own. In asyncio the event loop calls it.
     - `reentrant`: the thread or task that holds the lock may acquire it again, also through another reentrant object of this client.
-    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves almost half of the
-      time of a free lock. Its claim stays a moment longer, and a loss that `lost` has not noticed raises no error.
+    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves one of the two
+      round trips of a free lock. Its claim stays a moment longer, and a loss that `lost` has not noticed raises no error.
 
     >>> lock = cluster.lock("report", wait=5, on_lost=lambda: print("stop!"), reentrant=True)
     """
