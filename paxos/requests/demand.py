@@ -33,6 +33,9 @@ class Demand:
         if isinstance(message, Following):
             self._leader, self._next_report_at = "" if message.leader == self._node else message.leader, 0
             return NOTHING
+        if isinstance(message, Read) and message.linearizable and not message.waits:
+            # The query handler asks the leader for this one, which counts as a report.
+            return NOTHING
         if not self._leader or self._time.milliseconds < self._next_report_at:
             return NOTHING
         self._next_report_at = self._time.milliseconds + _REPEAT_MILLISECONDS

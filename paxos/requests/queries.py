@@ -93,6 +93,9 @@ class QueryHandler:
         match message:
             case Read():
                 return self._read(source, message)
+            case ReadIndex(DEMAND.number):
+                # It needs no confirmation, and must not take the room of a query.
+                return sending_local(SlotsAwaited(self._end_slot))
             case ReadIndex() | KeepAlive():
                 return self._await_confirmation(source, message)
             case LeaderConfirmed():

@@ -25,6 +25,10 @@ def test_every_kind_of_reader_is_reported(question) -> None:
     assert following("p2").handle("client", question) == sending("p2", DEMAND)
 
 
+def test_a_linearizable_read_needs_no_report() -> None:
+    assert following("p2").handle("client", Read(1, "kv", b"", linearizable=True)) == NOTHING
+
+
 def test_readers_are_reported_once_a_second() -> None:
     time = CycleTime()
     demand, reported = following("p2", time), []

@@ -430,6 +430,12 @@ def test_a_read_without_the_leaders_reply_is_refused_in_the_end() -> None:
     assert stage.wait(1).send == (refused(),)
 
 
+def test_a_demand_is_passed_on_at_once_and_does_not_wait_among_the_queries() -> None:
+    stage = Stage()
+    stage.execute(0)
+    assert stage.ask(DEMAND, "p3") == sending_local(SlotsAwaited(1))
+
+
 def test_the_reply_to_a_demand_is_no_late_reply() -> None:
     stage = Stage()
     stage.handler.handle("p1", Following("p2"))
