@@ -91,7 +91,12 @@ def _once(client, name, ttl, work, *, is_victim):
 def _queue(client, name, ttl, work, *, is_victim):
     if is_victim:
         client.queue(name).put("the item")
-    with client.queue(name, ttl=ttl).get() as item:
+    item = None
+    while item is None:
+        # On a busy machine the victim's short session may end while it claims the item.
+        with suppress(NotDoneError):
+            item = client.queue(name, ttl=ttl).get()
+    with item:
         work(item)
 
 
@@ -264,8 +269,10 @@ class Round:
 
     def _fact(self, *subject):
         """Wait until the victim has reported this, and return it."""
+        deadline = time.monotonic() + _PATIENCE_SECONDS
         while subject not in self._facts:
-            assert self._pipe.poll(_PATIENCE_SECONDS), f"the victim says nothing of {subject}: {self._facts}"
+            left = deadline - time.monotonic()
+            assert left > 0 and self._pipe.poll(left), f"the victim says nothing of {subject}: {self._facts}"  # noqa: PT018
             self._receive()
         return self._facts[subject]
 
