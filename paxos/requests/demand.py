@@ -1,7 +1,7 @@
 """Tells the leader that clients read at this node, so that it sends its decisions promptly (paxos/consensus/decision_broadcaster.py).
 
-The message is a `ReadIndex` whose reply nobody needs, which leaders of all releases understand. If it is lost, decisions come with the
-next heartbeat.
+The node sends a `ReadIndex`, which leaders of all releases understand. An older leader replies, and the node ignores the reply. If the
+message is lost, the leader sends its decisions with the next heartbeat.
 """
 
 from redpaxos.paxos.context import NodeContext

@@ -208,7 +208,8 @@ class Lock(ClaimQueue):
 
         A caller that has not acquired it releases for the oldest that has, unless the lock is reentrant. Raises LockLostError if it was not
         held until now, OutcomeUnknownError if this is not known within `timeout` seconds, and RejectedError if it was not acquired.
-        With `confirm_release=False` it returns at once instead, unless `lost` is set.
+        If `lost` was set and the session has ended, the lock counts as lost, though the release may have arrived before that end.
+        With `confirm_release=False` it returns at once, unless `lost` is set.
         """
         timeout, holding = self._store.seconds(timeout), self._releasable()
         if holding is None:

@@ -20,6 +20,7 @@ from redpaxos.rpc.futures import result_of
 _under_way: dict[tuple[str, str], "Future[KeyValueResult]"] = {}
 """By client and key."""
 _before_exit: dict[Callable[[], object], None] = {}
+"""Each waits for one removal when the interpreter ends."""
 
 
 def remove_claim(store: KeyValueStore, key: str, *, linger_seconds: float = 0.0) -> None:
