@@ -9,7 +9,7 @@ from redpaxos.paxos.joining.facts import StoreFacts
 from redpaxos.paxos.joining.peers import StoreBehindError
 from redpaxos.paxos.joining.seats import objection_to_correction, objection_to_seat, objection_to_stores
 from redpaxos.paxos.membership import Membership, first_members
-from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
+from redpaxos.paxos.storage.cluster_id import ClusterId, recorded_cluster_id
 from redpaxos.paxos.storage.releases import Releases
 
 
@@ -50,6 +50,11 @@ def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> No
                 f"the {name} store of node {node} belongs to the cluster with the id {found}, expected {given}: "
                 "check --cluster-id and --data-dir"
             )
+
+
+def cluster_id_for_actor(stores: Mapping[str, Storage], given: str = "") -> ClusterId:
+    """Return a new ClusterId for an actor of the node that has these stores."""
+    return ClusterId(given, stores[ACCEPTOR_STORE].identity.store_id if ACCEPTOR_STORE in stores else "")
 
 
 def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) -> Membership:

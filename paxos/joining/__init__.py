@@ -2,6 +2,7 @@
 
 facts           what a store keeps about itself: that it is admitted, its members, and more
 peers           which stores and members an actor accepts messages from
+id_proof        from which frames an actor may take the cluster's id
 seats           whether the stores of a node belong together, and to the members
 lineage         no member that has recorded a store's later life counts its vote
 marks           how far the synced writes of a store got

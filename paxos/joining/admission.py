@@ -20,6 +20,7 @@ from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Sen
 from redpaxos.paxos.groups import members_number
 from redpaxos.paxos.joining.facts import StoreFacts
 from redpaxos.paxos.joining.state_transfer import Refresh, StateTransfer
+from redpaxos.paxos.messages.lineage import LineageMessage
 from redpaxos.paxos.messages.local import Admitted, Begin, Expired, Message
 from redpaxos.paxos.messages.membership import AskState, Members, RegisterStore, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.replicas import AskSnapshot
@@ -35,8 +36,8 @@ LISTEN = "listen"
 ACCEPTOR_STORE = "acceptor"
 _LISTEN_HEARTBEATS, _LONGEST_LISTEN_SECONDS = 1.2, 1.0
 _MAX_PROBES = 100
-# What an acceptor's store may send before it is admitted.
-_UNADMITTED = (RegisterStore, StoreRegistered, StoreMismatch, AskReport, Report, Members, AskState, AskSnapshot)
+# What an acceptor's store may send before it is admitted, besides a StoreRegistered without `is_founded`.
+_UNADMITTED = (RegisterStore, StoreMismatch, AskReport, Report, Members, AskState, AskSnapshot, *get_args(LineageMessage))
 # What a proposer's store sends only after a quorum has promised it a ballot, and what it sends to get promises and votes.
 _LEADING = (Decided, Heartbeat)
 _CAMPAIGNING = (Prepare, Accept, Heartbeat)
@@ -49,7 +50,9 @@ def should_remember_store(store: str, messages: Iterable[Message], receiver: str
     store of the node can send, because enough acceptors remember the first.
     """
     if store == ACCEPTOR_STORE:
-        return any(not isinstance(message, _UNADMITTED) for message in messages)
+        return any(
+            message.is_founded if isinstance(message, StoreRegistered) else not isinstance(message, _UNADMITTED) for message in messages
+        )
     return any(isinstance(message, _CAMPAIGNING if receiver == ACCEPTOR_STORE else _LEADING) for message in messages)
 
 

@@ -26,7 +26,7 @@ class DecisionWatch:
 
 
 class FoundingWatch:
-    """Takes the cluster's id when the node has learned its decree. All other actors get the id from this one's frames."""
+    """Takes the cluster's id when the node has learned its decree. The acceptors that voted for it take it from this node's frames."""
 
     handles = (Executed,)
 

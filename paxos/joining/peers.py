@@ -16,6 +16,7 @@ from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE, Send
 from redpaxos.paxos.errors import REPLACE_ADVICE, MalformedError, PaxosError
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE, should_remember_store
 from redpaxos.paxos.joining.facts import StoreFacts
+from redpaxos.paxos.joining.id_proof import IdProof
 from redpaxos.paxos.membership import Membership
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.lineage import LineageMessage
@@ -116,6 +117,7 @@ class Peers:
         self._releases.cluster = recorded_release(self.known)
         self._cluster_id = context.cluster_id
         self._cluster_id.known = recorded_cluster_id(self.known)
+        self._id_proof = IdProof(context, store_reader, store)
         # The release as which each recent client spoke last.
         self.client_releases: dict[str, int] = {}
         # Why the last message of each member was refused, if it was.
@@ -159,7 +161,7 @@ class Peers:
                 self.client_releases.clear()
             self.client_releases[envelope.source] = envelope.release
             if envelope.cluster_id and envelope.cluster_id != self._cluster_id.known and not _asks_report(envelope):
-                raise self._other_cluster(envelope, Send(envelope.source, OtherCluster()))
+                raise self._other_cluster(envelope, Send(envelope.source, OtherCluster()), sender="clients")
             return ()
         return self._check_node(channel, envelope)
 
@@ -178,13 +180,18 @@ class Peers:
             raise EnvelopeRejectedError("stranger", store, reason, None if self._is_mutual_mismatch(envelope) else answer)
         if not is_own_cluster:
             raise self._other_cluster(envelope)
+        if envelope.cluster_id and not self._cluster_id.known and not self._id_proof.is_proven(envelope, is_remembered=known is not None):
+            # These messages reach no role, and may tell this store that it has to stop.
+            if all(isinstance(letter.message, LineageMessage | StoreMismatch) for letter in envelope.letters):
+                return ()
+            raise self._other_cluster(envelope, self._id_proof.ask())
         self.refused_members.pop(envelope.source, None)
         if envelope.offer != self._releases.offered.get(envelope.source):
             self._passed.clear()
         self._releases.offered[envelope.source] = envelope.offer
         if known is None:
             records = self._register_store(store, envelope)
-            return records + self._follow(envelope) if envelope.cluster_id and (records or self._cluster_id.given) else records
+            return records + self._follow(envelope) if envelope.cluster_id else records
         self._accepted[envelope.source] += 1
         is_twin_possible = envelope.source == self._node and envelope.store == self._store
         if envelope.cluster_id == self._cluster_id.known != "" and not is_twin_possible and len(self._passed) < _CHANNEL_COUNT:
@@ -209,12 +216,12 @@ class Peers:
             raise self._other_cluster(envelope)
         return not mine.known
 
-    def _other_cluster(self, envelope: Envelope, answer: Send | None = None) -> EnvelopeRejectedError:
+    def _other_cluster(self, envelope: Envelope, answer: Send | None = None, *, sender: str = "") -> EnvelopeRejectedError:
         theirs, mine = envelope.cluster_id, self._cluster_id.expected
         reason = f"{envelope.source} has the cluster id {theirs or 'none'}, and this node {mine or 'none'}"
-        sender = "clients" if answer else envelope.source
         # Each node hears the id a moment after it is decided.
-        return EnvelopeRejectedError("other cluster id", sender, reason, answer, is_transient=not (theirs and mine) or theirs == mine)
+        is_transient = not (theirs and mine) or theirs == mine
+        return EnvelopeRejectedError("other cluster id", sender or envelope.source, reason, answer, is_transient=is_transient)
 
     def note_refused(self, channel: str, reason: str) -> None:
         """Note why a frame on this channel was refused, so that `status --check` can tell its sender."""
@@ -291,7 +298,7 @@ class Peers:
 
     def _register_store(self, store: str, envelope: Envelope) -> tuple[PeerStore, ...]:
         """Remember a store if its messages prove that it takes part. The other store of this node is always remembered."""
-        messages = (letter.message for letter in envelope.letters if not isinstance(letter.message, LineageMessage))
+        messages = (letter.message for letter in envelope.letters)
         if envelope.source != self._node and not should_remember_store(envelope.store, messages, self._store):
             return ()
         self.known[store] = envelope.store_id

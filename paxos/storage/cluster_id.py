@@ -45,13 +45,15 @@ def recorded_cluster_id(peer_stores: Mapping[str, str]) -> str:
 class ClusterId:
     """What one actor knows of its cluster's id, and of other clusters of that name. The actor notes what it hears, and roles read that."""
 
-    __slots__ = ("_rivals", "given", "is_awaited", "known")
+    __slots__ = ("_rivals", "acceptor_store_id", "given", "is_awaited", "known")
 
-    def __init__(self, given: str = "") -> None:
+    def __init__(self, given: str = "", acceptor_store_id: str = "") -> None:
         # The id in the actor's store; empty until it has heard one. Frames carry only this, because a given one may have a typo.
         self.known = ""
         # The id that the operator expects, if any.
         self.given = given
+        # The id of the acceptor store in this process, from which the log store takes the cluster's id; empty if there is none.
+        self.acceptor_store_id = acceptor_store_id
         # Whether this node leads a new cluster, and proposes nothing to the log until the id is decided.
         self.is_awaited = False
         # The nodes of founded clusters that are not known to be this one: each one's id, if it has one, and when it was last heard.

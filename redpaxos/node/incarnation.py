@@ -20,7 +20,7 @@ from redpaxos.actors.base import RoleActor
 from redpaxos.actors.channels import Channels
 from redpaxos.actors.incoming.mailbox import Inspection, LocalDelivery, Mailbox
 from redpaxos.actors.learner import LearnerActor
-from redpaxos.actors.membership import check_cluster_id, check_members, check_peer_stores, latest_members
+from redpaxos.actors.membership import check_cluster_id, check_members, check_peer_stores, cluster_id_for_actor, latest_members
 from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.actors.wiring import Host, Wiring
@@ -36,7 +36,6 @@ from redpaxos.paxos.membership import Membership, first_members
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.local import PrepareToStop
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.rpc.futures import TIMEOUT_SECONDS
 from redpaxos.transport.base import Transport
 from redpaxos.transport.shared import Borrowed
@@ -219,7 +218,7 @@ class Incarnation:
                 self._machines,
                 priority,
                 members,
-                cluster_id=ClusterId(config.cluster_id),
+                cluster_id=cluster_id_for_actor(self._stores, config.cluster_id),
             ),
             channels=Channels(config.cluster),
             codec=Codec(config.cluster, config.secret),

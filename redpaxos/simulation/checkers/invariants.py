@@ -140,8 +140,8 @@ class Invariants:
         self.given_ids: list[str] = []
         # Whether the violation came after a quorum without a witness.
         self.is_excused = False
-        # The ids of the cluster before the disks were emptied, and whether a new store has taken one from a late frame. Such a store
-        # belongs to the former history, of which these facts know nothing. It may keep the others from founding a cluster.
+        # The ids of the cluster before the disks were emptied, and whether a node without an acceptor has taken one from a late frame.
+        # That node belongs to the former history, of which these facts know nothing. It may keep the others from founding a cluster.
         self.former_ids: list[str] = []
         self.has_heard_former = False
         reference = ReferenceReplica(machines)
@@ -205,8 +205,10 @@ class Invariants:
                 self._learned(disk, record)
             elif isinstance(record, Marked):
                 self.lives.marked(disk, {record.store: record.marks})
-            elif isinstance(record, PeerStore):
-                self.has_heard_former |= record.store_id in self.former_ids
+            elif isinstance(record, PeerStore) and record.store_id in self.former_ids:
+                if self.is_member(disk.node):
+                    self.fail(ONE_HISTORY, f"member {disk.node} takes the id {record.store_id} of a former cluster")
+                self.has_heard_former = True
 
     def durable(self, disk: Disk, records: Sequence[Record]) -> None:
         """Check the promises, votes and rounds that are on disk from now on."""

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.actors.membership import NoSeatError, latest_members
+from redpaxos.actors.membership import NoSeatError, cluster_id_for_actor, latest_members
 from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.actors.wiring import WAKE, Host, Wiring
 from redpaxos.node.incarnation import actor_kinds
@@ -275,7 +275,14 @@ class SimulatedNode:
         settings = replace(cluster.settings, highest_release=RELEASE if is_upgraded else self.plan.release)
         wiring = Wiring(
             context=NodeContext(
-                self.name, members.quorum, settings, storage.identity.incarnation, cluster.machines, self.plan.priority, members
+                self.name,
+                members.quorum,
+                settings,
+                storage.identity.incarnation,
+                cluster.machines,
+                self.plan.priority,
+                members,
+                cluster_id=cluster_id_for_actor(self.stores),
             ),
             channels=CHANNELS,
             codec=cluster.codec,

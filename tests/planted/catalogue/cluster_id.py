@@ -3,7 +3,7 @@
 from tests.planted.planting import Mistake
 
 _TESTS = "tests/unit/joining/test_cluster_id.py::"
-_ADMISSION, _PEERS = "paxos/joining/admission.py", "paxos/joining/peers.py"
+_ADMISSION, _PEERS, _PROOF = "paxos/joining/admission.py", "paxos/joining/peers.py", "paxos/joining/id_proof.py"
 
 MISTAKES = (
     Mistake(
@@ -21,6 +21,22 @@ MISTAKES = (
         "return True",
         "two histories never mix",
         _TESTS + "test_a_node_of_another_cluster_is_ignored_and_one_without_an_id_is_not",
+    ),
+    Mistake(
+        "a founder takes any id that it hears",
+        _PROOF,
+        "if not self._acceptor_store_id or self._is_newcomer():",
+        "if True:",
+        "an id names one history",
+        _TESTS + "test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster",
+    ),
+    Mistake(
+        "a founder takes the id of a proposer that it remembers",
+        _PROOF,
+        "if is_remembered and envelope.store == ACCEPTOR_STORE:",
+        "if is_remembered:",
+        "an id names one history",
+        _TESTS + "test_a_founder_takes_no_id_from_a_proposer_that_it_remembers",
     ),
     Mistake(
         "founders do not listen first",

@@ -7,17 +7,20 @@ from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import NOTHING, Send, sending_local
+from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Send, sending_local
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import FOUNDING, LOG
 from redpaxos.paxos.joining.admission import LISTEN, REGISTER_STORE, Admission
 from redpaxos.paxos.joining.changes import objection
+from redpaxos.paxos.joining.facts import ADMITTED
 from redpaxos.paxos.joining.peers import Peers, PeerStoreMismatchError
+from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.local import Deposed, Expired, IdDrawn, Propose, StartCampaign, Upgraded
 from redpaxos.paxos.messages.membership import Members, OtherCluster, RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, FindLeader, Heartbeat, Promise
 from redpaxos.paxos.replica.upgrade import FOUND
 from redpaxos.paxos.storage.cluster_id import ClusterId, checked_cluster_id, draw_cluster_id, recorded_cluster_id
+from redpaxos.paxos.storage.records import PeerStore, Voted
 from redpaxos.paxos.values import Command, Upgrade
 from tests.unit.joining.test_peers import LATER, VOTE, answer, check
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
@@ -132,20 +135,68 @@ def test_a_given_id_has_to_have_the_form_of_one(given):
 # ---- frames ----------------------------------------------------------------------------------------------------------------------
 
 
-def peers_with(*, known="", given=""):
-    node = context("a1")
-    peers = Peers(node, MemoryStorage("demo", "a1", "store-of-a1", 2), "acceptor", lambda channel: 5)
-    node.cluster_id.known, node.cluster_id.given = known, given
+def peers_with(*, known="", given="", store="acceptor", beside="", records=(), **more):
+    node, storage = context("a1", **more), MemoryStorage("demo", "a1", "store-of-a1", 2)
+    storage.write(records, sync=True)
+    node.cluster_id.given, node.cluster_id.acceptor_store_id = given, beside
+    peers = Peers(node, storage, store, lambda channel: 5)
+    node.cluster_id.known = known
     return peers, node
 
 
-def test_an_actor_takes_the_id_only_from_a_store_that_it_remembers():
-    peers, node = peers_with()
-    assert check(peers, "a2", AskReport(), cluster_id=OURS, release=4) == ()
-    assert (node.cluster_id.known, node.rivals) == ("", {"a2": OURS})
-    records = check(peers, "a2", VOTE, cluster_id=OURS, release=4)
+ADMISSION = PeerStore(ADMITTED, "store-of-a1")
+LEADS = Heartbeat(FIRST, 0, 0)
+
+
+@pytest.mark.parametrize("records", [(), (ADMISSION, Voted(FOUNDING, 0, FIRST, batch(Command(OURS, b"null"))))], ids=["new", "voter"])
+@pytest.mark.parametrize(
+    ("message", "store"),
+    [
+        (LEADS, "log"),
+        (VOTE, "acceptor"),
+        (StoreRegistered("former", is_founded=True), "acceptor"),
+        (StoreRegistered("store-of-a1"), "acceptor"),
+    ],
+)
+def test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster(records, message, store):
+    peers, node = peers_with(records=records)
+    assert answer(peers, "a2", message, store=store, cluster_id=THEIRS, release=4) == Send(ACCEPTORS, RegisterStore("store-of-a1"))
+    assert answer(peers, "a2", message, store=store, cluster_id=THEIRS, release=4) is None
+    assert check(peers, "a2", Marks(()), cluster_id=THEIRS, release=4) == ()
+    assert (node.cluster_id.known, node.releases.cluster, node.rivals, f"a2/{store}" in peers.known) == ("", 1, {"a2": THEIRS}, False)
+
+
+def test_a_founder_takes_no_id_from_a_proposer_that_it_remembers():
+    peers, _ = peers_with(records=(ADMISSION,))
+    assert check(peers, "p1", LEADS, store="log")
+    assert answer(peers, "p1", LEADS, store="log", cluster_id=THEIRS, release=4)
+
+
+@pytest.mark.parametrize(
+    ("setting", "message", "store"),
+    [
+        ({"records": (Voted(FOUNDING, 0, FIRST, batch(Command(OURS, b"null"))),)}, LEADS, "log"),
+        ({}, StoreRegistered("store-of-a1", is_founded=True), "acceptor"),
+        ({"records": (PeerStore("a2/acceptor", "store-of-a2"),)}, AskReport(), "acceptor"),
+        ({"members": ("a2", "a3")}, LEADS, "log"),
+        ({"store": "log"}, LEADS, "log"),
+    ],
+    ids=["voted for it", "invited", "remembered acceptor", "no founder", "no acceptor"],
+)
+def test_an_actor_takes_a_proven_id_for_good(setting, message, store):
+    peers, node = peers_with(**setting)
+    records = check(peers, "a2", message, store=store, cluster_id=OURS, release=4, quorum=node.quorum.fingerprint)
     assert recorded_cluster_id({record.store: record.store_id for record in records}) == OURS
     assert (node.releases.cluster, node.rivals, node.cluster_id.adopt(THEIRS)) == (4, {}, ())
+    assert f"a2/{store}" in peers.known
+
+
+def test_a_log_store_takes_the_id_from_the_acceptor_beside_it():
+    peers, node = peers_with(store="log", beside="beside")
+    assert answer(peers, "a2", LEADS, store="log", cluster_id=THEIRS, release=4) == Send("a1", AskReport())
+    answer(peers, "a1", AskReport(), store_id="former", cluster_id=THEIRS, release=4)
+    check(peers, "a1", Marks(()), store_id="beside", cluster_id=OURS, release=4)
+    assert node.cluster_id.known == OURS
 
 
 def test_a_node_of_another_cluster_is_ignored_and_one_without_an_id_is_not():

@@ -13,7 +13,7 @@ from redpaxos.paxos.joining.peers import EnvelopeRejectedError, MembershipChange
 from redpaxos.paxos.membership import first_members
 from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.lineage import Marks
-from redpaxos.paxos.messages.membership import Members, StoreMismatch
+from redpaxos.paxos.messages.membership import Members, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.wire import Accepted, AskReport, Prepare
 from redpaxos.paxos.storage.records import PeerStore
 from tests.unit.node_context import FIRST, MEMBERS, SETTINGS, context
@@ -143,6 +143,7 @@ def test_a_refused_leader_is_reported_for_three_election_timeouts():
 def acquainted():
     """Return peers that have let some frames of a2 pass, and a function that sends another with changes."""
     peers, fields = peers_of_a1(), {"cluster_id": "0123456789abcdef", "store": "log"}
+    check(peers, "a2", StoreRegistered("store-of-a1", is_founded=True), cluster_id=fields["cluster_id"])
     for _ in range(3):
         check(peers, "a2", Prepare(FIRST, 0), **fields)
     return peers, lambda **changes: check(peers, "a2", VOTE, **fields | changes)

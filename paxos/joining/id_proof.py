@@ -1,0 +1,66 @@
+"""Decide from which frames an actor that has no cluster id may take one.
+
+After all disks were emptied, the former cluster's id may still be heard: in a late frame, or from a node that has kept its disk. If a new
+acceptor took that id, the former clients would trust the new cluster. So an acceptor takes an id only
+
+- if it has voted for that id, or
+- from an admitted acceptor that has the id and has registered this very store, or whose store it remembers already.
+
+So the first acceptor of a cluster that has an id has voted for it, and all others get it from that one. A log store takes the id from the
+acceptor beside it. A node without an acceptor takes the first id that it hears, so the word of a log store proves nothing.
+"""
+
+from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import ACCEPTORS, Send
+from redpaxos.paxos.groups import FOUNDING
+from redpaxos.paxos.joining.admission import ACCEPTOR_STORE, should_remember_store
+from redpaxos.paxos.joining.facts import StoreFacts
+from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.membership import RegisterStore, StoreRegistered
+from redpaxos.paxos.messages.wire import AskReport
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.values import Command
+
+
+class IdProof:
+    """The rule above, for one actor."""
+
+    def __init__(self, context: NodeContext, store_reader: StoreReader, store: str) -> None:
+        self._context = context
+        self._store_reader = store_reader
+        self._store = store
+        self._store_id = store_reader.identity.store_id
+        # The id of the acceptor store in this process; empty if there is none.
+        self._acceptor_store_id = self._store_id if store == ACCEPTOR_STORE else context.cluster_id.acceptor_store_id
+        # From when on the actor may ask for a proof again, in milliseconds.
+        self._asks_at = 0
+
+    def is_proven(self, envelope: Envelope, *, is_remembered: bool) -> bool:
+        """Return whether the actor may take the id of this frame. `is_remembered` says whether it remembers the sender's store."""
+        if envelope.cluster_id == self._context.cluster_id.given or envelope.store_id == self._acceptor_store_id:
+            return True
+        if is_remembered and envelope.store == ACCEPTOR_STORE:
+            return True
+        messages = [letter.message for letter in envelope.letters]
+        if not self._acceptor_store_id or self._is_newcomer():
+            return is_remembered or should_remember_store(envelope.store, messages, self._store)
+        return StoreRegistered(self._store_id, is_founded=True) in messages or self._has_voted_for(envelope.cluster_id)
+
+    def ask(self) -> Send | None:
+        """Return a question whose answer proves the id, unless the actor has asked a moment ago."""
+        now = self._context.time.milliseconds
+        if now < self._asks_at:
+            return None
+        self._asks_at = now + round(1000 * self._context.settings.ask_seconds)
+        return Send(ACCEPTORS, RegisterStore(self._store_id)) if self._store == ACCEPTOR_STORE else Send(self._context.node, AskReport())
+
+    def _is_newcomer(self) -> bool:
+        """Return whether this is an acceptor that cannot found a cluster. It will vote only with the votes of the cluster's members."""
+        quorum = self._context.quorum
+        may_found = quorum.number == 0 and self._context.node in quorum.members
+        return self._store == ACCEPTOR_STORE and not may_found and not StoreFacts(self._store_reader).is_admitted
+
+    def _has_voted_for(self, cluster_id: str) -> bool:
+        actions = (action for vote in self._store_reader.votes(FOUNDING, 0, 0, 1) for action in decode_batch(vote.value).actions)
+        return any(isinstance(action, Command) and action.id == cluster_id for action in actions)
