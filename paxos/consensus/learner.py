@@ -79,8 +79,8 @@ class Learner:
         self._waiting_at = -1
         # A page came, and the next one was requested. A busy node may take its time to send it.
         self._is_fetching = False
-        # The node to ask for the next page after a pause.
-        self._page_source = ""
+        # The node to ask for the next page after a pause, and its next slot when the pause began.
+        self._page_source, self._end_at_pause = "", 0
         # The next slot here and at the sender, after the first page of this catch-up.
         self._fetched_from = (0, 0)
 
@@ -322,7 +322,8 @@ class Learner:
     def _fetched(self, source: str, end: int) -> Effects:
         """Ask for the next page if the sender has more slots."""
         was_fetching, self._is_fetching = self._is_fetching, self.next_slot < end
-        if not was_fetching:
+        if not was_fetching or (self._is_fetching and end == self._end_at_pause):
+            # If the others have decided nothing during a pause, further pauses would help no one.
             self._fetched_from = self.next_slot, end
         elif not self._is_fetching:
             # This catch-up is complete. For the next missing slot the learner waits only the usual time.
@@ -334,5 +335,5 @@ class Learner:
         learned_count, decided_count = self.next_slot - self._fetched_from[0], end - self._fetched_from[1]
         if decided_count == 0 or learned_count <= 2 * decided_count:
             return sending(source, self._request())
-        self._page_source = source
+        self._page_source, self._end_at_pause = source, end
         return Effects(timers=(StartTimer(NEXT_PAGE, self._settings.page_pause_seconds),))

@@ -17,7 +17,7 @@ from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, p
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, Timer, sending_local
 from redpaxos.paxos.errors import InvariantViolation, OldCopyError
-from redpaxos.paxos.groups import is_decree
+from redpaxos.paxos.groups import decides_members, is_decree
 from redpaxos.paxos.messages.local import (
     Chosen,
     ConflictingVotes,
@@ -506,6 +506,7 @@ class Proposer:
         self._retrying = True
         if not self._is_decree:
             return (StartTimer(RETRY, self._settings.retry_seconds),)
-        seconds = retry_seconds(self._settings, self._resend_count)
+        # A cluster decides its id or its members only one at a time, and all else may wait for that.
+        seconds = retry_seconds(self._settings, 0 if decides_members(self.group) else self._resend_count)
         self._resend_count += 1
         return (StartTimer(RETRY, seconds, seconds),)

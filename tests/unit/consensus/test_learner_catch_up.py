@@ -137,6 +137,12 @@ def test_a_learner_far_behind_does_not_pause_while_nothing_is_decided() -> None:
         assert learner.handle("p1", page).send == (Send("p1", AskChosen(first_slot + 10)),)
 
 
+def test_a_learner_stops_pausing_if_nothing_was_decided_during_a_pause() -> None:
+    learner = new_learner()
+    pages = [ChosenPage(10 * place, ((FIRST, VALUE),) * 10, end) for place, end in enumerate((100, 101, 101, 101, 102))]
+    assert [bool(learner.handle("p1", page).send) for page in pages] == [True, False, True, True, False]
+
+
 def test_a_later_catch_up_is_not_measured_by_an_earlier_one() -> None:
     learner = new_learner()
     learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),) * 10, 10))

@@ -9,7 +9,7 @@ from redpaxos.paxos.consensus.proposer import BACK_OFF, RETRY, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.errors import OldCopyError
-from redpaxos.paxos.groups import decree_group
+from redpaxos.paxos.groups import FOUNDING, decree_group, members_group
 from redpaxos.paxos.messages.local import (
     Chosen,
     ConflictingVotes,
@@ -113,6 +113,14 @@ def test_the_back_off_doubles_up_to_a_cap() -> None:
         proposer.handle("p1", Expired(BACK_OFF))
     assert ceilings[:4] == pytest.approx([0.04, 0.08, 0.16, 0.32])
     assert ceilings[-1] == max(ceilings) == SETTINGS.backoff_cap_seconds
+
+
+@pytest.mark.parametrize(("group", "factors"), [(GROUP, [2, 4, 8]), (FOUNDING, [1, 1, 1]), (members_group(1), [1, 1, 1])])
+def test_resends_become_rarer_unless_the_cluster_waits_for_its_id_or_members(group: str, factors: list[int]) -> None:
+    proposer = Proposer(group, context(), empty_store())
+    proposer.handle("p1", Propose((BLUE,)))
+    pauses = [started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds for _ in factors]
+    assert pauses == [factor * SETTINGS.retry_seconds for factor in factors]
 
 
 def test_more_work_does_not_cut_a_back_off_short() -> None:
