@@ -17,8 +17,9 @@ from redpaxos.paxos.storage.records import KnownChosen, Promised, Record
 from redpaxos.simulation.checkers.invariants import Invariants
 from redpaxos.simulation.checkers.message_checker import MessageChecker
 from redpaxos.simulation.runs.rounds import RoundNetwork
+from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, ERROR, FULL, LINKS, cut_links
-from redpaxos.simulation.scenarios.plan import Fault, LinkPlan, RoundPlan
+from redpaxos.simulation.scenarios.plan import Fault, LinkPlan, NodePlan, Plan, RoundPlan
 from redpaxos.simulation.world.clocks import NodeClock
 from redpaxos.simulation.world.cluster import CachingCodec
 from redpaxos.simulation.world.disks import Disk
@@ -206,6 +207,18 @@ def test_an_old_copy_of_a_disk_is_detected_when_it_is_opened() -> None:
     disk.restore_old_copy()
     with pytest.raises(StorageError, match="guard"):
         disk.open()
+
+
+def test_the_running_timers_of_a_node_follow_the_rate_of_its_clock() -> None:
+    """The only node starts its first timers on a clock that all but stands, and is admitted when one of them expires."""
+    plan = Plan(0, (NodePlan("n1", clock_rate=1000.0),), ("n1",), core=("n1",))
+    simulation = Simulation(plan)
+    node = simulation.nodes["n1"]
+    node.start()
+    node.set_clock_rate(1.0)
+    while simulation.world.next_time() < 1.0:
+        simulation.world.step()
+    assert node.is_admitted
 
 
 def test_a_clock_has_a_rate_and_jumps() -> None:

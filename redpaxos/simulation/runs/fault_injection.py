@@ -200,8 +200,8 @@ class Nemesis:
 
     def _drift(self, fault: Fault) -> None:
         for node in self._strike(fault):
-            node.clock.rate = fault.amount
-            self._later(fault.seconds, partial(setattr, node.clock, "rate", node.plan.clock_rate))
+            node.set_clock_rate(fault.amount)
+            self._later(fault.seconds, partial(node.set_clock_rate, node.plan.clock_rate))
 
     def _jump(self, fault: Fault) -> None:
         for node in self._strike(fault):
@@ -358,7 +358,8 @@ class Nemesis:
         network.is_down, network.frozen_until = False, 0.0
         network.calm(self._plan.calm_delay_seconds)
         for node in self._nodes.values():
-            node.lag_seconds, node.clock.rate = node.plan.lag_seconds, node.plan.clock_rate
+            node.lag_seconds = node.plan.lag_seconds
+            node.set_clock_rate(node.plan.clock_rate)
             node.endpoint.publishes_left = -1
             for disk in node.disks.values():
                 disk.next_fault, disk.sync_seconds = "", 0.0

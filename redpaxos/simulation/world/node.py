@@ -221,6 +221,12 @@ class SimulatedNode:
         self._end("crashes, and a bit of its disks flips")
         return self._chance.choice(list(self.disks.values())).flip_bit()
 
+    def set_clock_rate(self, rate: float) -> None:
+        """Change the speed of the node's clock. The running timers count on that clock, so what is left of them changes too."""
+        if rate != self.clock.rate:
+            self._host.set_timers([(seconds * rate / self.clock.rate, callback) for seconds, callback in self._host.timers_left()])
+            self.clock.rate = rate
+
     def pause(self) -> None:
         """Process nothing until `resume`, while timers run and messages arrive."""
         self.is_paused = True
