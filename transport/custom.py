@@ -13,6 +13,7 @@ from redpaxos.transport.base import Deliver, Transport, TransportClosedError, Tr
 from redpaxos.transport.channel_names import decode_name, is_prefix
 
 _log = logging.getLogger(__name__)
+_thread = threading.local()
 
 _PARAMETERS = {"subscribe": ("channel", "deliver"), "publish": ("channel", "payload"), "close": ()}
 
@@ -90,7 +91,6 @@ class _Completed:
         self._transport = transport
         # Two locks, because a subscribe() may wait for the thread that delivers.
         self._calling, self._delivering = threading.RLock(), threading.RLock()
-        self._due: deque[tuple[Deliver, str, bytes]] = deque()  # The first one is being delivered.
         self._is_closed = False
         self._is_failing = False  # Whether the last call raised, so that an outage is logged once.
 
@@ -125,7 +125,7 @@ class _Completed:
 
     @contextmanager
     def _call(self, method: str) -> Iterator[None]:
-        with self._calling:
+        with _delivering_afterwards(), self._calling:
             if self._is_closed:
                 raise TransportClosedError("the transport is closed")
             try:
@@ -142,20 +142,34 @@ class _Completed:
         channel = channel if isinstance(channel, str) else decode_name(channel)
         if channel != name and not (is_prefix(name) and channel.startswith(name[:-1])):
             return
+        with _delivering_afterwards() as due:
+            due.append(partial(self._deliver, deliver, channel, bytes(payload)))
+
+    def _deliver(self, deliver: Deliver, channel: str, payload: bytes) -> None:
         with self._delivering:
-            self._due.append((deliver, channel, payload))
-            if len(self._due) > 1:  # A subscriber on this thread has published, and its call has to end first.
-                return
             try:
-                while self._due and not self._is_closed:
-                    _deliver(*self._due[0])
-                    self._due.popleft()
-            finally:
-                self._due.clear()
+                if not self._is_closed:
+                    deliver(channel, payload)
+            except Exception:
+                _log.exception("a subscriber of %r raised", channel)
 
 
-def _deliver(deliver: Deliver, channel: str, payload: bytes) -> None:
+@contextmanager
+def _delivering_afterwards() -> Iterator[deque[Callable[[], None]]]:
+    """Yield this thread's deliveries, which the outermost block makes at its end.
+
+    A PubSub may deliver within publish(), also for other PubSubs. If the subscriber ran there and published, it would hold the locks of
+    one transport while it waits for those of another, and a second thread could do the reverse.
+    """
+    if (due := getattr(_thread, "due", None)) is not None:
+        yield due
+        return
+    due = _thread.due = deque()
     try:
-        deliver(channel, bytes(payload))
-    except Exception:
-        _log.exception("a subscriber of %r raised", channel)
+        yield due
+    finally:
+        try:
+            while due:
+                due.popleft()()
+        finally:
+            _thread.due = None

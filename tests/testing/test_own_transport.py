@@ -114,6 +114,43 @@ def test_a_failed_payload_stops_no_other_and_an_outage_is_logged_once(open_trans
     assert caplog.messages.count("Bus.publish raised ConnectionError: no broker") == 1
 
 
+def test_subscribers_that_publish_on_two_threads_do_not_wait_for_each_other():
+    subscribers, heard, both_publish = [], [], threading.Barrier(2, timeout=20)
+
+    class Meeting(Bus):
+        def publish(self, channel, payload):
+            if payload == b"ping":
+                both_publish.wait()
+            super().publish(channel, payload)
+
+    a, b = completed(Meeting(subscribers)), completed(Meeting(subscribers))
+    a.subscribe("to a", lambda *_: a.publish("answers", b"of a"))
+    b.subscribe("to b", lambda *_: b.publish("answers", b"of b"))
+    a.subscribe("answers", lambda _, payload: heard.append(payload))
+    threads = [threading.Thread(target=one.publish, args=(channel, b"ping"), daemon=True) for one, channel in ((a, "to b"), (b, "to a"))]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(5)
+    assert sorted(heard) == [b"of a", b"of b"]
+
+
+def test_a_subscriber_may_publish_although_the_transport_delivers_under_its_own_lock():
+    lock, heard = threading.Lock(), []
+
+    class Locking(Bus):
+        def publish(self, channel, payload):
+            assert lock.acquire(blocking=False)
+            super().publish(channel, payload)
+            lock.release()
+
+    transport = completed(Locking([]))
+    transport.subscribe("questions", lambda *_: transport.publish("answers", b"pong"))
+    transport.subscribe("answers", lambda _, payload: heard.append(payload))
+    transport.publish("questions", b"ping")
+    assert heard == [b"pong"]
+
+
 class Mute:
     def subscribe(self, channel, deliver): ...
 
