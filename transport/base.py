@@ -94,6 +94,7 @@ class TransportStats:
     reconnects: int  # Contacts with a server after the first.
     gaps: int  # Subscriptions that were confirmed again: payloads may have been lost on their channels.
     oversize: int  # Payloads dropped because they were over the limit.
+    loss: str = ""  # Why a connection was last lost, and what to do if that is known.
 
     @property
     def connected(self) -> bool:

@@ -1,7 +1,7 @@
 """Keep a server's login up to date: from a file, from a command, or from the credential provider of a user's client.
 
-A command may take seconds, but a leader that is away for a third of a second is replaced. So the source is asked on a thread of its own,
-ahead of need, and a new connection waits for it only if the last answer is of no use.
+Each new connection asks the source, or joins a question that is under way. A command may take seconds, but a leader that is away for a
+third of a second is replaced. So the source runs on a thread of its own, and if it is slow, the connection tries the last answer first.
 
 No message repeats what a source answered, nor a command's arguments or standard error, nor a provider's error: each may hold a secret.
 """
@@ -29,12 +29,14 @@ SERVER_VARIABLE = "REDPAXOS_LOGIN_SERVER"
 ASK_SECONDS = 30.0
 """How long a source may take to answer."""
 
-_REUSE_SECONDS = 30.0
-"""How long the answer of a command or a provider serves, unless it is refused or a connection is lost. A file is read each time."""
+_BRIEF_SECONDS = 0.1
+"""How long a connection waits for a new answer, if there is an old one to try."""
+_REST_SECONDS, _RETRY_SECONDS = 5.0, 1.0
+"""The pause between two questions while connecting or the source fails: if the last answer may still be right, and if it is not."""
+_LOOK_SECONDS = 30.0
+"""How often the source is asked while no connection opens."""
 _RENEW_SECONDS = 300.0
-"""The least age at which connections are replaced because of such an answer. A command may print another token each time."""
-_BRIEF_SECONDS = 0.05
-_RETRY_SECONDS = 1.0
+"""The least age at which connections are replaced, if the source gives another token each time."""
 _LOGIN_BYTES = 16 * 1024
 
 _log = logging.getLogger("redpaxos")
@@ -59,23 +61,25 @@ class Login:
     """The changing login of one server, for any number of threads."""
 
     def __init__(self, name: str, ask: Callable[[], Any], *, is_cheap: bool = False) -> None:
+        """`is_cheap` is for a file, which needs no pauses, and whose answer changes only for a reason."""
         self.name = name
         self._ask = ask
-        self._reuse_seconds, self._renew_seconds = (0.0, 0.0) if is_cheap else (_REUSE_SECONDS, _RENEW_SECONDS)
+        self._is_cheap = is_cheap
         self._changed = threading.Condition()
         self._answer: Credentials | None = None  # The last one; a later failure leaves it in use.
         self._error: Exception | None = None  # Why the last question failed.
-        self._is_asking = False
-        self._asked_at = self._retry_at = -math.inf
+        self._is_asking = self._is_repeated = False  # The latter if the last two answers were the same.
+        self._asked_at = self._rest_until = self._retry_at = -math.inf
 
     def get(self, refused: Credentials | None = None) -> Credentials:
-        """Return the login for a new connection; a new answer if the server has `refused` the last. Raises the source's error."""
+        """Return the login for a new connection; another one if the server has `refused` the last. Raises the source's error."""
         with self._changed:
-            now, is_urgent = time.monotonic(), self._answer in (None, refused)
-            if now >= self._asked_at + self._reuse_seconds or (is_urgent and now >= self._retry_at):
-                # A server that refuses every answer must not make a command run without a pause.
-                self._retry_at = now + _RETRY_SECONDS if refused or self._error else self._retry_at
-                self.ask_again()
+            is_urgent = self._answer in (None, refused)
+            if self._answer is not None and refused is not None and not is_urgent:
+                return self._answer
+            if self._is_cheap or time.monotonic() >= (self._retry_at if is_urgent else self._rest_until):
+                self._start_asking()
+                self._retry_at = self._asked_at + _RETRY_SECONDS if refused else self._retry_at
             # Beyond the command's own limit, whose error says more.
             seconds = ASK_SECONDS + _RETRY_SECONDS if is_urgent else _BRIEF_SECONDS
             self._changed.wait_for(lambda: not self._is_asking, self._asked_at + seconds - time.monotonic())
@@ -85,23 +89,28 @@ class Login:
                 raise TransportDownError(f"{self.name} gives no answer within {ASK_SECONDS:g} s")
             raise self._error.with_traceback(None)
 
-    def ask_again(self) -> None:
-        """Ask the source, unless a question is under way. This does not wait."""
-        with self._changed:
-            if not self._is_asking:
-                start_thread("transport login", self._run)
-                self._is_asking, self._asked_at = True, time.monotonic()
+    def rest(self) -> None:
+        """Note that an attempt to connect has failed. The next ones follow quickly, and a command must not run for each."""
+        self._rest_until = max(self._rest_until, self._asked_at + _REST_SECONDS)
 
     def supersedes(self, used: object, age_seconds: float) -> bool:
         """Return whether connections of this age and login should be replaced, before the server ends them."""
-        return self.get() != used and age_seconds >= self._renew_seconds
+        answer = self.get() if self._is_cheap or time.monotonic() >= self._asked_at + _LOOK_SECONDS else self._answer
+        return answer != used and (self._is_cheap or self._is_repeated or age_seconds >= _RENEW_SECONDS)
+
+    def _start_asking(self) -> None:
+        if not self._is_asking:
+            start_thread("transport login", self._run)
+            self._is_asking, self._asked_at = True, time.monotonic()
 
     def _run(self) -> None:
         answer, error = self._answer, None
         try:
             answer = Credentials(tuple(self._ask() or ()))
+            self._is_repeated = answer == self._answer
         except Exception as raised:
-            error = raised
+            error, now = raised, time.monotonic()
+            self._rest_until, self._retry_at = now + _REST_SECONDS, now + _RETRY_SECONDS
             if answer is not None and self._error is None:
                 _log.warning("%s; the last login stays in use", raised, extra={"event": "redis_login_failed"})
         with self._changed:

@@ -70,6 +70,7 @@ def test_a_subscriber_that_is_cut_off_for_being_slow_counts_a_gap_and_hears_agai
         sender.publish("flood", bytes(500_000))
     gate.set()
     wait_until(lambda: slow.stats().gaps == 1, "the gap is counted")
+    wait_until(lambda: "raise its client-output-buffer-limit" in slow.stats().loss, "the cause is named")
     publish_until_received(slow, "flood", inbox)
 
 

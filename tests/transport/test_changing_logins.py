@@ -1,6 +1,7 @@
 """Test logins from a file, a command and a credential provider, against a server whose users come and go as tokens do."""
 
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from redpaxos.transport.base import TransportDownError, TransportUrlError
 from redpaxos.transport.credentials import Credentials, Login, WithLogin
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis import dialer
+from redpaxos.transport.redis.heartbeat import Backoff
 from redpaxos.transport.redis.threaded import ThreadedTransport
 from redpaxos.transport.redis.urls import find_addresses
 from tests.servers import RedisServer
@@ -93,15 +95,27 @@ def test_a_connection_that_expires_comes_back_with_the_new_login(kind, tokens, s
     wait_until(lambda: transport.stats().reconnects, "it connects again", LONG_SECONDS)
     publish_until_received(transport, "x", inbox, LONG_SECONDS)
     assert tokens.users() == {"u2"}
+    assert "the old one may have expired" in transport.stats().loss
+    assert "buffer" not in transport.stats().loss
+
+
+@pytest.mark.parametrize("kind", ["file", "command", "provider"])
+def test_a_new_connection_asks_again_although_the_last_login_still_works(kind, tokens, start, monkeypatch):
+    monkeypatch.setattr(credentials, "_BRIEF_SECONDS", LONG_SECONDS)
+    source = tokens.source(kind)
+    start(source)
+    tokens.issue()
+    start(source)
+    assert tokens.users() == {"u1", "u2"}
+    tokens.issue()
+    tokens.server.cli("CLIENT", "KILL", "USER", "u1")
+    wait_until(lambda: tokens.users() == {"u2", "u3"}, "the first comes back with the newest login", LONG_SECONDS)
 
 
 @pytest.mark.parametrize("kind", ["file", "command", "provider"])
 def test_connections_change_to_a_new_login_before_the_old_one_expires(kind, tokens, start, monkeypatch, caplog):
     monkeypatch.setattr(ThreadedTransport, "server_check_seconds", 0.1)
     monkeypatch.setattr(dialer, "_LEAST_PAUSE_SECONDS", 0.05)
-    if kind != "file":
-        monkeypatch.setattr(credentials, "_REUSE_SECONDS", 0.1)
-        monkeypatch.setattr(credentials, "_RENEW_SECONDS", 0.0)
     transport, inbox = start(tokens.source(kind))
     tokens.issue()
     wait_until(lambda: tokens.users() == {"u2"}, "no connection has the old login", LONG_SECONDS)
@@ -127,16 +141,18 @@ def test_a_token_that_went_stale_unnoticed_costs_no_failed_attempt(tokens, start
     assert problem_of(source) == ""
 
 
-def test_a_command_that_prints_another_token_each_time_replaces_only_old_connections():
-    login = Login("it", lambda: ("new",))
-    assert [login.supersedes(Credentials(("old",)), age) for age in (299, 300)] == [False, True]
-    assert not login.supersedes(Credentials(("new",)), 300)
+@pytest.mark.parametrize(("answers", "verdicts"), [("ab", [False, True]), ("bb", [True, True]), ("xx", [False, False])])
+def test_a_command_that_prints_another_token_each_time_replaces_only_old_connections(answers, verdicts, monkeypatch):
+    monkeypatch.setattr(credentials, "_BRIEF_SECONDS", LONG_SECONDS)
+    login = Login("it", iter(answers).__next__)
+    assert [login.get().words for _ in answers] == [(answer,) for answer in answers]
+    assert [login.supersedes(Credentials(("x",)), age) for age in (299, 300)] == verdicts
 
 
 def test_a_source_that_hangs_holds_up_no_connection_while_the_last_answer_serves(monkeypatch):
     monkeypatch.setattr(credentials, "ASK_SECONDS", 3600)
     may_answer, calls = threading.Semaphore(), []
-    login = Login("it", lambda: (may_answer.acquire(), calls.append(0), f"token {len(calls)}")[2:], is_cheap=True)
+    login = Login("it", lambda: (may_answer.acquire(), calls.append(0), f"token {len(calls)}")[2:])
     first = login.get()
     assert [login.get() for _ in range(5)] == [first] * 5
     may_answer.release()
@@ -165,14 +181,26 @@ def test_a_source_that_fails_later_leaves_its_last_answer_in_use_and_is_logged_o
     assert caplog.text.count(f"{file}: No such file or directory; the last login stays in use") == 1
 
 
-def test_answers_that_are_all_refused_do_not_make_a_command_run_without_a_pause(monkeypatch):
+@pytest.mark.parametrize("trouble", ["it fails", "its answers are refused", "publishing is refused", "the server is away"])
+def test_attempts_that_fail_do_not_make_a_source_run_for_each(trouble, server, monkeypatch):
     monkeypatch.setattr(credentials, "_RETRY_SECONDS", 3600)
-    monkeypatch.setattr(credentials, "_REUSE_SECONDS", 3600)
-    calls = []
-    login = Login("it", lambda: calls.append(0) or (str(len(calls)),))
-    for _ in range(20):
-        login.get(refused=login.get())
-    assert len(calls) == 2
+    monkeypatch.setattr(credentials, "_REST_SECONDS", 3600)
+    calls, attempts = [], []
+    monkeypatch.setattr(Backoff, "next_delay", lambda *_: attempts.append(0) or 0.001)
+
+    class Vault(redis.CredentialProvider):
+        def get_credentials(self):
+            calls.append(0)
+            if trouble == "it fails":
+                raise OSError
+            return "app", "wrong" if trouble == "its answers are refused" else "right"
+
+    server.cli("ACL", "SETUSER", "app", "on", ">right")
+    if trouble == "the server is away":
+        server.kill()
+    with closing(open_transport(redis.Redis("127.0.0.1", server.port, credential_provider=Vault()))):
+        wait_until(lambda: len(attempts) > 20, "it tries again and again", LONG_SECONDS)
+    assert len(calls) == (2 if trouble == "its answers are refused" else 1)
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,9 @@
 """Test that transports on a former primary follow their address to the new one, after a planned fail-over."""
 
 import pytest
+import redis
 
-from redpaxos.transport.redis import dialer, heartbeat
+from redpaxos.transport.redis import contact, dialer, heartbeat
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.threaded import ThreadedTransport
 from tests.servers import RedisServer
@@ -68,3 +69,33 @@ def test_the_first_transport_to_notice_a_server_change_tells_the_others(server, 
         address.lead_to(successor)
         wait_until(lambda: finder.stats().reconnects == 1, "one notices the change")
         wait_until(lambda: follower.stats().reconnects == 1, "the other follows")
+
+
+def test_a_full_server_is_asked_for_no_further_connection_until_it_becomes_a_replica(server, connect, monkeypatch, tmp_path):
+    check_often(monkeypatch)
+    with RedisServer() as successor, redis.Redis.from_url(server.unix_url, single_connection_client=True) as other:
+        other.config_set("maxclients", 3)
+        address = Address(tmp_path / "s", server)
+        transport = connect(address.url)
+        transport.subscribe("x", Inbox().deliver)
+        other.config_resetstat()
+        looks = []
+        wait_until(
+            lambda: looks.append(0) or other.info("commandstats").get("cmdstat_info", {"calls": 0})["calls"] > len(looks), "it checks"
+        )
+        assert other.info("stats")["rejected_connections"] == 0
+        address.lead_to(successor)
+        other.execute_command("REPLICAOF", "127.0.0.1", successor.port)
+        wait_until(lambda: transport.stats().reconnects == 1, "it follows")
+
+
+def test_a_server_that_refuses_info_and_patterns_is_asked_once_and_still_checked(server, connect, monkeypatch):
+    check_often(monkeypatch)
+    server.cli("ACL", "SETUSER", "node", "on", ">pw", "allchannels", "-@all", "+publish", "+subscribe", "+client|reply")
+    monkeypatch.setattr(contact, "_warned", {})
+    transport = connect(server.url.replace("://", "://node:pw@"))
+    transport.subscribe("redpaxos:{c.0}:n1:from:*", Inbox().deliver)
+    seen = check_count(server)
+    wait_until(lambda: check_count(server) > seen + 1, "it checks twice")
+    assert server.cli("INFO", "commandstats")["cmdstat_info"]["rejected_calls"] == 1
+    assert transport.stats().reconnects == 0

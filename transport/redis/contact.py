@@ -11,6 +11,7 @@ import re
 import secrets
 import time
 from collections import deque
+from collections.abc import Callable
 from typing import Any
 
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX
@@ -22,9 +23,11 @@ from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, 
 
 SERVER_CHANGED = make_subscription(HEARTBEAT_PREFIX + "moved")
 """Here a transport tells all others on its server that new connections reach another server."""
-NEW_LOGIN = "it changes to a new login"
 FOLDED_LISTENERS = make_subscription(HEARTBEAT_PREFIX + "folded*")
 """Here the nodes that cannot use patterns announce their channels to the transports that can."""
+
+MOVED, NEW_LOGIN = "it now leads to another server", "it changes to a new login"
+"""Why a dialer ends a contact that works."""
 
 # An ACL that allows the command, and refuses only this pattern, speaks of a channel instead.
 _NO_PATTERNS = re.compile(r"\b(command|psubscribe)\b", re.IGNORECASE)
@@ -43,9 +46,9 @@ class Contact:
         self.folding = Folding()
         self.is_ready = False
         self.is_idle = True  # Whether no socket has made progress since the last call of maintain().
-        self.has_moved = False  # Set by the dialer when the address leads to another server.
-        self.is_beat_asked = False  # Set by the dialer when it waits for a heartbeat.
-        self.is_superseded = False  # Set by the dialer when it has a link with a newer login.
+        # The dialer sets these two, because its thread must not use the link.
+        self.ending = ""  # MOVED or NEW_LOGIN.
+        self.errand: Callable[[], None] | None = None  # What the next maintain() has to send.
         self.echo_count = 0
         self.sent_count = 0
         self._sent_counts = deque([0], maxlen=3)  # The same at the last heartbeats.
@@ -68,11 +71,13 @@ class Contact:
             self._unanswered += new
             self.link.listening.send(b"".join(map(self._request, new)))
         self.is_ready = self.is_ready or not self._unanswered
-        if self.has_moved:
-            self.signal(SERVER_CHANGED)
-            return "it now leads to another server"
-        if self.is_superseded:
-            return NEW_LOGIN
+        if (errand := self.errand) is not None:
+            self.errand = None
+            errand()
+        if ending := self.ending:
+            if ending == MOVED:
+                self.signal(SERVER_CHANGED)
+            return ending
         is_idle, self.is_idle = self.is_idle, True
         if heartbeat.is_lost(now, idle=is_idle):
             return "no heartbeat came back"
@@ -84,9 +89,6 @@ class Contact:
             if announcement := self.folding.announcement:
                 channel = FOLDED_LISTENERS.key[:-1]
                 self.link.publishing.send(PUBLISH % (len(channel), channel, len(announcement), announcement))
-        elif self.is_beat_asked:
-            self.is_beat_asked = False
-            self.signal(self._heartbeat_channel)
         return self._refusal() or self.link.listening.problem or self.link.publishing.problem
 
     def seconds_to_next(self, now: float) -> float:

@@ -6,17 +6,21 @@ for the heartbeats on a new connection. The first transport to notice the change
 
 A server may end a connection whose token has expired, or ignore it. So when a check finds a newer login, the dialer connects with that one
 first, and only then lets the old contact go.
+
+Both need a further connection, which a full server would refuse and count. So the dialer first asks over the old one whether there is room.
 """
 
 import logging
 import math
+import re
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.redis.address import Address
-from redpaxos.transport.redis.contact import NEW_LOGIN, Contact
+from redpaxos.transport.redis.contact import MOVED, NEW_LOGIN, Contact
 from redpaxos.transport.redis.finders import make_finder
 from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM, Backoff
 from redpaxos.transport.redis.link import Link
@@ -30,6 +34,12 @@ _ECHO_COUNT = 6
 _READ_SECONDS = 0.1
 _LEAST_PAUSE_SECONDS = 3.0
 """The shortest time between two checks, however often others ask for one."""
+_INFO = b"*1\r\n$4\r\nINFO\r\n"
+_CLIENT_COUNTS = re.compile(rb"\nconnected_clients:(\d+)\r.*\nmaxclients:(\d+)\r.*\nrole:(\w+)", re.DOTALL)
+_PLENTY_COUNT = 100
+"""A server with so many free connections is not asked for its room again."""
+_CUT_OFF = "; if Redis was up, raise its client-output-buffer-limit for pubsub"
+_EXPIRED = "it came back with a new login, so the old one may have expired; have each login ready two minutes early"
 
 _log = logging.getLogger(__name__)
 _user_log = logging.getLogger("redpaxos")  # Commands silence the transport's own log, because they report a lost connection themselves.
@@ -45,6 +55,7 @@ class Dialer:
         self.name = address.name
         self.contact: Contact | None = None
         self.problem = ""  # Why the last attempt or contact failed; empty before that, and while the server is used.
+        self.loss = (-math.inf, "")  # When and why a contact that had been ready last ended.
         self.mistake: BaseException | None = None  # The error of the first attempt, if it does not concern the connection.
         self.is_awaited = True  # Whether subscribe() waits for this server: not after a time-out, until its next echo.
         self.ready_count = 0
@@ -56,7 +67,8 @@ class Dialer:
         self._finder = make_finder(address)
         self._backoff = Backoff()
         self._changed = threading.Condition()
-        self._is_closed = self._is_check_asked = self._is_renewing = False
+        self._is_closed = self._is_check_asked = self._is_renewing = self._may_be_full = False
+        self._credentials: object = None  # Of the last contact that was ready.
         self._moved_at = -math.inf
         self.thread = make_thread(f"transport dialer {self.name}", self._run)
         self.thread.start()
@@ -65,6 +77,9 @@ class Dialer:
         """Note that the contact has begun to carry payloads."""
         self.problem = ""
         self.ready_count += not self._is_renewing  # A change to a new login is no lost connection, of which `status` would warn.
+        if not self._is_renewing and self._credentials not in (None, contact.link.credentials):
+            self.loss = time.monotonic(), _EXPIRED
+        self._credentials = contact.link.credentials
         _log.info("%s: connected", self.name, extra={"event": "redis_connected"})
         if contact.link.is_replica:
             _user_log.warning(
@@ -76,12 +91,13 @@ class Dialer:
     def end_contact(self, reason: str) -> None:
         """Close the contact's link, and connect again."""
         with self._changed:
-            self._is_renewing = reason == NEW_LOGIN
+            contact, self.contact, self._is_renewing = self.contact, None, reason == NEW_LOGIN
             if not self._is_renewing:
                 self._note_problem(reason)
-            if self.contact is not None:
-                self.contact.link.close()
-            self.contact = None
+            if contact is not None:
+                if contact.is_ready and not self._is_renewing:
+                    self.loss = time.monotonic(), reason + _CUT_OFF * _is_cut_off(contact.link)
+                contact.link.close()
             self._changed.notify()
 
     def check_soon(self) -> None:
@@ -102,7 +118,7 @@ class Dialer:
     def _run(self) -> None:
         while not self._is_closed:
             try:
-                self._run_contact()
+                self._run_contacts()
             except Exception as error:  # The dialer has to go on after any error, or its node would receive nothing any more.
                 is_explained = isinstance(error, TransportDownError)
                 if not (self.problem or self.ready_count):
@@ -112,46 +128,24 @@ class Dialer:
             self._finder.turn_to_next()
             self._wait(lambda: self._is_closed, self._backoff.next_delay(SYSTEM_RANDOM.random()))
 
-    def _run_contact(self) -> None:
-        address = self._finder.find()
-        link: Link | None = self._link_to_primary(address) if self._address.sentinels else self._link_to(address)
-        while link is not None:
-            link = self._keep_contact(address, link)
-
-    def _keep_contact(self, address: Address, link: Link) -> Link | None:
-        """Offer a contact over this link, and check it until it is over. Returns the link with a newer login that takes its place."""
-        began_at, is_refusal_logged = time.monotonic(), False
-        with self._changed:
-            if self._is_closed:
-                link.close()
-                return None
-            contact = self.contact = Contact(self._server, link, self._heartbeat_channel)
-        self._wake()
-        while self._await_check():
-            try:
-                if self._finder.find().name != address.name or (not self._address.sentinels and self._misses_heartbeats(address, contact)):
-                    contact.has_moved, self._moved_at = True, time.monotonic()
-                    self._wake()
-                elif address.login is not None and address.login.supersedes(link.credentials, time.monotonic() - began_at):
-                    successor, contact.is_superseded = Link(address, self._heartbeat_channel.key), True
-                    self._wake()
-                    self._wait(self._is_contact_over, None)
-                    return successor
-            except Exception as error:  # Nothing is known to have changed, and the next check may tell.
-                if isinstance(error, LoginRefusedError) and not is_refusal_logged:
-                    is_refusal_logged = True
-                    _user_log.warning("%s: %s; the open connections stay in use", self.name, error, extra={"event": "redis_login_failed"})
-        if contact.echo_count:  # Connecting alone proves nothing; an echo does.
-            self._backoff.reset()
-            if address.login is not None and not self._is_closed:
-                address.login.ask_again()
-        return None
+    def _run_contacts(self) -> None:
+        """Connect, and go from login to login until a contact ends for another reason."""
+        contact = None
+        try:
+            address = self._finder.find()
+            link: Link | None = self._link_to(address)
+            while link is not None and (contact := self._offer(link)):
+                link = self._keep_contact(address, contact)
+        finally:
+            if contact is not None and contact.echo_count:  # Connecting alone proves nothing; an echo does.
+                self._backoff.reset()
+            elif self._address.login is not None:
+                self._address.login.rest()
 
     def _link_to(self, address: Address) -> Link:
-        self.name = address.name  # A Redis Cluster may have replaced the node.
-        return Link(address, self._heartbeat_channel.key)
-
-    def _link_to_primary(self, address: Address) -> Link:
+        if not self._address.sentinels:
+            self.name = address.name  # A Redis Cluster may have replaced the node.
+            return Link(address, self._heartbeat_channel.key)
         try:
             link = Link(address, self._heartbeat_channel.key)
         except TransportDownError as error:
@@ -160,6 +154,34 @@ class Dialer:
             link.close()
             raise TransportDownError(f"a Sentinel names {address.name}, which is a replica")
         return link
+
+    def _offer(self, link: Link) -> Contact | None:
+        """Give the polling thread a contact over this link, unless the dialer is closed."""
+        with self._changed:
+            if self._is_closed:
+                link.close()
+                return None
+            contact = self.contact = Contact(self._server, link, self._heartbeat_channel)
+        self._wake()
+        return contact
+
+    def _keep_contact(self, address: Address, contact: Contact) -> Link | None:
+        """Check a contact until it is over. Returns the link with a newer login that takes its place."""
+        login, began_at, is_refusal_logged, successor = address.login, time.monotonic(), False, None
+        self._may_be_full = True
+        while not contact.ending and self._await_check():
+            try:
+                if self._finder.find().name != address.name or (not self._address.sentinels and self._misses_heartbeats(address, contact)):
+                    contact.ending, self._moved_at = MOVED, time.monotonic()
+                elif login and login.supersedes(contact.link.credentials, time.monotonic() - began_at) and not self._is_full(contact):
+                    successor, contact.ending = Link(address, self._heartbeat_channel.key), NEW_LOGIN
+            except Exception as error:  # Nothing is known to have changed, and the next check may tell.
+                if isinstance(error, LoginRefusedError) and not is_refusal_logged:
+                    is_refusal_logged = True
+                    _user_log.warning("%s: %s; the open connections stay in use", self.name, error, extra={"event": "redis_login_failed"})
+        self._wake()
+        self._wait(self._is_contact_over, None)
+        return successor
 
     def _await_check(self) -> bool:
         """Wait for the next check, which comes at a random time because many transports connect at once. False if the contact is over."""
@@ -173,12 +195,14 @@ class Dialer:
 
     def _misses_heartbeats(self, address: Address, contact: Contact) -> bool:
         """Return whether a new connection misses the heartbeats that still come back in the contact."""
+        if self._is_full(contact):
+            return False
         connection = connect(address)
         try:
             connection.send_command("SUBSCRIBE", self._heartbeat_channel.key)
             connection.read_response()
             # A small server has no connection to spare, so this one does not wait for the next regular heartbeat.
-            contact.is_beat_asked = True
+            contact.errand = partial(contact.signal, self._heartbeat_channel)
             self._wake()
             end_count = contact.echo_count + _ECHO_COUNT
             while not self._is_contact_over():
@@ -190,6 +214,22 @@ class Dialer:
         finally:
             close(connection)
 
+    def _is_full(self, contact: Contact) -> bool:
+        """Return whether the server says that it has no connection to spare, and has not become a replica."""
+        if not self._may_be_full:
+            return False
+        contact.link.replies = None
+        contact.errand, end_count = partial(contact.link.ask, _INFO), contact.echo_count + 2
+        self._wake()
+        found = None
+        while found is None and contact.echo_count <= end_count:
+            if self._wait(self._is_contact_over, _READ_SECONDS):
+                return True
+            found = _CLIENT_COUNTS.search(bytes(contact.link.replies or b""))
+        free_count = int(found[2]) - int(found[1]) if found else _PLENTY_COUNT
+        self._may_be_full = free_count < _PLENTY_COUNT
+        return free_count <= 0 and found is not None and found[3] == b"master"
+
     def _wait(self, is_over: Callable[[], bool], seconds: float | None) -> bool:
         with self._changed:
             return self._changed.wait_for(is_over, seconds)
@@ -199,3 +239,9 @@ class Dialer:
         if not self._is_closed and reason != self.problem:
             self.problem = reason
             _log.warning("%s: %s; trying again", self.name, reason, exc_info=with_traceback, extra={"event": "redis_unreachable"})
+
+
+def _is_cut_off(link: Link) -> bool:
+    """Return whether the server has closed only the connection that listens, as it does if a subscriber is too slow."""
+    link.discard_replies()
+    return bool(link.listening.problem and not link.publishing.problem)

@@ -6,6 +6,7 @@
 - What a full socket does not take waits in a backlog.
 """
 
+import re
 import socket
 import ssl
 import time
@@ -28,6 +29,8 @@ _REPLY_ON = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$2\r\nON\r\n"
 _REPLY_OFF = b"*3\r\n$6\r\nCLIENT\r\n$5\r\nREPLY\r\n$3\r\nOFF\r\n"
 _CHUNK_COUNT = 16
 _REPLY_COUNT = 500
+_REPLY_BYTES = 32 * 1024
+_REFUSED = re.compile(rb"-NOPERM(?![^\r]*'info')")
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
@@ -113,7 +116,7 @@ class Link:
         self._obeys = not isinstance(ask(writer, "CLIENT", "REPLY", "ON"), redis.ResponseError)
         self.round_trip_seconds = time.monotonic() - asked_at
         try:
-            self.listening = Stream(connect(address))
+            self.listening = Stream(connect(address, self.credentials))
         except TransportDownError:
             close(writer)
             raise
@@ -121,13 +124,19 @@ class Link:
         self._parser = make_parser()
         self._chunk = bytearray(CHUNK_BYTES)
         self._is_testing = False
+        self.replies: bytearray | None = None  # What has arrived on the connection that publishes, since the last question.
         if self._obeys:
             self.publishing.send(_REPLY_OFF)
 
+    def ask(self, command: bytes) -> None:
+        """Send a command on the connection that publishes. Its reply comes into `replies`."""
+        self.replies = bytearray()
+        self.publishing.send(_REPLY_ON + command + _REPLY_OFF if self._obeys else command)
+
     def test_publishing(self, channel: bytes) -> None:
         """Publish an empty payload on a folded channel. If an ACL refuses that, the connection that publishes gets a `problem`."""
-        self._is_testing, command = True, PUBLISH % (len(channel), channel, 0, b"")
-        self.publishing.send(_REPLY_ON + command + _REPLY_OFF if self._obeys else command)
+        self._is_testing = True
+        self.ask(PUBLISH % (len(channel), channel, 0, b""))
 
     def read(self) -> list[Any]:
         """Return the replies that have arrived: lists such as [b"message", channel, payload], and errors.
@@ -151,7 +160,9 @@ class Link:
     def discard_replies(self) -> None:
         """Discard what has arrived on the connection that publishes."""
         size = self.publishing.receive(self._chunk)
-        if self._is_testing and self._chunk.find(b"-NOPERM", 0, size) >= 0:
+        if (replies := self.replies) is not None and len(replies) < _REPLY_BYTES:
+            replies += self._chunk[:size]
+        if self._is_testing and _REFUSED.search(self._chunk, 0, size):
             self.publishing.problem = "the server refuses PSUBSCRIBE, and also publishing on redpaxos:{CLUSTER.0}:*; allow one of them"
 
     def close(self) -> None:

@@ -31,23 +31,28 @@ class LoginRefusedError(TransportDownError):
     """The server refuses the newest answer of a login's source."""
 
 
-def connect(address: Address, refused: Credentials | None = None) -> Any:
-    """Open a connection, and log in; once more with a new login if a changing one is refused. Raises TransportDownError if that fails."""
-    connection = address.connection_class(**address.settings)
-    try:
-        if address.login is not None:
-            connection.credential_provider = address.login.get(refused)
-        connection.connect()
-    except (redis.RedisError, OSError, ValueError) as error:
-        free(connection)
-        reason = explain_failure(error, connection)
-        used = connection.credential_provider if isinstance(error, redis.AuthenticationError | redis.ResponseError) else None
-        if address.login is not None and isinstance(used, Credentials):
-            if refused is None:
-                return connect(address, used)
-            raise LoginRefusedError(f"cannot connect: {used.hide_in(reason)}; check what {address.login.name} gives") from None
-        raise TransportDownError(f"cannot connect: {reason}") from None
-    return connection
+def connect(address: Address, credentials: Credentials | None = None) -> Any:
+    """Open a connection, and log in. Raises TransportDownError if that fails.
+
+    A changing login is asked for, unless `credentials` has the answer of this moment. If the server refuses it, it is asked for once more.
+    """
+    login, refused = address.login, None
+    while True:
+        connection = address.connection_class(**address.settings)
+        try:
+            if login is not None:
+                credentials = connection.credential_provider = credentials or login.get(refused)
+            connection.connect()
+        except (redis.RedisError, OSError, ValueError) as error:
+            _free(connection)
+            reason = explain_failure(error, connection)
+            if login is None or credentials is None or not isinstance(error, redis.AuthenticationError | redis.ResponseError):
+                raise TransportDownError(f"cannot connect: {reason}") from None
+            if refused is not None:
+                raise LoginRefusedError(f"cannot connect: {credentials.hide_in(reason)}; check what {login.name} gives") from None
+            credentials, refused = None, credentials
+        else:
+            return connection
 
 
 def connect_to_publish(address: Address, heartbeat: bytes) -> Any:
@@ -85,10 +90,10 @@ def is_replica(connection: Any) -> bool:
 def close(connection: Any) -> None:
     """Close a connection, and free its buffers."""
     connection.disconnect()
-    free(connection)
+    _free(connection)
 
 
-def free(connection: Any) -> None:
+def _free(connection: Any) -> None:
     """Free the buffers of a closed connection.
 
     The parser has a buffer of 64 KB and refers to itself, so only the garbage collector would free it. A node seldom runs that, and would

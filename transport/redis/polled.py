@@ -139,7 +139,8 @@ class PolledTransport:
             for server, dialer in enumerate(self._dialers)
         )
         reconnects = sum(max(0, dialer.ready_count - 1) for dialer in self._dialers)
-        return TransportStats(servers, reconnects, self._subscriptions.gaps, self._subscriptions.oversize)
+        _, loss = max(dialer.loss for dialer in self._dialers)
+        return TransportStats(servers, reconnects, self._subscriptions.gaps, self._subscriptions.oversize, loss)
 
     def wake_on(self, descriptor: int) -> None:
         """Let poll() return as soon as this file is readable. It reads nothing from the file."""
