@@ -253,7 +253,7 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
     if free is not None and free < min(_PLENTY_BYTES, max(_FREE_BYTES, (report.disk_bytes or 0) * _FREE_SHARE)):
         yield "disk_low", f"its disk has {free / 1e6:,.0f} MB left, and the node stops when it is full: make room, or trim the log"
     if report.reconnected_lately:
-        yield "redis_lost", "it lost a connection to Redis lately: if Redis was up, raise its client-output-buffer-limit for pubsub"
+        yield "redis_lost", f"it lost a connection to Redis lately: {report.loss or 'its log says why'}"
     usual = max((syncs.median_seconds for syncs in report.syncs.values()), default=0)
     longest = max((syncs.longest_seconds for syncs in report.syncs.values()), default=0)
     if usual > _USUAL_SYNC_SECONDS or longest > _LONGEST_SYNC_SECONDS:

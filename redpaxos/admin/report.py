@@ -74,6 +74,7 @@ class Report(Struct, frozen=True):
     dropped: int | None = None
     reconnects: int | None = None
     reconnected_lately: bool = False
+    loss: str = ""  # Why; empty before release 4.
     # Its acceptor.
     admitted: bool | None = None
     acquainted: tuple[str, ...] = ()
@@ -177,6 +178,7 @@ _COMBINED: dict[str, Callable[..., Any]] = {
     "refused_members": lambda reasons: {name: printable(reason) for name, reason in ChainMap(*reasons).items()},
     "old_copies": lambda stores: {name: printable(store) for name, store in ChainMap(*stores).items()},
     "refused_leader": lambda reasons: printable(max(reasons)),
+    "loss": lambda reasons: printable(max(reasons)),
     "other_clusters": lambda heard: {name: printable(other) for name, other in ChainMap(*heard).items()},
     "other_versions": lambda versions: dict(ChainMap(*versions)),
 }

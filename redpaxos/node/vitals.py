@@ -34,6 +34,8 @@ class Vitals:
         is_recent = time.monotonic() - self._reconnected_at < _RECENT_SECONDS
         found: dict[str, Any] = {"time": time.time(), "reconnects": self._reconnect_count, "reconnected_lately": is_recent}
         found |= {"up_seconds": time.monotonic() - self._began, "servers": to_builtins(stats.servers if stats else ())}
+        if stats is not None and is_recent:
+            found["loss"] = stats.loss
         with contextlib.suppress(OSError):
             found["memory_bytes"] = int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
         if isinstance(self._storage, SqliteStorage):

@@ -38,6 +38,11 @@ def test_only_the_node_in_trouble_is_named(vitals, kinds):
     assert [trouble[:2] for trouble in Health(reports).troubles()] == [("n1", kind) for kind in kinds]
 
 
+def test_a_lost_connection_is_reported_with_its_own_cause():
+    [trouble] = Health([answer(reconnected_lately=True, loss="its login\x1b expired")]).troubles()
+    assert trouble.text == r"it lost a connection to Redis lately: its login\x1b expired"
+
+
 def test_a_warning_is_logged_when_it_begins_and_when_it_ends(caplog):
     caplog.set_level(logging.INFO, "redpaxos")
     report = answer(disk_bytes=10**10)
