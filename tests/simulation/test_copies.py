@@ -43,6 +43,19 @@ def test_a_clone_stops_alone_and_a_founder_waits():
     assert not fired["original stopped"]
 
 
+def test_an_original_that_starts_beside_its_running_clone_stops():
+    """The clone runs apart from all members, so none of them has recorded it."""
+    plan = next(plan for plan in plans(clone_beside_original, range(20)) if len(plan.members) == 3)
+    faults = (
+        Fault(0.8, CLONED, ("n3",), 0.0, 9.0),
+        Fault(0.8, "crash", ("n3",), 0.5),
+        Fault(0.8, "split", ("n1", "n2", "n3'", "n3"), 9.0, 2.0),
+    )
+    assert (
+        fired_without_violation([replace(plan, faults=faults, clients=(), chaos_seconds=1.5, core=("n1", "n2"))])["original stopped"] == 1
+    )
+
+
 def test_a_quorum_without_a_witness_is_excused_unless_the_plan_has_witnesses():
     """The nodes that are left were cut off before the copy was taken."""
     plan = next(plan for plan in plans(revert_voter, range(20)) if len(plan.members) == 3)

@@ -85,8 +85,10 @@ class Copies:
     def _clone(self, node: SimulatedNode, disks: dict[str, Disk], life_seconds: float) -> None:
         clone = SimulatedNode(node.plan, self._cluster, is_clone=True)
         clone.disks = disks
+        end = min(self._world.now + life_seconds, self._calm_at)
+        node.cloned_until = max(node.cloned_until, end)
         clone.become_member(node.membership)
-        self._world.at(min(self._world.now + life_seconds, self._calm_at), clone.crash)
+        self._world.at(end, clone.crash)
 
     def _start_founder(self, fault: Fault) -> None:
         """Start a node on empty disks that is its own only member. Whatever it decided would break the invariants."""

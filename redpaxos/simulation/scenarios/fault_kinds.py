@@ -140,7 +140,7 @@ CONSEQUENCES = {
     "old log found out": "a node detected that its log's store had forgotten something, and stopped",
     "memory taken back": "a reverted machine went on with its former memory; the others had restarted since, and started again",
     "copy stopped": "a reverted node or a clone stopped, because its store is behind or has a twin",
-    "original stopped": "a node stopped, because its clone had taken part",
+    "original stopped": "a node stopped, because its clone had taken part or was there first",
     "quorum without a witness": "a store that was behind met a quorum in which no member had recorded its later life",
     "harm without a witness": "an invariant broke after such a quorum, which the guarantees allow",
     FLIP_REFUSED: "a store detected a flipped bit, and its node did not start",

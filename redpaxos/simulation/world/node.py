@@ -23,7 +23,7 @@ from redpaxos.paxos.errors import OldCopyError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE, LISTEN, Admission, AdmissionMessage
 from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.peers import PeerStoreMismatchError
+from redpaxos.paxos.joining.peers import PeerStoreMismatchError, TwinRunsError
 from redpaxos.paxos.membership import Membership, first_members
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.local import Begin, Expired
@@ -98,6 +98,8 @@ class SimulatedNode:
         # The latest membership that the node knows. It survives the loss of its disks.
         self.membership = first_members(cluster.quorum.members)
         self.is_paused = False
+        # When its last clone ends, and when its present incarnation began.
+        self.cloned_until = self._started_at = 0.0
         # The log's store is an old copy. The node may detect that it has forgotten something, and stop.
         self.is_rolled_back = False
         # Incremented at each start and each end, so that events of an earlier incarnation can be ignored.
@@ -127,6 +129,7 @@ class SimulatedNode:
         self.incarnation += 1
         self._host = _SimulatedHost(self, self._world)
         self._host.has_looked = has_looked
+        self._started_at = self._world.now
         self._world.note(self.machine, f"starts incarnation {self.incarnation}")
         self.endpoint = self._cluster.network.endpoint(self.machine)
         try:
@@ -396,6 +399,9 @@ class SimulatedNode:
         elif isinstance(error, OldCopyError | PeerStoreMismatchError) and self._is_copy_or_outlived():
             self.has_store_mismatch = True
             self._world.fired["copy stopped" if self._runs_on_copy else "original stopped"] += 1
+        elif isinstance(error, TwinRunsError) and self._started_at < self.cloned_until:
+            # The original was still starting when its clone had begun to run. Its disks are not banned.
+            self._world.fired["original stopped"] += 1
         elif isinstance(error, PeerStoreMismatchError):
             self.has_store_mismatch = True
             self._world.fired["stranger refused"] += 1
