@@ -218,14 +218,14 @@ class Dialer:
         """Return whether the server says that it has no connection to spare, and has not become a replica."""
         if not self._may_be_full:
             return False
-        contact.link.replies = None
+        contact.link.replies.clear()
         contact.errand, end_count = partial(contact.link.ask, _INFO), contact.echo_count + 2
         self._wake()
         found = None
         while found is None and contact.echo_count <= end_count:
             if self._wait(self._is_contact_over, _READ_SECONDS):
                 return True
-            found = _CLIENT_COUNTS.search(bytes(contact.link.replies or b""))
+            found = _CLIENT_COUNTS.search(bytes(contact.link.replies))
         free_count = int(found[2]) - int(found[1]) if found else _PLENTY_COUNT
         self._may_be_full = free_count < _PLENTY_COUNT
         return free_count <= 0 and found is not None and found[3] == b"master"

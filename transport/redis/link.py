@@ -124,13 +124,12 @@ class Link:
         self._parser = make_parser()
         self._chunk = bytearray(CHUNK_BYTES)
         self._is_testing = False
-        self.replies: bytearray | None = None  # What has arrived on the connection that publishes, since the last question.
+        self.replies = bytearray()  # The first that have arrived on the connection that publishes, since it was cleared.
         if self._obeys:
             self.publishing.send(_REPLY_OFF)
 
     def ask(self, command: bytes) -> None:
         """Send a command on the connection that publishes. Its reply comes into `replies`."""
-        self.replies = bytearray()
         self.publishing.send(_REPLY_ON + command + _REPLY_OFF if self._obeys else command)
 
     def test_publishing(self, channel: bytes) -> None:
@@ -160,8 +159,8 @@ class Link:
     def discard_replies(self) -> None:
         """Discard what has arrived on the connection that publishes."""
         size = self.publishing.receive(self._chunk)
-        if (replies := self.replies) is not None and len(replies) < _REPLY_BYTES:
-            replies += self._chunk[:size]
+        if len(self.replies) < _REPLY_BYTES:
+            self.replies += self._chunk[:size]
         if self._is_testing and _REFUSED.search(self._chunk, 0, size):
             self.publishing.problem = "the server refuses PSUBSCRIBE, and also publishing on redpaxos:{CLUSTER.0}:*; allow one of them"
 
