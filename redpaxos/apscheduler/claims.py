@@ -1,259 +1,217 @@
 """Claim the runs that are due for one scheduler, and give back those that it could not start.
 
-A scheduler claims a run by moving the job on to its next run. There is no leader and no lock, so a scheduler that is dead or frozen
-delays no other. It claims one batch at a time, and only for executors that have a free worker: that bounds what is lost with it.
-
-Schedulers work through the due jobs in order. After a conflict with another scheduler, one goes on at a random place, so that they work on
-different jobs.
+A scheduler claims a run by moving the job on to its next run, in a transaction that fails if the job has changed. So only one scheduler
+gets each run. A *look* is one call of get_due_jobs(): it claims one batch, and only for executors that have a free worker. That limits
+what is lost if the host dies.
 """
 
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from itertools import islice
 from logging import getLogger
-from secrets import randbelow, token_hex
+from secrets import token_hex
 from typing import Any
 
 from apscheduler.triggers.date import DateTrigger
 
-from redpaxos.apscheduler.host import ClaimedJob, Fate, SchedulerHost, is_coroutine
+from redpaxos.apscheduler.backlog import Backlog
+from redpaxos.apscheduler.host import ClaimedJob, Fate, SchedulerHost
+from redpaxos.apscheduler.lateness import Streak, extend_grace_time, is_missed
 from redpaxos.apscheduler.timetable import BATCH_COUNT, Due, Move, Receipt, Stored, Timetable, Value, text_of, value_of
 from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.kv import Item
 
 POLL_SECONDS = 0.5
 """How often a scheduler looks for the changes of others."""
+_RECHECK_SECONDS = 0.05
+"""How soon a scheduler looks again whether another one has claimed the jobs that it had reserved."""
 _BREAK_SECONDS = 2.0
-"""A scheduler that has not looked for this long was paused, frozen or full."""
-_LONGEST_CALL_SECONDS = 30.0
+"""A scheduler that has not looked for this long was paused, was frozen, or had no free worker."""
 _SHORTEST_WAIT_SECONDS = 0.001
 _QUICK_SECONDS = 0.2
 """If its jobs end within this time, a scheduler claims more of them than it has workers, because none will wait long."""
-_REFUSED_SECONDS = 10.0
-"""How long a scheduler leaves a job to others after it has failed to claim or to start it."""
 
 _log = getLogger("redpaxos.apscheduler.job_store")
 
 
-class Streak:
-    """Tells since when something has been done again and again, with no break longer than `break_seconds`."""
-
-    def __init__(self, break_seconds: float) -> None:
-        self._break_seconds = break_seconds
-        self.since = self._began = self._ended = 0.0
-
-    def begin(self) -> None:
-        """Note that it is being done now."""
-        self._began = time.time()
-        if self._began - self._ended > self._break_seconds:
-            self.since = self._began
-
-    def end(self) -> None:
-        """Note that it has been done. If that took very long, the process was frozen."""
-        self._ended = time.time()
-        if self._ended - self._began > _LONGEST_CALL_SECONDS:
-            self.since = self._ended
-
-
 @dataclass
 class _Claim:
+    """The runs of one job, and the change to the store that claims them."""
+
     job: ClaimedJob
     move: Move
-    set_at: float  # As in the job's Value.
-    revision: int = 0  # Of the move, once it is made.
-    may_be_undone: bool = False  # Whether the cluster was asked to undo the move, and has not said no.
-
-    def is_missed(self, since: float) -> bool:
-        """Return whether the first run was too late already when a scheduler that has been at work since then could first see it."""
-        grace = self.job.misfire_grace_time
-        return grace is not None and self.job.run_times[0].timestamp() + grace < max(since, self.set_at)
-
-    def excuse_delay(self, since: float) -> None:
-        """Add the time that the runs have waited for the store to their grace time. The stored job keeps its own."""
-        job = self.job
-        if is_coroutine(job) and not self.is_missed(since):
-            job.misfire_grace_time = None  # The store may block the event loop again before the task begins.
-        elif job.misfire_grace_time is not None:
-            job.misfire_grace_time += max(0.0, time.time() - max(since, self.set_at, job.run_times[0].timestamp()))
+    revision: int = 0  # The store's revision after the move; 0 until the move is made.
+    may_be_undone: bool = False  # Whether a request to undo the move got no answer.
 
 
 class Claims:
-    """The claims of one scheduler. All calls come under the scheduler's lock."""
+    """The claims of one scheduler. The scheduler holds its lock during every call."""
 
     def __init__(self, timetable: Callable[[], Timetable], host: SchedulerHost) -> None:
         self._timetable, self._host = timetable, host
         self._name = token_hex(8)
-        self._at_work = Streak(_BREAK_SECONDS)
-        self._listed_at = datetime.now(UTC)  # The jobs that were due until then have been in the backlog.
-        self._backlog: deque[Due] = deque()
-        self._read_ahead: dict[tuple[Due, ...], Callable[[], list[Stored]]] = {}  # The next batch, if it is being read already.
-        self._has_met_another = False  # Whether the backlog was dropped as outdated.
-        self._batch_count = BATCH_COUNT  # Halved by each conflict, so that a job that is edited all the time holds up no other.
-        self._passed: dict[Due, Callable[[], object]] = {}  # Jobs that it could not start, each with a test of whether it now can.
-        self._refused_until: dict[str, float] = {}
-        self._unanswered: tuple[list[_Claim], Receipt] | None = None
-        self._claimed: deque[_Claim] = deque()  # Those that no executor has got yet.
+        self._backlog = Backlog(timetable)
+        self._looking = Streak(_BREAK_SECONDS)
+        self._batch_count = BATCH_COUNT  # Each failed claim halves it, so that a job that is edited all the time holds up no other.
+        self._unanswered: tuple[list[_Claim], Receipt] | None = None  # The batch that the cluster has not confirmed or refused yet.
+        self._claimed: deque[_Claim] = deque()  # The confirmed batch, until each claim is with an executor or given back.
         self._claimed_at = 0.0
         self._last_batch: Counter[str] = Counter()  # How many jobs it had for each executor.
-        self._is_waiting = False  # Whether the last look left runs that may only lack a free worker.
+        self._has_failed = False  # Whether the last look's claim failed, so that its jobs have to be listed again.
+        self._lacks_worker = False  # Whether the last look left jobs because their executor was busy.
         self._is_away = False  # Whether the cluster did not answer the last look.
         self.finished: str | None = None  # The job whose last run the scheduler is starting, and which it removes next.
 
     def look(self, now: datetime) -> Iterator[ClaimedJob]:
         """Claim a batch of the jobs that are due, and yield them."""
-        self._at_work.begin()
-        self._is_away, self._is_waiting = False, False
+        self._looking.begin()
+        self._is_away = self._lacks_worker = False
         try:
+            # An exception may have ended the previous look before these two steps.
             self._give_back()
             self._send()
             if not self._claimed:
                 self._claim_batch(now)
-            if not self._is_waiting:
-                self._at_work.end()
+            if not self._lacks_worker:
+                self._looking.end()
             yield from self._hand_over()
             self._give_back()
         except RedpaxosError as error:
             # An exception from here would end the scheduler's thread.
             _log.error("no job is started until the cluster answers: %s", error)
-            self._is_away, self._at_work, self._read_ahead = True, Streak(_BREAK_SECONDS), {}
+            self._is_away, self._looking = True, Streak(_BREAK_SECONDS)
+            with suppress(RedpaxosError):
+                self._backlog.clear()
 
     def next_look(self) -> datetime:
         """Return when the scheduler should look again."""
         now = datetime.now(UTC)
-        soon = now + timedelta(seconds=POLL_SECONDS)
         if self._is_away:
-            return soon
-        if self._is_waiting:
-            # No event tells that a worker is free. The longer the jobs take, the less often it is worth asking.
-            soon = min(soon, now + timedelta(seconds=max(_SHORTEST_WAIT_SECONDS, (now.timestamp() - self._claimed_at) / 4)))
-            if self._host.is_full() or self._backlog or self._has_met_another:
-                return soon
-        elif self._backlog or self._has_met_another:
+            return now + timedelta(seconds=POLL_SECONDS)
+        seconds = _RECHECK_SECONDS if self._backlog.has_met_another else POLL_SECONDS
+        has_more = self._backlog or self._has_failed
+        if self._lacks_worker:
+            # No event tells that a worker is free again. The longer the jobs take, the less often it is worth asking.
+            seconds = min(seconds, max(_SHORTEST_WAIT_SECONDS, (now.timestamp() - self._claimed_at) / 4))
+        elif has_more:
             return now
+        soon = now + timedelta(seconds=seconds)
+        if has_more or (self._lacks_worker and not self._host.free_count()):
+            return soon
         try:
-            self._at_work.begin()
-            following = self._timetable().next_run(self._listed_at)
+            self._looking.begin()
+            following = self._timetable().next_run(self._backlog.listed_at)
         except RedpaxosError:
             return soon
-        if not self._is_waiting:
-            self._at_work.end()
+        if not self._lacks_worker:
+            self._looking.end()
         return min(following or soon, soon)
 
     def give_up(self) -> None:
-        """Give back all runs that no executor has got. An exception, such as that of a signal's handler, may have left some."""
+        """Give back all runs that no executor has got. An exception, for example from a signal handler, may have left some."""
         try:
             self._send()
             self._give_back()
+            self._backlog.clear()
         except RedpaxosError as error:
             for claim in self._unanswered[0] if self._unanswered else self._claimed:
                 _log.error("the run of job %.100r at %s may be left out: %s", claim.job.id, claim.move.last_run, error)
 
     def _claim_batch(self, now: datetime) -> None:
-        if self._host.is_full():
-            self._is_waiting = True
+        backlog = self._backlog
+        if not (free_count := self._host.free_count()):
+            self._lacks_worker = True
+            if not self._are_jobs_quick():
+                backlog.clear()  # Idle hosts can have the batch that was reserved ahead.
             return
-        if not self._backlog:
-            self._list(now)
+        if not backlog:
+            backlog.fill(now)
+            self._has_failed = False
+        count = int(min(self._batch_count, free_count + 2 * self._last_batch.total() * self._are_jobs_quick()))
         claims: list[_Claim] = []
-        while self._backlog and not claims:
-            claims = self._read_batch(now)
+        while backlog and not (claims := self._plan_batch(backlog.batch(count), now)):
+            backlog.release()
         if not claims:
             return
-        if any(claim.is_missed(self._at_work.since) for claim in claims):
+        if any(is_missed(claim.job, self._looking.since) for claim in claims):
             self._join_others()
-        if len(claims) == BATCH_COUNT:  # In a burst the scheduler so waits for the cluster once for each batch, not twice.
-            following = tuple(islice(self._backlog, BATCH_COUNT))
-            self._read_ahead = {following: self._timetable().start_reading([due.id for due in following])}
-        self._unanswered = claims, Receipt(token_hex(8), self._at_work.since, time.time())
+        # In a burst, the next batch is reserved during this claim, and read while the jobs start. That saves two waits for the cluster.
+        take_next_batch = backlog.start_reserving(BATCH_COUNT) if len(claims) == BATCH_COUNT else None
+        self._unanswered = claims, Receipt(token_hex(8), self._looking.since, time.time())
         self._send()
+        backlog.release()
+        if take_next_batch:
+            take_next_batch()
 
-    def _list(self, now: datetime) -> None:
-        self._backlog, self._listed_at = deque(self._timetable().due(now)), now
-        self._passed = {due: self._passed[due] for due in self._backlog if due in self._passed}
-        self._refused_until = {job_id: until for job_id, until in self._refused_until.items() if until > time.monotonic()}
-        if self._has_met_another and self._backlog:
-            self._backlog.rotate(randbelow(len(self._backlog)))
-        self._has_met_another = False
-
-    def _read_batch(self, now: datetime) -> list[_Claim]:
-        """Take the next jobs from the backlog, and return the claims that this scheduler should make of them."""
-        batch = tuple(islice(self._worth_reading(), self._batch_count))
-        reading, self._read_ahead = self._read_ahead.get(batch) or self._timetable().start_reading([due.id for due in batch]), {}
-        claims: dict[str, _Claim] = {}  # By id: a job that changed while the backlog was listed may be in it twice.
+    def _plan_batch(self, batch: list[tuple[Due, Stored]], now: datetime) -> list[_Claim]:
+        """Return the claims that this scheduler should make of a batch. The jobs that it has no room for go back into the backlog."""
+        claims: dict[str, _Claim] = {}  # By id, because a job that changed during the listing may be listed twice.
         counts: Counter[str] = Counter()
-        rest = deque(batch)
-        for stored in reading():
-            if claim := self._plan(rest[0], stored, now):
+        tried_count = 0
+        for due, stored in batch:
+            if claim := self._plan(due, stored, now):
                 if not self._has_room(claim.job, counts[claim.job.executor]):
                     break
                 claims[stored.id] = claim
                 counts[claim.job.executor] += 1
-            rest.popleft()
-        if not self._has_met_another:
-            self._backlog.extendleft(reversed(rest))
+            tried_count += 1
+        self._backlog.put_back(tried_count)
         return list(claims.values())
-
-    def _has_room(self, job: ClaimedJob, count: int) -> bool:
-        """Return whether the job's executor would soon start it, after this many other jobs. This leaves slow jobs to idle hosts."""
-        is_recent = time.time() - self._claimed_at < _QUICK_SECONDS
-        quick_count = max(0, self._last_batch[job.executor] - self._host.unfinished_count(job)) if is_recent else 0
-        return count == 0 or count < self._host.free_workers(job) + 2 * quick_count
-
-    def _worth_reading(self) -> Iterator[Due]:
-        while self._backlog:
-            due = self._backlog.popleft()
-            if due.id not in self._refused_until and (due not in self._passed or self._passed[due]()):
-                yield due
 
     def _plan(self, due: Due, stored: Stored, now: datetime) -> _Claim | None:
         """Return the claim of a job's runs until `now`, or None if it has none or this scheduler could not start them."""
         if (item := stored.job) is None or (value := value_of(item)).due != due.time:
-            self._passed[due] = lambda: False
-            self._meet_another()
+            self._backlog.skip(due, lambda: False)  # The job was removed or moved after its reservation.
             return None
         job = self._host.restore(item, ClaimedJob)
         if job is None:
-            self._passed[due] = lambda: self._host.restore(item)
+            self._backlog.skip(due, lambda: self._host.restore(item))
             return None
         if not self._can_start(job, item):
-            self._passed[due] = lambda: self._can_start(job, item)
+            self._backlog.skip(due, lambda: self._can_start(job, item))
             return None
         try:
             following = _move_on(job, now)
         except Exception as error:
             self._host.leave(item, f"cannot compute its next run: {error!r}")
-            self._refuse(job)
+            self._backlog.refuse(job.id)
             return None
+        job.set_at = value.set_at
         self._host.watch_executor(job)
-        return _Claim(job, Move(stored, following, job.run_times[-1]), value.set_at) if job.run_times else None
+        return _Claim(job, Move(stored, following, job.run_times[-1])) if job.run_times else None
 
     def _can_start(self, job: ClaimedJob, item: Item) -> bool:
         if self._host.free_workers(job) > 0:
             return True
         if self._host.has_executor(job):
-            self._is_waiting = True
+            self._lacks_worker = True
         else:
             self._host.leave(item, f"has no executor {job.executor!r}")
         return False
 
-    def _refuse(self, job: ClaimedJob) -> None:
-        self._refused_until[job.id] = time.monotonic() + _REFUSED_SECONDS
+    def _has_room(self, job: ClaimedJob, count: int) -> bool:
+        """Return whether the job's executor would start it soon, after `count` other jobs of the same batch.
 
-    def _meet_another(self) -> None:
-        self._backlog.clear()
-        self._has_met_another, self._read_ahead = True, {}
+        There is room for one job for each free worker, and for two more for each job of the last batch that has ended quickly.
+        """
+        ended_count = max(0, self._last_batch[job.executor] - self._host.unfinished_count(job)) if self._are_jobs_quick() else 0
+        return count == 0 or count < self._host.free_workers(job) + 2 * ended_count
+
+    def _are_jobs_quick(self) -> bool:
+        """Return whether the last batch was claimed so recently that those of its jobs that have ended count as quick."""
+        return time.time() - self._claimed_at < _QUICK_SECONDS
 
     def _join_others(self) -> None:
-        """Count the time that other schedulers were at work, so that one that starts in a burst does not drop its runs as too late."""
-        since = self._at_work.since
+        """Count the time in which other schedulers were looking. Otherwise one that starts during a burst would drop its runs as late."""
+        since = self._looking.since
         others = [receipt.since for receipt in self._timetable().receipts() if receipt.until > since - _BREAK_SECONDS]
-        self._at_work.since = min([since, *others])
+        self._looking.since = min([since, *others])
 
     def _send(self) -> None:
-        """Send the claims that have no answer yet. They are sent again at each look until they have one."""
+        """Send the batch that has no answer yet. If this raises an exception, the next look sends the batch again."""
         if self._unanswered is None:
             return
         claims, receipt = self._unanswered
@@ -262,7 +220,7 @@ class Claims:
         except RejectedError:
             if len(claims) == 1:
                 self._unanswered = None
-                self._refuse(claims[0].job)
+                self._backlog.refuse(claims[0].job.id)
                 raise
             revision = 0  # Together the jobs are larger than a command may be.
         for claim in claims:
@@ -272,39 +230,46 @@ class Claims:
             self._claimed_at, self._batch_count = time.time(), min(BATCH_COUNT, self._batch_count * 2)
             self._last_batch = Counter(claim.job.executor for claim in claims)
         else:
-            self._batch_count = max(1, len(claims) // 2)
-            self._meet_another()
+            self._has_failed, self._batch_count = True, max(1, len(claims) // 2)
 
     def _hand_over(self) -> Iterator[ClaimedJob]:
+        """Yield the claimed jobs. The scheduler submits each to its executor before it asks for the next."""
         for claim in list(self._claimed):
             job = claim.job
             if self._host.is_stopped or not self._host.has_executor(job):
                 continue
-            self._at_work.end()
-            claim.excuse_delay(self._at_work.since)
-            # With jitter the scheduler may find no next run where the claim has found one.
+            self._looking.end()
+            extend_grace_time(job, self._looking.since)
+            # The scheduler asks the trigger again. With jitter, it may then find no next run although the claim has found one.
             self.finished = job.id if claim.move.following is None or getattr(job.trigger, "jitter", None) else None
-            yield job
+            with self._host.removable(job):
+                yield job
             self.finished = None
             if job.fate is Fate.REFUSED:
-                self._refuse(job)
+                self._backlog.refuse(job.id)
             else:
                 job.fate = Fate.TAKEN
 
     def _give_back(self) -> None:
+        """Undo the claims whose runs no executor has got, and forget the others."""
         self.finished = None
         while self._claimed:
-            if self._claimed[0].job.fate is not Fate.TAKEN:
-                self._undo(self._claimed[0])
+            if (claim := self._claimed[0]).job.fate is not Fate.TAKEN:
+                claim.job.fate = Fate.REFUSED
+                self._undo(claim)
             self._claimed.popleft()
 
     def _undo(self, claim: _Claim) -> None:
-        """Move a job back. If it has changed since, that could repeat a later run, so add a job for each of its claimed runs."""
+        """Move a job back to its claimed runs.
+
+        If the job has changed since the claim, moving it back could repeat a later run. Each claimed run then becomes a job of its own.
+        """
         timetable, job = self._timetable(), claim.job
         was_asked, claim.may_be_undone = claim.may_be_undone, True
         if timetable.undo(claim.move, claim.revision):
             return
         if was_asked:
+            # The earlier request may be what has changed the job, and then a job of its own would run twice.
             _log.error("the run of job %.100r at %s may be left out: the cluster did not answer its return", job.id, claim.move.last_run)
             return
         claim.may_be_undone = False
@@ -312,13 +277,13 @@ class Claims:
         for run in job.run_times:
             single = {**state, "id": f"{job.id}@{text_of(run)}", "trigger": DateTrigger(run, UTC), "next_run_time": run}
             try:
-                timetable.replace(Stored(single["id"], None, None), Value.of(single, claim.set_at))
+                timetable.replace(Stored(single["id"], None, None), Value.of(single, job.set_at))
             except RejectedError as error:
                 _log.error("the run of job %.100r at %s is left out: %s", job.id, run, error)
 
 
 def _move_on(job: ClaimedJob, now: datetime) -> Value | None:
-    """Give the job its runs until `now`. Returns what the store should have afterwards: None if the job has no further run."""
+    """Set the job's `run_times` to its runs until `now`. Return the job as it is stored afterwards, or None if it has no further run."""
     job.run_times, following = [], job.next_run_time
     while following and following.astimezone(UTC) <= now.astimezone(UTC):
         job.run_times.append(following)

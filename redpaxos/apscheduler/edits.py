@@ -17,9 +17,9 @@ _ROUNDING = timedelta(milliseconds=1)
 
 
 def without_claimed_runs(job: Job, stored: Stored, set_at: float) -> Value | None:
-    """Return the value of a job that is added or changed, or None if all its runs were claimed.
+    """Return what to store for a job that is added or changed, or None if all its runs were claimed.
 
-    Its next run may have been computed before another scheduler claimed that very run.
+    The job's next run may be one that another scheduler has claimed already. The job then moves on to the first run after that claim.
     """
     state: dict[str, Any] = job.__getstate__()
     now, last = datetime.now(UTC), stored.last_run
@@ -27,7 +27,7 @@ def without_claimed_runs(job: Job, stored: Stored, set_at: float) -> Value | Non
     if last is None or following is None or following > last or last > now + _CLOCK_ERROR:
         return Value.of(state, set_at)
     if isinstance(job.trigger, DateTrigger) and following != last:
-        return Value.of(state, set_at)
+        return Value.of(state, set_at)  # Another date is another run, even if it is an earlier one.
     following = job.trigger.get_next_fire_time(last.astimezone(job.next_run_time.tzinfo), max(now, last + timedelta.resolution))
     return Value.of({**state, "next_run_time": following}) if following else None
 
@@ -39,7 +39,10 @@ def with_stored_schedule(job: Job, value: Value) -> Value | None:
 
 
 def has_same_schedule(job: Job, stored: Stored, made_after: float) -> bool:
-    """Return whether a job that is added again asks for the runs that the stored one waits for. Its trigger was made after that time."""
+    """Return whether a job that is added again has the same schedule as the stored one.
+
+    `made_after` is the earliest time at which the program may have made the job's trigger.
+    """
     former = _readable_state(stored.value) if stored.value else None
     if former is None or former["next_run_time"] is None or job.next_run_time is None:
         return False
@@ -56,7 +59,7 @@ def _readable_state(value: Value) -> Any:
 
 
 def _are_alike(new: Any, old: Any, made_after: float) -> bool:
-    """Compare two triggers, or parts of them. Triggers have no equality, and that of cron's fields overlooks the step of a range."""
+    """Compare two triggers, or parts of them. `==` does not work: triggers lack it, and cron's fields ignore the step of a range."""
     match new:
         case _ if type(new) is not type(old):
             return False
@@ -74,7 +77,7 @@ def _are_alike(new: Any, old: Any, made_after: float) -> bool:
 
 
 def _has_default_start(state: dict[str, Any], made_after: float) -> bool:
-    """Return whether this is an interval that was given no start: APScheduler then starts it one interval after it was made."""
+    """Return whether this is an interval trigger without `start_date`. APScheduler gives it the start "now plus one interval"."""
     match state:
         case {"interval": timedelta() as interval, "start_date": datetime() as start} if start.microsecond:
             return made_after <= (start.astimezone(UTC) - interval).timestamp() <= datetime.now(UTC).timestamp()

@@ -10,8 +10,8 @@ import concurrent.futures.process
 import concurrent.futures.thread
 import os
 import threading
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from datetime import datetime
 from enum import Enum, auto
 from functools import partial
@@ -41,19 +41,20 @@ _forking = threading.local()
 class Fate(Enum):
     """What has become of the runs that a scheduler has claimed."""
 
-    CLAIMED = auto()
+    CLAIMED = auto()  # The scheduler has not submitted them yet.
     TAKEN = auto()  # An executor has them, or may have.
-    REFUSED = auto()
+    REFUSED = auto()  # No executor has them, so they go back to the store.
 
 
 class ClaimedJob(Job):  # type: ignore[misc] # APScheduler has no types.
-    """A job with the runs that this scheduler has claimed. With jitter the trigger would name other times if it were asked again."""
+    """A job with the runs that this scheduler has claimed."""
 
     run_times: list[datetime]
+    set_at: float  # As in the job's Value.
     fate = Fate.CLAIMED
 
     def _get_run_times(self, now: datetime) -> list[datetime]:
-        return self.run_times
+        return self.run_times  # A trigger with jitter would name other times if it were asked again.
 
 
 class SchedulerHost:
@@ -64,7 +65,7 @@ class SchedulerHost:
         self._scheduler: Any = None
         self._alias = ""
         self._is_ending = False
-        self._logged: dict[str, int] = {}  # The jobs that were logged as left to others: the revision that created each key.
+        self._logged: dict[str, int] = {}  # The keys of the jobs that leave() has logged, each with the revision that created it.
 
     def start(self, scheduler: Any, alias: str) -> None:
         """Begin to serve this scheduler, which knows the job store by this alias."""
@@ -78,7 +79,7 @@ class SchedulerHost:
         return self._scheduler is None or self._scheduler.state == STATE_STOPPED
 
     def restore(self, item: Item | None, kind: Any = Job) -> Any:
-        """Return the job, or None if this process cannot read it. It stays in the store: in a deployment another host may."""
+        """Return the job, or None if this process cannot read it. The job stays in the store, because a newer host may be able to."""
         if item is None:
             return None
         job = kind.__new__(kind)
@@ -101,12 +102,13 @@ class SchedulerHost:
         return job.executor in self._scheduler._executors
 
     def free_workers(self, job: Job) -> float:
-        """Return how many runs like this job's its executor would start now: infinitely many if it has no limit that is known."""
+        """Return how many more runs the job's executor would start now, or infinity if it has no known limit."""
         executor = self._scheduler._executors.get(job.executor)
         if executor is None:
             return 0
         if not hasattr(executor, "_pending_futures") or is_coroutine(job):
             return self._free_in_pool(executor)
+        # The executor of asyncio runs a plain function on one of the event loop's threads.
         in_threads = sum(not isinstance(future, asyncio.Task) for future in executor._pending_futures)
         return 0 if self._is_ending else _LOOP_THREAD_COUNT - in_threads
 
@@ -114,12 +116,28 @@ class SchedulerHost:
         """Return how many jobs the job's executor has got and not finished."""
         return _unfinished_count(self._scheduler._executors[job.executor])
 
-    def is_full(self) -> bool:
-        """Return whether no executor would start any run now."""
-        return self._scheduler is None or all(self._free_in_pool(executor) <= 0 for executor in self._scheduler._executors.copy().values())
+    def free_count(self) -> float:
+        """Return how many more runs all executors together would start now, or infinity if one has no known limit."""
+        if self.is_stopped:
+            return 0
+        return sum(max(0, self._free_in_pool(executor)) for executor in self._scheduler._executors.copy().values())
+
+    @contextmanager
+    def removable(self, job: Job) -> Iterator[None]:
+        """Let the scheduler remove this job within the block, even if shutdown() is called meanwhile.
+
+        The scheduler removes a job after it has submitted the last run. From the first line of shutdown() on, it searches only its
+        pending jobs for that, and its thread dies with JobLookupError if the job is not among them.
+        """
+        pending, entry = self._scheduler._pending_jobs, (job, self._alias, False)
+        pending.append(entry)
+        try:
+            yield
+        finally:
+            pending[:] = [other for other in pending if other is not entry]
 
     def watch_executor(self, job: Job) -> None:
-        """Make the job's executor set the fate of claimed jobs. APScheduler only logs that an executor has refused a run."""
+        """Wrap the job's executor so that it sets the fate of claimed jobs. APScheduler tells no store that a run was refused."""
         executor = self._scheduler._executors[job.executor]
         if getattr(executor.submit_job, "func", None) is not _submit:
             executor.submit_job = partial(_submit, executor.submit_job)
@@ -131,13 +149,14 @@ class SchedulerHost:
         return 0 if self._is_ending else int(vars(pool)["_max_workers"]) - _unfinished_count(executor)
 
     def _hold_still(self, stack: ExitStack, seconds: float) -> bool:
-        """Wait until the scheduler is outside its job stores, and keep it there until the stack closes. Returns False if it is not."""
+        """Take the lock under which the scheduler calls its job stores, until the stack closes. Returns False after a time-out."""
         lock = self._scheduler._jobstores_lock
         if is_held := bool(lock.acquire(timeout=seconds)):
             stack.callback(lock.release)
         return is_held
 
     def _end(self) -> None:
+        """Claim nothing more, wait for a look that has begun, and give back what is left."""
         self._is_ending = True
         with ExitStack() as stack:
             if self._hold_still(stack, _END_WAIT_SECONDS):
@@ -168,11 +187,14 @@ def _unfinished_count(executor: Any) -> int:
 def _submit(submit: Callable[[Job, list[datetime]], None], job: Job, run_times: list[datetime]) -> None:
     if not isinstance(job, ClaimedJob):
         return submit(job, run_times)
+    if job.fate is Fate.REFUSED:  # A signal handler has called shutdown() on the scheduler's own thread.
+        raise RuntimeError("the scheduler was shut down, and has given this run back")
     job.fate = Fate.TAKEN
     try:
         return submit(job, run_times)
     except Exception as error:
-        # The job itself asks to be skipped at max_instances. A pool that cannot start a thread has queued the run already.
+        # Two errors are no refusal. At max_instances the job's own setting drops the run, and a pool that cannot start a new thread
+        # has queued the run already.
         if not isinstance(error, MaxInstancesReachedError) and "new thread" not in str(error):
             job.fate = Fate.REFUSED
         raise
@@ -184,7 +206,7 @@ def _before_end() -> None:
 
 
 def _before_fork() -> None:
-    """Keep the schedulers out of their stores, where they may be importing a module that the child could then never import."""
+    """Wait for the calls to the stores. One may be importing a job's module, and the child would wait for that import for ever."""
     _forking.stack = ExitStack()
     for host in list(_hosts):
         if not host.is_stopped:
@@ -196,7 +218,8 @@ def _in_child() -> None:
         host._renew_locks()
 
 
-# Python calls these last in, first out, and before those of atexit. So the pools, imported above, still take the last batch.
+# Python calls these handlers in reverse order, and before those of atexit. The pools registered theirs when they were imported above,
+# so they still accept the last batch while _before_end() waits.
 threading._register_atexit(_before_end)  # type: ignore[attr-defined]
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_before_fork, after_in_parent=lambda: _forking.stack.close(), after_in_child=_in_child)  # noqa: PLW0108

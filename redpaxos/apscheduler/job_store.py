@@ -11,18 +11,19 @@ from typing import Any
 from apscheduler.job import Job
 from apscheduler.jobstores.base import BaseJobStore, ConflictingIdError, JobLookupError
 
-from redpaxos.apscheduler.claims import Claims, Streak
+from redpaxos.apscheduler.claims import Claims
 from redpaxos.apscheduler.edits import has_same_schedule, with_stored_schedule, without_claimed_runs
 from redpaxos.apscheduler.host import ClaimedJob, SchedulerHost
+from redpaxos.apscheduler.lateness import Streak
 from redpaxos.apscheduler.timetable import Stored, Timetable
 from redpaxos.client.shared import Cluster, checked_cluster
 from redpaxos.errors import RejectedError
 from redpaxos.once.decorator import client_for_jobs
 
 _BREAK_SECONDS = 0.1
-"""A call that follows another one so closely has waited for it."""
+"""If a call follows the previous one within this time, the program has probably been waiting for the store."""
 _TRIGGER_AGE_SECONDS = 2.0
-"""At most so long before its call, add_job() of a running scheduler has made the trigger."""
+"""The scheduler's add_job() makes a trigger at most this long before it calls the store."""
 
 
 class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
@@ -42,8 +43,9 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._cluster = checked_cluster(cluster)
         self._name = name
         self._made_at = time.time()
-        self._busy = Streak(_BREAK_SECONDS)  # A run that is added for a time since its beginning is late only because of the store.
-        self._looked_up: tuple[Any, ...] = ()  # The job that the scheduler may be changing, and its trigger and next run before that.
+        # A program that adds many jobs for "now" waits for the store between them. They all count as added when the series began.
+        self._busy = Streak(_BREAK_SECONDS)
+        self._looked_up: tuple[Any, ...] = ()  # The job that lookup_job() returned last, with the trigger and next run that it had then.
         self._conflicting: Job | None = None  # The job that add_job() refused last. With replace_existing, update_job() gets it next.
         self._host = SchedulerHost(on_end=self.shutdown, on_fork=self._forget_claims)
         self._forget_claims()
@@ -71,7 +73,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         return sorted(jobs, key=lambda job: job.next_run_time.timestamp() if job.next_run_time else float("inf"))
 
     def get_due_jobs(self, now: datetime) -> Iterator[Job]:
-        """Claim a batch of the jobs that are due and that the scheduler can start. If more are due, it is told to ask again at once."""
+        """Claim a batch of the due jobs that the scheduler can start. If more are due, get_next_run_time() returns the present."""
         with self._calling():
             yield from self._claims.look(now)
 
@@ -92,7 +94,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     def update_job(self, job: Job) -> None:
         """Replace a job. If its schedule is the same, the run that waits stays. Raises JobLookupError if the store does not have it."""
         if isinstance(job, ClaimedJob):
-            return  # The claim has moved it on, and others may have changed it since.
+            return  # The claim has stored its next run already, and others may have changed the job since.
         with self._calling():
             while True:
                 stored = self._timetable().read(job.id)
@@ -129,7 +131,9 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
             self._busy.end()
 
     def _keeps_schedule(self, job: Job, stored: Stored) -> bool:
+        """Return whether the job is added again with the same trigger, or modified in something other than its schedule."""
         if job is self._conflicting:
+            # A scheduler that is starting adds the jobs that the program has given it at any time since it made the store.
             return has_same_schedule(job, stored, (self._made_at if self._host.is_stopped else self._busy.since) - _TRIGGER_AGE_SECONDS)
         return bool(self._looked_up) and self._looked_up[0] is job and self._looked_up[1:] == (job.trigger, job.next_run_time)
 

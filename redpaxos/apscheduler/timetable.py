@@ -1,27 +1,34 @@
 """Keep jobs in the key-value store. Each change is one transaction, which fails if one of its jobs has changed since it was read.
 
-apscheduler/NAME/job/ID          the job
-apscheduler/NAME/due/TIME/ID     empty: these keys sort the jobs by their next run
-apscheduler/NAME/last/ID         the time of the last run that was claimed; it outlasts the job, for a week
-apscheduler/NAME/receipt/HOST    the last claim of a scheduler, for an hour
+apscheduler/NAME/job/ID               the job
+apscheduler/NAME/due/TIME/ID          empty: these keys sort the jobs by their next run
+apscheduler/NAME/last/ID              the time of the last run that was claimed; it stays for a week, even if the job is removed
+apscheduler/NAME/due/TIME/ID/claim/N  ephemeral: a scheduler has reserved the job, at the time in this key's value
+apscheduler/NAME/receipt/HOST         the last claim of a scheduler, for an hour
 
-Release 3 uses the first three in the same way, so its schedulers can share the jobs.
+Release 3 uses the first three in the same way and skips the others, so its schedulers can share the jobs.
 """
 
 import pickle
+import time
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import Struct
 
 from redpaxos.kv import Branch, Condition, Delete, Expiring, Found, Get, Item, KeyValueStore, Operation, Put, Subject, Transaction
+from redpaxos.paxos.machines.kv.claims import claimed_key
+from redpaxos.paxos.machines.kv.messages import CLAIM_RELEASE, CLAIMABLE_LENGTH, OPERATION_COUNT, Claimed, ClaimFree, Free
 from redpaxos.rpc.kv_messages import expect
 
 BATCH_COUNT = 30
 """So many jobs fit into one transaction: each takes four of its 128 operations, and the receipt one."""
 
+_RESERVATION_SECONDS = 1.0
+"""Any scheduler removes a reservation that is older, because its holder is dead, frozen or paused."""
 _LAST_RUN_SECONDS = 7 * 24 * 60 * 60.0
 _RECEIPT_SECONDS = 60 * 60.0
 _PICKLE_PROTOCOL = 5
@@ -32,8 +39,8 @@ class Value(Struct, frozen=True):
     """A job as the store has it."""
 
     due: str  # The TIME in its key under due/; empty while the job is paused.
-    pickled: bytes = msgspec.field(name="state")  # As in APScheduler's own stores.
-    set_at: float = 0.0  # When a program chose that time, which may have been past already. Release 3 skips this field.
+    pickled: bytes = msgspec.field(name="state")  # The job's state, pickled as in APScheduler's own stores.
+    set_at: float = 0.0  # When a program set the next run, or 0 if a claim did. Release 3 skips this field.
 
     @classmethod
     def of(cls, state: dict[str, Any], set_at: float = 0.0) -> "Value":
@@ -46,7 +53,7 @@ class Value(Struct, frozen=True):
 
 
 class Stored(Struct, frozen=True):
-    """What the store had of one job id, at one moment."""
+    """The keys job/ID and last/ID, as they were read."""
 
     id: str
     job: Item | None
@@ -63,16 +70,16 @@ class Stored(Struct, frozen=True):
         return datetime.fromisoformat(self.last.value.decode()) if self.last else None
 
 
-class Due(Struct, frozen=True):
-    """A key under due/, with its revision."""
+class Due(NamedTuple):
+    """A key under due/. These sort as their keys do."""
 
     time: str
     id: str
-    revision: int
+    created: int  # The revision that created the key. Each change of the job creates it anew.
 
 
 class Move(Struct, frozen=True):
-    """The claim of a job's runs up to `last_run`. It leaves the job as `following`, or removes it."""
+    """The claim of a job's runs up to `last_run`. It replaces the job by `following`, or removes the job if that is None."""
 
     stored: Stored
     following: Value | None
@@ -80,11 +87,11 @@ class Move(Struct, frozen=True):
 
 
 class Receipt(Struct, frozen=True):
-    """What a scheduler writes with each claim: a `token` that no other claim has, and from when to when it has been at work."""
+    """What a scheduler writes with each claim."""
 
-    token: str
-    since: float
-    until: float
+    token: str  # No other claim has the same.
+    since: float  # Since when the scheduler has been looking for jobs without a break.
+    until: float  # The time of the claim.
 
 
 class Timetable:
@@ -95,11 +102,11 @@ class Timetable:
         self._jobs, self._due, self._last, self._receipts = (f"apscheduler/{name}/{part}/" for part in ("job", "due", "last", "receipt"))
 
     def read(self, job_id: str) -> Stored:
-        """Return what the store has of a job. The two reads may differ in time, which each change notices."""
+        """Return what the store has of a job. If the job changes between the two reads, a write that builds on them fails."""
         return Stored(job_id, self._store.get(self._jobs + job_id), self._store.get(self._last + job_id))
 
     def start_reading(self, job_ids: Sequence[str]) -> Callable[[], list[Stored]]:
-        """Begin to read these jobs. The function returns the first of them: as many as fit into one answer, and at least one."""
+        """Begin to read these jobs. The returned function waits for as many of them as fit into one answer, and at least one."""
         if len(job_ids) <= 1:
             return lambda: list(map(self.read, job_ids))  # Unlike a transaction, this adds nothing to the log.
         gets = tuple(Get(prefix + job_id) for job_id in job_ids for prefix in (self._jobs, self._last))
@@ -121,13 +128,40 @@ class Timetable:
         return [item.key.removeprefix(self._jobs) for item in self.jobs()]
 
     def due(self, now: datetime) -> list[Due]:
-        """Return the jobs that are due, the earliest first."""
+        """Return the jobs that are due, the earliest first. This also removes the reservations that are too old."""
         items: list[Item] = []
         while True:
             page = self._store.ls(self._due, end=self._after(now), after=items[-1].key if items else None)
             items += page.items
             if not page.more:
-                return [Due(*item.key.removeprefix(self._due).partition("/")[::2], item.revision) for item in items]
+                break
+        # A reservation from the future is from a host whose clock is wrong.
+        self.release([item.key for item in items if item.value and abs(time.time() - float(item.value)) > _RESERVATION_SECONDS])
+        return [self._due_of(item) for item in items if not item.value]
+
+    def start_reserving(self, offer: Sequence[Due], count: int) -> Callable[[], tuple[dict[Due, str], int]]:
+        """Begin to reserve the first `count` jobs that are still due and not reserved, from the first job of the offer to its last.
+
+        The returned function waits for the answer. It returns each job with the key of its reservation, and how many jobs of the offer
+        the cluster has got through. A job that cannot be reserved comes with an empty key, and schedulers may race for it.
+        """
+        if not offer or self._store.release < CLAIM_RELEASE:
+            return lambda: (dict.fromkeys(offer[:count], ""), len(offer[:count]))
+        first, last = (f"{self._due}{due.time}/{due.id}" for due in (offer[0], offer[-1]))
+        if not _is_reservable(first):  # The cluster passes over such a job, so it is the first of a later offer.
+            return lambda: ({offer[0]: ""}, 1)
+        answer = self._store.submit(ClaimFree(Free(first, f"{last[:CLAIMABLE_LENGTH]}\0", count), str(time.time()).encode()))
+
+        def finish() -> tuple[dict[Due, str], int]:
+            reserved = {self._due_of(one.item): one.claim.key for one in expect(answer.result(), Claimed).keys}
+            return reserved, bisect_right(offer, max(reserved)) if len(reserved) == count else len(offer)
+
+        return finish
+
+    def release(self, reservations: Sequence[str]) -> None:
+        """Remove reservations, without waiting for the answer. If that fails, due() removes them later."""
+        for first in range(0, len(reservations), OPERATION_COUNT):
+            self._store.submit(Transaction((), tuple(map(Delete, reservations[first : first + OPERATION_COUNT])), ()))
 
     def next_run(self, after: datetime) -> datetime | None:
         """Return the first time after this one at which a job is due."""
@@ -145,7 +179,7 @@ class Timetable:
     def claim(self, moves: Sequence[Move], host: str, receipt: Receipt) -> int:
         """Make all moves and return their revision, or make none and return 0.
 
-        A caller that got no answer may call again: the receipt tells its own earlier claim from that of another scheduler.
+        A caller that got no answer may call again. If its first call succeeded, the second finds the receipt and returns the revision.
         """
         key, text = self._receipts + host, msgspec.msgpack.encode(receipt)
         writes: list[Operation] = [Expiring(Put(key, text), _RECEIPT_SECONDS)]
@@ -163,6 +197,10 @@ class Timetable:
         note = self._note(job_id, last_run) if last_run else Delete(self._last + job_id)
         return self._store.txn(conditions, [*self._writes(job_id, move.following, move.stored.value), note]).succeeded
 
+    def _due_of(self, item: Item) -> Due:
+        due_time, _, job_id = item.key.removeprefix(self._due).partition("/")
+        return Due(due_time, job_id, item.created)
+
     def _unchanged(self, stored: Stored) -> list[Condition]:
         return [
             _has(prefix + stored.id, item.revision if item else 0) for prefix, item in ((self._jobs, stored.job), (self._last, stored.last))
@@ -179,9 +217,9 @@ class Timetable:
     def _note(self, job_id: str, last_run: datetime) -> Operation:
         return Expiring(Put(self._last + job_id, text_of(last_run).encode()), _LAST_RUN_SECONDS)
 
-    def _after(self, time: datetime) -> str:
-        """Return a key between those of this time and those of any later one."""
-        return self._due + text_of(time.astimezone(UTC) + timedelta.resolution)
+    def _after(self, moment: datetime) -> str:
+        """Return a key that sorts after the jobs that are due at this moment, and before all later ones."""
+        return self._due + text_of(moment.astimezone(UTC) + timedelta.resolution)
 
 
 def value_of(job: Item) -> Value:
@@ -189,9 +227,14 @@ def value_of(job: Item) -> Value:
     return msgspec.msgpack.decode(job.value, type=Value)
 
 
-def text_of(time: datetime) -> str:
+def text_of(moment: datetime) -> str:
     """Return a text that sorts as the time does."""
-    return time.astimezone(UTC).isoformat(timespec="microseconds")
+    return moment.astimezone(UTC).isoformat(timespec="microseconds")
+
+
+def _is_reservable(key: str) -> bool:
+    """Return whether the cluster can reserve this key: not if it is very long, or looks like a reservation itself."""
+    return len(key) <= CLAIMABLE_LENGTH and claimed_key(key) == key
 
 
 def _has(key: str, revision: int) -> Condition:

@@ -10,21 +10,23 @@ from queue import SimpleQueue
 from types import SimpleNamespace
 
 import pytest
+from apscheduler.events import EVENT_JOB_EXECUTED
 from apscheduler.executors.debug import DebugExecutor
 from apscheduler.executors.pool import ThreadPoolExecutor
 from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
+from apscheduler.schedulers.blocking import BlockingScheduler
 from apscheduler.triggers.combining import OrTrigger
 from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
 import redpaxos.asyncio
-from redpaxos.apscheduler import JobStore, claims
+from redpaxos.apscheduler import JobStore, claims, lateness, timetable
 from redpaxos.apscheduler.timetable import Timetable
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import KeyValueStore
-from tests.integration.cluster import DEADLINE_SECONDS
+from tests.integration.cluster import DEADLINE_SECONDS, eventually
 
 RUNS = SimpleQueue()
 RUN = f"{__name__}:run"
@@ -71,8 +73,6 @@ def start(client):
     yield start
     for scheduler in schedulers:
         if scheduler.running:
-            with scheduler._jobstores_lock:  # noqa: SLF001 - APScheduler's thread fails if it is shut down in a look.
-                pass
             scheduler.shutdown()
     assert RUNS.empty()
 
@@ -89,9 +89,10 @@ def claimed(store, now):
 @pytest.fixture
 def clock(monkeypatch):
     """Return the clock by which schedulers measure their own time. It moves only when a test adds to `seconds`."""
-    clock = SimpleNamespace(seconds=time.time(), monotonic=lambda: 0)
+    clock = SimpleNamespace(seconds=time.time())
     clock.time = lambda: clock.seconds
-    monkeypatch.setattr(claims, "time", clock)
+    for module in (claims, lateness, timetable):
+        monkeypatch.setattr(module, "time", clock)
     return clock
 
 
@@ -139,18 +140,65 @@ def test_only_one_scheduler_gets_a_run(start, now):
     assert claimed(other, now + 20 * SECOND) == {name: [now + 10 * SECOND, now + 20 * SECOND] for name in ("a", "b")}
 
 
-def test_a_claim_fails_if_another_came_between_its_read_and_its_write(start, now, monkeypatch):
+def before_next_claim(monkeypatch, action):
+    """Call `action` when a scheduler has reserved and read its batch, and is about to claim it."""
+    claim = Timetable.claim
+
+    def act_first(*arguments):
+        monkeypatch.setattr(Timetable, "claim", claim)
+        action()
+        return claim(*arguments)
+
+    monkeypatch.setattr(Timetable, "claim", act_first)
+
+
+def test_schedulers_that_look_at_the_same_time_get_different_jobs(start, now, clock, monkeypatch):
+    (scheduler, store), (_, other) = (start(executor=ThreadPoolExecutor(2)) for _ in range(2))
+    for name in "abcde":
+        scheduler.add_job(RUN, run_date=now, id=name)
+    meanwhile = []
+    before_next_claim(monkeypatch, lambda: meanwhile.extend(claimed(other, now)))
+    assert (list(claimed(store, now)), meanwhile) == (["a", "b"], ["c", "d"])
+
+
+def test_a_frozen_scheduler_loses_its_reservation_and_then_its_claim_fails(start, now, clock, monkeypatch, client):
     (scheduler, store), (_, other) = start(), start()
     scheduler.add_job(RUN, "date", run_date=now, id="job")
-    txn = KeyValueStore.txn
 
-    def be_overtaken(*arguments):
-        monkeypatch.undo()
+    def freeze():
+        assert claimed(other, now) == {}
+        assert other.get_next_run_time() < datetime.now(UTC) + SECOND / 10
+        clock.seconds += 1.1
         assert claimed(other, now) == {"job": [now]}
-        return txn(*arguments)
 
-    monkeypatch.setattr(KeyValueStore, "txn", be_overtaken)
+    before_next_claim(monkeypatch, freeze)
     assert claimed(store, now) == {}
+    eventually(lambda: not list(client.kv.items("apscheduler/default/due/")))
+
+
+def test_jobs_whose_ids_cannot_be_reserved_run(start, now):
+    scheduler, store = start()
+    names = ["a", "b" * 960, "c", "d/claim/0000000000000001", "e"]
+    for name in names:
+        scheduler.add_job(RUN, run_date=now, id=name)
+    assert sorted(name for _ in names for name in claimed(store, now)) == names
+
+
+@pytest.mark.parametrize("is_submitted", [True, False])
+def test_a_scheduler_that_is_shut_down_in_a_look_raises_nothing_and_each_run_starts_once(start, client, now, monkeypatch, is_submitted):
+    web, other = start()
+    for name in "ab":
+        web.add_job(RUN, run_date=now, args=[name], id=name)
+    executor = DebugExecutor()
+    scheduler = BlockingScheduler(jobstores={"default": JobStore(client)}, executors={"default": executor}, timezone=UTC)
+    # As a signal handler would, just after or just before the scheduler submits the last run of a job.
+    if is_submitted:
+        scheduler.add_listener(lambda _: scheduler.shutdown(), EVENT_JOB_EXECUTED)
+    else:
+        monkeypatch.setattr(scheduler, "_lookup_executor", lambda _: scheduler.shutdown() or executor)
+    scheduler.start()
+    ran = [RUNS.get_nowait()] if is_submitted else []
+    assert ([*ran, *claimed(other, now)], scheduler.get_jobs()) == (["a", "b"], [])
 
 
 def test_a_slow_scheduler_undoes_no_change_of_others(start, now):
@@ -233,7 +281,6 @@ def test_running_schedulers_run_each_job_of_a_paused_one_once(start, now):
     web.add_job(RUN, "interval", seconds=1, **past, coalesce=False, args=["missed"])
     assert Counter(RUNS.get(timeout=DEADLINE_SECONDS) for _ in range(25)) == {**dict.fromkeys(range(20), 1), "missed": 5}
     for scheduler in running:
-        scheduler.get_job("none")  # Waits for the end of a look: APScheduler's thread fails if it is shut down in one.
         scheduler.shutdown()
     assert web.get_jobs() == []
 

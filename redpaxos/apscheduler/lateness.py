@@ -1,0 +1,52 @@
+"""Keep the store's own time from costing a run.
+
+APScheduler drops a run that starts later than the job's `misfire_grace_time`. In a burst, most runs wait longer than that for their turn.
+So a scheduler notes since when it has been looking for jobs without a break, and adds the time that a run has waited since then to the
+run's grace time. The time in which no scheduler looked still counts, as it does with any store.
+"""
+
+import time
+
+from redpaxos.apscheduler.host import ClaimedJob, is_coroutine
+
+_LONGEST_CALL_SECONDS = 30.0
+"""If one call takes longer, the process was frozen."""
+
+
+class Streak:
+    """A series of calls with no break longer than `break_seconds`. `since` is the time at which the present series began."""
+
+    def __init__(self, break_seconds: float) -> None:
+        self._break_seconds = break_seconds
+        self.since = self._began = self._ended = 0.0
+
+    def begin(self) -> None:
+        """Note that a call begins. After a break, it begins a new series."""
+        self._began = time.time()
+        if self._began - self._ended > self._break_seconds:
+            self.since = self._began
+
+    def end(self) -> None:
+        """Note that the call has ended. A call in which the process was frozen counts as a break."""
+        self._ended = time.time()
+        if self._ended - self._began > _LONGEST_CALL_SECONDS:
+            self.since = self._ended
+
+
+def is_missed(job: ClaimedJob, looking_since: float) -> bool:
+    """Return whether the job's first run was too late already when it began to wait for the store."""
+    grace = job.misfire_grace_time
+    return grace is not None and job.run_times[0].timestamp() + grace < _waiting_since(job, looking_since)
+
+
+def extend_grace_time(job: ClaimedJob, looking_since: float) -> None:
+    """Add the time that the job has waited for the store to its grace time. This changes only the copy that the executor gets."""
+    if is_coroutine(job) and not is_missed(job, looking_since):
+        job.misfire_grace_time = None  # No sum would be enough: the store may block the event loop again before the task begins.
+    elif job.misfire_grace_time is not None:
+        job.misfire_grace_time += max(0.0, time.time() - _waiting_since(job, looking_since))
+
+
+def _waiting_since(job: ClaimedJob, looking_since: float) -> float:
+    """Return since when the job's first run has been stored and due, with a scheduler looking for jobs."""
+    return max(job.set_at, job.run_times[0].timestamp(), looking_since)
