@@ -2,21 +2,19 @@
 
 import os
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from redpaxos.transport.base import Deliver, Transport, TransportClosedError
-
-if TYPE_CHECKING:
-    from redpaxos.transport.redis.polled import PolledTransport
 
 
 class SharedTransport:
     """A transport of which each call returns one more endpoint. Its subscriptions last until it is closed, since the port ends none."""
 
-    def __init__(self, transport: Transport) -> None:
+    def __init__(self, transport: Transport, subscribe: Callable[[str, Deliver], None] | None = None) -> None:
+        """`subscribe` takes the place of the transport's own, if only the thread that polls it may call that."""
         self.transport = transport
+        self._subscribe = subscribe or transport.subscribe
         self.endpoints: set[_Endpoint] = set()
         self._process = os.getpid()
         self._channels: set[str] = set()
@@ -32,35 +30,13 @@ class SharedTransport:
         """Subscribe to a channel, unless an endpoint has done so before."""
         with self._subscribing:
             if name not in self._channels:
-                self.transport.subscribe(name, partial(self._deliver, name))
+                self._subscribe(name, partial(self._deliver, name))
                 self._channels.add(name)
 
     def _deliver(self, name: str, channel: str, payload: bytes) -> None:
         for endpoint in tuple(self.endpoints):
             for deliver in endpoint.callbacks.get(name, ()):
                 deliver(channel, payload)
-
-
-class Borrowed:
-    """A polled transport as another thread sees it. The thread that polls it delivers, and alone closes it; see the port."""
-
-    def __init__(self, lender: "PolledTransport") -> None:
-        self._lender = lender
-
-    def subscribe(self, channel: str, deliver: Deliver) -> None:
-        """Subscribe for as long as the transport is open."""
-        self._lender.subscribe_aside(channel, deliver)
-
-    def publish(self, channel: str, payload: bytes) -> None:
-        """Publish a payload."""
-        self._lender.publish(channel, payload)
-
-    def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
-        """Publish several payloads."""
-        self._lender.publish_together(frames)
-
-    def close(self) -> None:
-        """Leave the transport open."""
 
 
 class _Endpoint:

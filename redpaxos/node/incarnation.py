@@ -9,7 +9,6 @@ import threading
 import time
 from concurrent.futures import Future
 from contextlib import suppress
-from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
@@ -38,7 +37,7 @@ from redpaxos.paxos.messages.local import PrepareToStop
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.rpc.futures import TIMEOUT_SECONDS
 from redpaxos.transport.base import Transport
-from redpaxos.transport.shared import Borrowed
+from redpaxos.transport.shared import SharedTransport
 from redpaxos.transport.threads import start_thread
 
 if TYPE_CHECKING:
@@ -151,7 +150,8 @@ class Incarnation:
         """Return a client that uses an actor's connections, and ends with the incarnation; None if no actor has any. For one thread."""
         lender, config = next((host.polled for host in self._hosts), None), self.config
         if self._client is None and lender is not None:
-            self._client = connect_over(partial(Borrowed, lender), config.cluster, config.secret, TIMEOUT_SECONDS, config.cluster_id)
+            borrowed = SharedTransport(lender, lender.subscribe_aside)
+            self._client = connect_over(borrowed, config.cluster, config.secret, TIMEOUT_SECONDS, config.cluster_id)
             if self._is_stopping:
                 self._client.close()
         return self._client

@@ -9,7 +9,7 @@ from redpaxos.transport.base import TransportError
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis import polled, threaded
 from redpaxos.transport.redis.urls import find_addresses
-from redpaxos.transport.shared import Borrowed
+from redpaxos.transport.shared import SharedTransport
 from tests.proxy import Proxy
 from tests.transport.inbox import Inbox, publish_until_received, wait_until
 
@@ -63,7 +63,7 @@ def test_a_server_that_is_out_of_connections_is_named_and_used_when_it_has_room(
 def test_a_borrowers_refused_subscription_leaves_the_lender_connected(server):
     server.cli("ACL", "SETUSER", "node", "on", ">pw", "allcommands", "resetchannels", "&x", "&redpaxos:heartbeat:*")
     with closing(open_transport(server.url.replace("://", "://node:pw@"), wait_seconds=30)) as lender:
-        inbox, borrowed = Inbox(), Borrowed(lender)
+        inbox, borrowed = Inbox(), SharedTransport(lender, lender.subscribe_aside)()
         with pytest.raises(TransportError, match="refuses the subscription to 'y'"):
             borrowed.subscribe("y", inbox.deliver)
         borrowed.subscribe("x", inbox.deliver)
