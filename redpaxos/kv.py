@@ -19,7 +19,6 @@ from collections.abc import Callable, Iterator, Sequence, Sized
 from concurrent.futures import Future
 from datetime import timedelta
 from functools import wraps
-from types import MethodType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from msgspec import Struct
@@ -57,7 +56,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, InterruptibleFuture, Reply, checked_seconds
-from redpaxos.rpc.handles import QueryClient, R, SessionHandle
+from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.rpc.kv_messages import (
     checked_key,
     checked_value,
@@ -65,11 +64,12 @@ from redpaxos.rpc.kv_messages import (
     encode_command,
     encode_query,
     expect,
+    is_ephemeral,
     needed_release,
-    result_reader,
     with_ttl,
 )
 from redpaxos.rpc.reads import Consistency
+from redpaxos.rpc.sessions import PendingOperation
 
 __all__ = [
     "Append",
@@ -96,6 +96,7 @@ __all__ = [
 ]
 
 F = TypeVar("F", bound=Callable[..., Any])
+R = TypeVar("R", bound=Reply[Any])
 
 _LAST_QUERY_SECONDS = 3.0
 _SUBJECTS = tuple(Subject)
@@ -275,7 +276,8 @@ class KeyValueStore(AdvisesOnNames):
     def keep_alive(self, *, timeout: float) -> "Future[None]":
         """Tell the cluster that this client is alive. Its ephemeral keys then last for their whole time, counted from this call."""
         self.session.await_room(timeout)
-        return self.session.submit("", b"", lambda _: lambda _: None, FOREVER_SECONDS, InterruptibleFuture[None]())
+        self.session.submit(PendingOperation(decode=lambda _: None, reply=(reply := InterruptibleFuture[None]())))
+        return reply
 
     @property
     def is_closed(self) -> bool:
@@ -392,8 +394,8 @@ class KeyValueStore(AdvisesOnNames):
             began = time.monotonic()
             thread.require_release(*needed, seconds)
             seconds = max(0.0, round(seconds - (time.monotonic() - began), 1))
-        # A bound method is one object for the collector, and a partial() three. That counts while thousands of commands wait.
-        return self.session.submit(KEY_VALUE, body, MethodType(result_reader, command), seconds, reply)
+        self.session.submit(PendingOperation(KEY_VALUE, body, decode_answer, reply, seconds, is_ephemeral(command)))
+        return reply
 
     def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float) -> KeyValueResult:
         return decode_answer(self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout))

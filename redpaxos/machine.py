@@ -16,7 +16,7 @@ raises, call() raises CommandRaisedError, and ask() raises RejectedError.
 import builtins
 import reprlib
 import sys
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache, partial
 from typing import Any, TypeVar, cast
@@ -26,9 +26,10 @@ import msgspec
 from redpaxos.errors import CommandRaisedError, RedpaxosError, RejectedError
 from redpaxos.paxos.machines.raised import RAISED_RELEASE
 from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, methods_of, read
-from redpaxos.rpc.futures import CLIENT_TIMEOUT, Reply
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.rpc.reads import Consistency
+from redpaxos.rpc.sessions import PendingOperation
 
 __all__ = ["MachineClient", "Proxy", "read"]
 
@@ -53,14 +54,10 @@ class MachineClient:
 
     def call(self, command: bytes, *, timeout: float = CLIENT_TIMEOUT) -> bytes:
         """Have the machine execute a command once, and return its result. Raises CommandRaisedError if the machine raised."""
-        thread, kept = self._session.thread, ("machine", self._name)
-
-        def keep_alive(ephemerals: dict[Hashable, int]) -> type[bytes]:
-            # The machine may hold something that lasts as long as the session.
-            ephemerals[kept] = 0
-            return bytes
-
-        return thread.result_of(self._session.submit(self._name, _bytes(command), keep_alive, thread.seconds(timeout), Reply[bytes]()))
+        thread = self._session.thread
+        # The machine may hold something that lasts as long as the session.
+        self._session.submit(pending := PendingOperation(self._name, _bytes(command), timeout=thread.seconds(timeout), is_ephemeral=True))
+        return cast(bytes, thread.result_of(pending.reply))
 
     def ask(self, question: bytes, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT) -> bytes:
         """Return the machine's answer to a question. By default it reflects every call that was done before; see Consistency."""

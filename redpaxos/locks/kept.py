@@ -178,7 +178,7 @@ class KeptClaim:
         # A call ends after its deadline and one round trip. Without any wait, it has `timeout` for all its answers.
         end = deadline + ROUND_TRIP_SECONDS if deadline > loop.now else loop.now + timeout
         self._session = self._engine.sessions.use(self._ttl)
-        self._session.ephemerals[self] = 0
+        self._session.ephemerals.add(self)
         try:
             # A place in the queue would be in the way of others that do not wait either.
             if deadline <= loop.now and self._line.lookahead and not self._line.search and await self.is_blocked(end):
@@ -250,7 +250,7 @@ class KeptClaim:
             limit = Transaction((guard_for(claim),), (Expiring(Put(claim.key, claim.value), float(life)),), ())
             if not expect(await self._call(_operation(limit), deadline), Branch).succeeded:
                 raise OutcomeUnknownError("the caller lost its place", "")
-            del self._session.ephemerals[self]
+            self._session.ephemerals.discard(self)
             claim = limited
             self._timers.append(self._loop.at(self._loop.now + life, partial(self._thread.kept.pop, self, None)))
         elif self._loop.now > self._session.heard_at(claim.session) + _FRESH_PART * self._ttl:
@@ -331,7 +331,7 @@ class KeptClaim:
                     return bool(deleted.count)
         finally:
             if self._session is not None:
-                self._session.ephemerals.pop(self, None)
+                self._session.ephemerals.discard(self)
 
     # ---- asking the cluster ------------------------------------------------------------------------------------------------------
 

@@ -66,12 +66,13 @@ class Connection:
         self.cluster_id = ""  # The only cluster that the client trusts, once it was given or has heard an id.
         # Another cluster that has answered since its own last did: when it first did, and its id if it has one.
         self.other_cluster: tuple[float, str] | None = None
+        self.seen_slot = 0  # Every answer that this client got, in any session, reflects slots below this one only.
         self.refused: Counter[str] = Counter()  # The number of refused frames, by kind.
         self.last_error = ""  # Why the last frame could not be sent; empty if it was sent.
         self._transport, self._codec, self._cluster = transport, codec, cluster
         self._channels = Channels(cluster)
         self._incarnation = random.getrandbits(60)
-        self._sent_count: Counter[str] = Counter()
+        self._sent_count: dict[str, int] = {}
         # Drops frames that the network repeats, so that no answer counts twice.
         self._duplicate_filter = DuplicateFilter()
         self._listeners: dict[Hashable, dict[Listener, None]] = {}
@@ -120,7 +121,7 @@ class Connection:
         else:
             # An older node would carry out the request without a look at the id.
             release = ID_RELEASE if self.cluster_id and self.release < ID_RELEASE else self.release
-        sequence = self._sent_count[channel] = self._sent_count[channel] + 1
+        sequence = self._sent_count[channel] = self._sent_count.get(channel, 0) + 1
         letters = (Letter(group, message),)
         envelope = Envelope(
             self._cluster, self.name, "", "", self._incarnation, sequence, letters, release=release, cluster_id=self.cluster_id
@@ -177,7 +178,7 @@ class Connection:
             return
         if envelope.cluster_id == self.cluster_id or (not self.cluster_id and is_cluster_id(envelope.cluster_id)):
             self.cluster_id, self.other_cluster = envelope.cluster_id, None
-            self.release = max(1, min(envelope.offer, RELEASE))
+            self.release = RELEASE if envelope.offer >= RELEASE else envelope.offer or 1
         # A node that is new, or waits for a seat, has no id yet. Only what it says of itself counts.
         elif envelope.cluster_id or any(_TOPICS.get(type(letter.message)) != _REPORTS for letter in envelope.letters):
             self.other_cluster = self.other_cluster[0] if self.other_cluster else self.loop.now, printable(envelope.cluster_id)

@@ -92,7 +92,7 @@ class Bell:
     def sleep(self, timeout: float | None) -> bool:
         """Sleep until it rings, and return True; or False after `timeout` seconds."""
         # Without a limit, gevent would take a wait for a real thread for a deadlock.
-        return self._silent.acquire(timeout=FOREVER_SECONDS if timeout is None else min(max(0.0, timeout), FOREVER_SECONDS))
+        return self._silent.acquire(True, FOREVER_SECONDS if timeout is None else min(max(0.0, timeout), FOREVER_SECONDS))
 
 
 class Reply(Generic[T]):

@@ -5,21 +5,20 @@ import math
 import time
 import warnings
 from collections.abc import Iterable, Iterator
-from typing import Any, TypeAlias, TypeVar, get_args
+from typing import Any, TypeAlias, get_args
 from weakref import finalize
 
 from msgspec import Struct, convert
 
-from redpaxos.errors import NotDoneError, RejectedError
+from redpaxos.errors import FORKED, NotDoneError, RejectedError
 from redpaxos.paxos.messages.wire import AskReport, Report
 from redpaxos.rpc.arguments import check_size, check_type
 from redpaxos.rpc.connection import PAUSE_SECONDS
-from redpaxos.rpc.futures import Reply, can_wait, checked_seconds
+from redpaxos.rpc.futures import can_wait, checked_seconds
 from redpaxos.rpc.reads import Consistency
-from redpaxos.rpc.sessions import Prepare
+from redpaxos.rpc.sessions import PendingOperation
 from redpaxos.rpc.thread import ClientThread
 
-R = TypeVar("R", bound=Reply[Any])
 RawReport: TypeAlias = dict[str, Any]
 
 _LONGEST_TTL_SECONDS = 24 * 60 * 60
@@ -36,29 +35,25 @@ class SessionHandle:
         if not 0 < checked_seconds("ttl", ttl) <= _LONGEST_TTL_SECONDS:
             raise RejectedError(f"ttl must be a number of seconds above 0, at most a day, found {ttl}")
         self.thread, self.ttl = thread, ttl
-        self._submit = thread.engine.sessions.submit
 
-    def submit(self, machine: str, body: bytes, prepare: Prepare, timeout: float, reply: R) -> R:
-        """Start an operation, and return `reply`, which gets its result, or its error after at most `timeout` seconds."""
+    def submit(self, pending: PendingOperation) -> None:
+        """Start an operation. Its `reply` gets its result, or its error after at most its `timeout`."""
+        check_size("operation", pending.body)
         thread = self.thread
-        thread.check_process()
-        check_size("operation", body)
-        thread.posted_bytes += len(body)
-        thread.post(self._submit, self.ttl, machine, body, prepare, timeout, reply, reply=reply, may_gather=True)
-        return reply
+        thread.posted_bytes += len(pending.body)
+        if not thread.post(thread.engine.sessions.submit, self.ttl, pending, reply=pending.reply, may_gather=True):
+            raise RejectedError(FORKED)
 
     def await_room(self, timeout: float) -> None:
-        """Wait while too many operations wait to be sent. Raises NotDoneError after `timeout` seconds. Callbacks do not wait."""
+        """Wait while too many operations have no answer. Raises NotDoneError after `timeout` seconds. Callbacks do not wait."""
         thread, sessions, deadline = self.thread, self.thread.engine.sessions, math.inf
-        while (
-            len(thread.inbox) + sessions.waiting_count >= _WAITING_COUNT or thread.posted_bytes + sessions.waiting_bytes >= _WAITING_BYTES
-        ):
+        while len(thread.inbox) + sessions.open_count >= _WAITING_COUNT or thread.posted_bytes + sessions.open_bytes >= _WAITING_BYTES:
             thread.check_process()
             deadline = min(deadline, time.monotonic() + timeout)
             if not can_wait():
                 return
             if (left := deadline - time.monotonic()) <= 0:
-                raise NotDoneError(f"too many operations wait, and none was sent within {timeout} s")
+                raise NotDoneError(f"too many operations wait, and none has ended within {timeout} s")
             thread.pause(min(left, PAUSE_SECONDS))
 
 

@@ -1,9 +1,7 @@
 """Check and encode what users pass to the key-value store, and decode what it answers."""
 
 import reprlib
-from collections.abc import Callable, Hashable, Sequence
 from datetime import timedelta
-from functools import partial
 from typing import Any, TypeVar, cast
 
 import msgspec
@@ -18,13 +16,9 @@ from redpaxos.paxos.machines.kv.messages import (
     TTL_RELEASE,
     Add,
     Append,
-    Branch,
-    Claimed,
     ClaimFree,
     CompareAndSet,
     Condition,
-    Delete,
-    Deleted,
     Expiring,
     KeyValueCommand,
     KeyValueQuestion,
@@ -32,10 +26,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Malformed,
     Operation,
     Put,
-    Refused,
     Transaction,
-    Written,
-    appended_key,
     command_decoder,
     decode_result,
     encode,
@@ -148,53 +139,12 @@ def needed_release(command: KeyValueCommand) -> tuple[int, str]:
     """Return the first release that executes the command, and the words for what the release before it lacks."""
     if isinstance(command, Add | ClaimFree):
         return CLAIM_RELEASE, f"the command {type(command).__name__}"
-    return (TTL_RELEASE, "a time to live") if Expiring in map(type, _operations(command)) else (1, "")
+    operations = (*command.then, *command.otherwise) if type(command) is Transaction else (command,)
+    return (TTL_RELEASE, "a time to live") if Expiring in map(type, operations) else (1, "")
 
 
-def result_reader(command: KeyValueCommand, ephemerals: dict[Hashable, int]) -> Callable[[bytes], KeyValueResult]:
-    """Return a function that reads the command's result. From now on `ephemerals` has the keys for which to keep the session alive."""
-    if type(command) is Put and not (command.ephemeral or ephemerals):
-        return decode_answer
-    appends = type(command) is ClaimFree
-    for operation in _operations(command):
-        write = operation.write if type(operation) is Expiring else operation
-        if isinstance(write, (Put, CompareAndSet)) and write.ephemeral:
-            ephemerals.setdefault(write.key, 0)
-        appends = appends or (type(write) is Append and write.ephemeral)
-    return partial(_read_and_track, command, ephemerals) if ephemerals or appends else decode_answer
-
-
-def _operations(command: KeyValueCommand) -> Sequence[object]:
-    return (*command.then, *command.otherwise) if type(command) is Transaction else (command,)
-
-
-def _read_and_track(command: KeyValueCommand, ephemerals: dict[Hashable, int], body: bytes) -> KeyValueResult:
-    """Read a result, and note which ephemeral keys exist now. Results may arrive in another order than their revisions."""
-    result = decode_answer(body)
-    if isinstance(result, Claimed):
-        ephemerals.update((one.claim.key, result.revision) for one in result.keys)
-        return result
-    command = command.write if type(command) is Expiring else command
-    # A failed comparison has only the revision that it expected.
-    revision = result.revision if isinstance(result, Written | Deleted | Branch) else getattr(command, "revision", 0)
-    done: Sequence[object] = (command,)
-    if isinstance(command, Transaction):
-        done = command.then if isinstance(result, Branch) and result.succeeded else command.otherwise
-    gone: list[str] = []
-    for operation in done:
-        match operation.write if type(operation) is Expiring else operation:
-            case CompareAndSet() if isinstance(result, Refused) and result.current is not None:
-                continue
-            case Put(key, ephemeral=True) | CompareAndSet(key, ephemeral=True) if not isinstance(result, Refused):
-                ephemerals[key] = max(revision, ephemerals.get(key, 0))
-                gone = [other for other in gone if other != key]
-            case Append(prefix, ephemeral=True):
-                ephemerals[appended_key(prefix, revision)] = revision
-            case Delete(key=prefix, prefix=True):
-                gone += (key for key in ephemerals if isinstance(key, str) and key.startswith(prefix))
-            case Put(key) | Delete(key) | CompareAndSet(key):
-                gone.append(key)
-    for key in gone:
-        if ephemerals.get(key, 0) <= revision:  # Otherwise it was written later.
-            ephemerals.pop(key, None)
-    return result
+def is_ephemeral(command: KeyValueCommand) -> bool:
+    """Return whether the command may write a key that ends with its session."""
+    if type(command) is Transaction:
+        return any(map(is_ephemeral, (*command.then, *command.otherwise)))
+    return is_ephemeral(command.write) if type(command) is Expiring else getattr(command, "ephemeral", type(command) is ClaimFree)

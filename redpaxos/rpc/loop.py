@@ -28,8 +28,8 @@ class Loop:
         self.now = now  # When the present turn began.
         self.on_failure: Callable[[BaseException], object] = log_failure  # Gets every unexpected exception.
         self._tasks: dict[Reply[Any], Work[Any]] = {}
-        self._ready: deque[Reply[Any]] = deque()
-        self._parked: set[Reply[Any]] = set()
+        self._ready: deque[Callable[[], object]] = deque()
+        self.soon = self._ready.append  # Has a function called in this turn, after those that are ready now.
         self._current: Reply[Any] = Reply()
         self._timers: list[Timer] = []
         self._timer_limit = _SPARE_TIMER_COUNT
@@ -41,7 +41,7 @@ class Loop:
         if task is None:
             task = Reply()
         self._tasks[task] = work
-        self._ready.append(task)
+        self.soon(partial(self._step, task))
         if self._is_closed:
             self.cancel(task)
         return task
@@ -49,7 +49,6 @@ class Loop:
     def cancel(self, task: Reply[Any]) -> None:
         """End another task where it waits, if it still runs. Its `finally` blocks run, and must not wait."""
         if (work := self._tasks.pop(task, None)) is not None:
-            self._parked.discard(task)
             work.close()
             task.finish(None, NotDoneError(CLOSED if self._is_closed else "the call was given up"))
 
@@ -74,10 +73,11 @@ class Loop:
     def wait(self, reply: Reply[Any], until: float = math.inf) -> Generator[None, None, bool]:
         """Wait for a reply that this thread finishes, and return whether it is done by `until`."""
         if not reply.outcomes and until > self.now:
-            reply.wakers[wake := partial(self._wake, self._current)] = None
+            reply.wakers[wake := partial(self.soon, partial(self._step, self._current))] = None
             timer = self.at(until, wake) if until < math.inf else None
             try:
-                yield
+                while not reply.outcomes and until > self.now:  # The task's last wait may have woken it twice.
+                    yield
             finally:
                 reply.wakers.pop(wake, None)
                 if timer is not None:
@@ -93,31 +93,20 @@ class Loop:
 
         Tasks come first, because an answer counts more than its deadline.
         """
-        self.now = now
-        for act in acts:
-            self._guarded(act)
-        while self._ready or self._timers:
-            if self._ready:
-                self._step(self._ready.popleft())
-            elif self._timers[0][2] is None:
-                heapq.heappop(self._timers)
-            elif self._timers[0][0] <= self.now:
-                self._guarded(heapq.heappop(self._timers)[2])
-            else:
-                return float(self._timers[0][0])
+        self.now, ready = now, self._ready
+        ready.extend(acts)
+        while ready or self._timers:
+            if ready:
+                act = ready.popleft()
+            elif (timer := self._timers[0])[2] is not None and timer[0] > now:
+                return timer[0]  # type: ignore[no-any-return]
+            elif (act := heapq.heappop(self._timers)[2]) is None:
+                continue
+            try:
+                act()
+            except BaseException as error:  # Not even SystemExit ends the thread.
+                self.on_failure(error)
         return math.inf
-
-    def _guarded(self, act: Callable[[], object]) -> None:
-        """Call a function. What it raises, SystemExit too, is reported and ends no thread."""
-        try:
-            act()
-        except BaseException as error:
-            self.on_failure(error)
-
-    def _wake(self, task: Reply[Any]) -> None:
-        if task in self._parked:
-            self._parked.remove(task)
-            self._ready.append(task)
 
     def _step(self, task: Reply[Any], error: Exception | None = None) -> None:
         if (work := self._tasks.get(task)) is None:
@@ -133,8 +122,6 @@ class Loop:
             if not isinstance(failure, RedpaxosError):
                 self.on_failure(failure)
             task.finish(None, failure)
-        else:
-            self._parked.add(task)
 
 
 def cancel_timer(timer: Timer | None) -> None:

@@ -8,8 +8,8 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.log import LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.reads import Answer, Read
-from redpaxos.paxos.messages.wire import LogPage, ReadLog, Results, WireMessage
-from redpaxos.rpc.connection import RESULTS, Connection, Heard
+from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
+from redpaxos.rpc.connection import Connection, Heard
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, answers, leads
 
 Page = TypeVar("Page", LogPage, SlotsPage)
@@ -38,15 +38,13 @@ class Reads:
         self._only_node = only_node
         self._any_node = ""  # The node for reads that need no leader, while it answers.
         self._waits_at_leader = False  # Changes whenever a query that waits has failed, because the leader may have no room for it.
-        self._seen_slot = 0  # Every answer that this client got, in any session, reflects slots below this one only.
         self.told_revision = 0  # The highest revision of the log that this client was told of. Some nodes may not have it yet.
         self.patience_seconds = math.inf  # A watch ends when only another cluster has answered for this long.
-        connection.listen(RESULTS, self._note_slot)
 
     async def ask(self, machine: str, question: bytes, consistency: Consistency, node: str, timeout: float) -> bytes:
         """Return the machine's answer. Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed."""
         loop, leaders, is_linearizable = self._loop, self._leaders, consistency == "linearizable"
-        from_slot = self._seen_slot if consistency == "session" else 0
+        from_slot = self._connection.seen_slot if consistency == "session" else 0
         read = Read(next(self._connection.numbers), machine, question, is_linearizable, from_slot=from_slot)
         deadline, patience, began = loop.now + timeout, _FIRST_PATIENCE_SECONDS, loop.now
         has_failed = is_heard = False
@@ -144,14 +142,10 @@ class Reads:
         if heard is None or not isinstance(answer := heard[1], Answer):
             return None
         if answer.known:
-            self._seen_slot = max(self._seen_slot, answer.end_slot)
+            self._connection.seen_slot = max(self._connection.seen_slot, answer.end_slot)
         elif answer.body:
             raise RejectedError(answer.body.decode(errors="replace"))
         return answer
-
-    def _note_slot(self, source: str, message: WireMessage) -> None:
-        if isinstance(message, Results):
-            self._seen_slot = max(self._seen_slot, message.end_slot)
 
     def _silence(self, asked: str, timeout: float) -> NotDoneError:
         return self._connection.silence(f"no answer from {asked} within {timeout} s")

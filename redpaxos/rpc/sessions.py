@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable
 from itertools import islice
 from math import inf
 from operator import attrgetter
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec import Struct, field
 
@@ -20,15 +20,11 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results, WireMessage
 from redpaxos.paxos.settings import CallSettings
-from redpaxos.paxos.values import MAX_OPERATION_COUNT, CloseSession, OpenSession, Operations, merge_operations
+from redpaxos.paxos.values import MAX_OPERATION_COUNT, CloseSession, OpenSession, Operations
 from redpaxos.rpc.connection import RESULTS, Connection
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, leads
 from redpaxos.rpc.loop import Timer, cancel_timer
-
-Decode: TypeAlias = Callable[[bytes], Any]
-Prepare: TypeAlias = Callable[[dict[Hashable, int]], Decode]
-"""Notes in a session's ephemerals what an operation may leave there, and returns the function that reads its result."""
 
 SURE_PART = 2 / 3
 """A client doubts its session when the cluster has confirmed nothing for this part of the session's time."""
@@ -41,6 +37,9 @@ _TICK_SECONDS = 0.001
 _LOOK_SECONDS = 2e-6
 """The least pause between two looks for overdue operations, for each operation. So looking takes little of the time if there are many."""
 _UNKNOWN = "no answer came in time: the operation may have been executed, or may be later"
+_OPENED, _DONE, _ALIVE, _EXPIRED = ResultKind.OPENED, ResultKind.DONE, ResultKind.ALIVE, ResultKind.EXPIRED
+"""Python 3.11 is slow to find the members of an enum."""
+_session_of = attrgetter("session")
 
 
 class PendingOperation(Struct, eq=False):
@@ -48,13 +47,14 @@ class PendingOperation(Struct, eq=False):
 
     machine: str = ""
     body: bytes = b""
-    decode: Decode = bytes
+    decode: Callable[[bytes], Any] = bytes  # Reads the result.
     reply: Reply[Any] = field(default_factory=Reply)  # Gets the result or the error.
     timeout: float = inf
+    is_ephemeral: bool = False  # Whether it may leave something that ends with the session, which is kept alive from then on.
     deadline: float = inf
     is_internal: bool = False  # Whether the session has made it for itself.
     number: int = 0  # In the session; 0 until it is sent.
-    open_count: int = 0  # The number of attempts that may have been executed, or may be later.
+    attempts: tuple[int, ...] = ()  # Those that may have been executed, or may be later.
     resend_round: int = 0  # The round of the resend timer in which it was last sent.
     numbered_at: float = 0.0  # It was not sent in the present session before this time.
 
@@ -64,8 +64,7 @@ class ClientSessions:
 
     def __init__(self, connection: Connection, leaders: LeaderFinder, settings: CallSettings) -> None:
         self.connection, self.leaders, self.settings = connection, leaders, settings
-        self.waiting_count = self.waiting_bytes = 0  # Of the operations that were not sent yet.
-        self.open_count = 0  # The number of operations that have not ended.
+        self.open_count = self.open_bytes = 0  # Of the operations that have not ended.
         self.is_closed = False
         self._by_ttl: dict[float, ClientSession] = {}  # The one that was used last comes last.
         self._idle_timer: Timer | None = None
@@ -80,10 +79,9 @@ class ClientSessions:
             self._close_idle()
         return session
 
-    def submit(self, ttl: float, machine: str, body: bytes, prepare: Prepare, timeout: float, reply: Reply[Any]) -> None:  # noqa: PLR0917
-        """Start an operation. `reply` gets its result, or after `timeout` seconds what is known of it."""
-        session = self.use(ttl)
-        session.submit(PendingOperation(machine, body, prepare(session.ephemerals), reply, timeout, self.connection.loop.now + timeout))
+    def submit(self, ttl: float, pending: PendingOperation) -> None:
+        """Start an operation. Its `reply` gets its result, or after its `timeout` what is known of it."""
+        self.use(ttl).submit(pending)
 
     def close(self) -> None:
         """End all operations as not done or unknown, and close the sessions."""
@@ -102,12 +100,13 @@ class ClientSessions:
 
     def _hear(self, source: str, message: WireMessage) -> None:
         if isinstance(message, Results):
-            numbers = {0, *map(attrgetter("session"), message.results)}  # A session that is being opened has no number yet.
+            self.connection.seen_slot = max(self.connection.seen_slot, message.end_slot)
+            numbers = {0, *map(_session_of, message.results)}  # A session that is being opened has no number yet.
             for session in self._by_ttl.values():
                 if session.number in numbers:
                     session.take_results(message)
             for result in message.results:
-                if result.kind is ResultKind.OPENED:
+                if result.kind is _OPENED:
                     self._close_surplus(result.session)
         elif isinstance(message, CallDeclined):
             for session in self._by_ttl.values():
@@ -127,8 +126,8 @@ class ClientSession:
     """A session of one client, with the operations that are waiting or under way. The cluster ends it after `ttl` seconds of silence."""
 
     def __init__(self, sessions: ClientSessions, ttl: float) -> None:
-        # What the cluster keeps while the session lasts, such as ephemeral keys, with its revision. An idle session without any expires.
-        self.ephemerals: dict[Hashable, int] = {}
+        # What the cluster keeps while the session lasts, such as claims. An idle session without any expires.
+        self.ephemerals: set[Hashable] = set()
         self.number = 0  # 0 while no session is open.
         self._sessions, self._settings, self._ttl = sessions, sessions.settings, ttl
         self._connection, self._loop = sessions.connection, sessions.connection.loop
@@ -142,7 +141,6 @@ class ClientSession:
         self._unanswered_bytes = 0
         self._next_number = 1
         self._last_answered = 0  # The highest number that has an answer.
-        self._attempts: dict[int, tuple[int, ...]] = {}  # The numbers in each attempt that may still be declined, in order of sending.
         self._refusal_count = 0
         self._refusal = ""  # Why the leader declined the last attempt; empty after any answer.
         self._pause_seconds = 0.0  # How long to wait before looking for another leader. It grows while nodes decline.
@@ -153,8 +151,6 @@ class ClientSession:
         self._patience_seconds = self._settings.first_patience_seconds
         self._has_progressed = False  # Whether there were answers since the resend timer was started.
         self._keep_alive_timer: Timer | None = None
-        self._has_sent = False  # Whether anything was sent since the keep-alive timer was started.
-        self._was_idle = False  # Whether nothing was under way when that timer last ran out.
         self._deadline_timer: Timer | None = None  # One for all operations, so that an operation which ends in time costs none.
         self._first_deadline = inf
 
@@ -174,17 +170,24 @@ class ClientSession:
         return heard_at if session == self.number else -inf
 
     def submit(self, pending: PendingOperation) -> None:
-        """Add an operation, which is sent at the end of the turn."""
-        self._sessions.open_count += 1
-        self._enqueue(pending)
-        if self._sessions.is_closed or pending.deadline <= self._loop.now:
+        """Add an operation, which is sent together with the others of this turn."""
+        sessions, loop = self._sessions, self._loop
+        sessions.open_count += 1
+        sessions.open_bytes += len(pending.body)
+        self._waiting[pending], pending.deadline = None, loop.now + pending.timeout
+        if pending.is_ephemeral:
+            self.ephemerals.add(pending.machine)
+        if not self._is_flushing:
+            self._is_flushing = True
+            loop.soon(self._flush)
+        if sessions.is_closed or pending.deadline <= loop.now:
             self._give_up(pending)
         elif pending.deadline < self._first_deadline:
             self._look_at(pending.deadline)
 
     def withdraw(self, pending: PendingOperation) -> None:
         """End this operation as not done if that is certain. Otherwise it goes on until its outcome is known."""
-        if not pending.open_count and (pending in self._waiting or self._unanswered.get(pending.number) is pending):
+        if not pending.attempts and (pending in self._waiting or self._unanswered.get(pending.number) is pending):
             self._give_up(pending)
 
     def follow(self, leader: ProposerId) -> None:
@@ -206,17 +209,9 @@ class ClientSession:
             cancel_timer(timer)
         number, self.number, self._nonce = self.number, 0, 0
         if number and self._leader is not None:
-            self._send(self._leader, (CloseSession(number),))
+            self._send(self._leader, (CloseSession(number),), next(self._connection.numbers))
 
     # ---- sending -----------------------------------------------------------------------------------------------------------------
-
-    def _enqueue(self, pending: PendingOperation) -> None:
-        self._waiting[pending] = None
-        self._sessions.waiting_count += 1
-        self._sessions.waiting_bytes += len(pending.body)
-        if not self._is_flushing:
-            self._is_flushing = True
-            self._loop.at(self._loop.now, self._flush)  # The loop runs all tasks before a timer.
 
     def _flush(self) -> None:
         """Send the waiting operations, as far as the window allows. Before that, find the leader and open a session."""
@@ -231,31 +226,21 @@ class ClientSession:
         elif self._loop.now > max(self._heard_at, self._confirmed_at) + SURE_PART * self._ttl:
             self._confirm(self._leader)
         else:
-            self._call_first(self._leader, self._next_batch())
-
-    def _next_batch(self) -> list[PendingOperation]:
-        """Return the waiting operations that fit the window."""
-        batch: list[PendingOperation] = []
-        limits, unanswered, size = self._settings, self._unanswered, 0
-        span_count = self._next_number - next(iter(unanswered), self._next_number)
-        for pending in islice(self._waiting, max(0, min(limits.window_count - len(unanswered), limits.span_count - span_count))):
-            if (unanswered or batch) and self._unanswered_bytes + size + len(pending.body) > limits.window_bytes:
-                break
-            size += len(pending.body)
-            batch.append(pending)
-        return batch
+            limits, unanswered, number = self._settings, self._unanswered, self._next_number
+            room = min(limits.window_count - len(unanswered), limits.span_count - number + next(iter(unanswered), number))
+            self._call_first(self._leader, list(islice(self._waiting, max(0, room))))
 
     def _call_first(self, leader: ProposerId, batch: list[PendingOperation]) -> None:
-        """Number these waiting operations, and send them."""
-        size = 0
-        for number, pending in enumerate(batch, self._next_number):
+        """Number these waiting operations and send them, as far as their bytes fit the window."""
+        for pending in batch:
+            if pending.body and self._unanswered and self._unanswered_bytes + len(pending.body) > self._settings.window_bytes:
+                del batch[batch.index(pending) :]
+                break
             del self._waiting[pending]
-            pending.number, pending.numbered_at, self._unanswered[number] = number, self._loop.now, pending
-            size += len(pending.body)
-        self._next_number += len(batch)
-        self._unanswered_bytes += size
-        self._sessions.waiting_count -= len(batch)
-        self._sessions.waiting_bytes -= size
+            pending.number, pending.numbered_at = self._next_number, self._loop.now
+            self._unanswered[pending.number] = pending
+            self._unanswered_bytes += len(pending.body)
+            self._next_number += 1
         self._call(leader, batch)
 
     def _confirm(self, leader: ProposerId) -> None:
@@ -264,50 +249,36 @@ class ClientSession:
         If one of them were sent twice to a session that has ended, its outcome would be unknown although it was never executed.
         """
         if not any(pending.is_internal for pending in reversed(self._unanswered.values())):
-            self._enqueue(keep_alive := PendingOperation(is_internal=True))
+            self._waiting[keep_alive := PendingOperation(is_internal=True)] = None
             self._call_first(leader, [keep_alive])
 
     def _open(self, leader: ProposerId) -> None:
         self._nonce = self._nonce or next(self._connection.numbers)
         self._keep_resending()
-        self._send(leader, (OpenSession(self._connection.name, self._nonce, int(self._ttl * 1000)),))
+        self._send(leader, (OpenSession(self._connection.name, self._nonce, int(self._ttl * 1000)),), next(self._connection.numbers))
 
     def _call(self, leader: ProposerId, batch: list[PendingOperation]) -> None:
         """Send these operations, in as few Calls as their size allows."""
-        if not batch:
-            return
-        self._has_sent = True
-        begin = size = 0
-        for place, pending in enumerate(batch):
-            if place > begin and size + len(pending.body) > self._settings.call_bytes:
-                self._attempt(leader, batch[begin:place])
-                begin, size = place, 0
-            pending.open_count += 1
-            pending.resend_round = self._resend_round
-            size += len(pending.body)
-        self._attempt(leader, batch[begin:])
-        if self._resend_timer is None and self._leader is not None:
+        sent_count = 0
+        while sent_count < len(batch):
+            attempt, size, run = next(self._connection.numbers), 0, None
+            runs: list[Operations] = []  # Consecutive operations for one machine are one action.
+            for pending in batch[sent_count : sent_count + MAX_OPERATION_COUNT]:
+                size += len(pending.body)
+                if run is not None and size > self._settings.call_bytes:
+                    break
+                if run is None or run.machine != pending.machine or run.number + len(run.bodies) != pending.number:
+                    bodies: Any = []  # A list is encoded as a tuple is.
+                    runs.append(run := Operations(self.number, pending.number, next(iter(self._unanswered)), pending.machine, bodies))
+                bodies.append(pending.body)
+                pending.attempts += (attempt,)
+                pending.resend_round = self._resend_round
+                sent_count += 1
+            self._send(leader, tuple(runs), attempt)
+        if self._resend_timer is None and batch and self._leader is not None:
             self._keep_resending()
 
-    def _attempt(self, leader: ProposerId, part: list[PendingOperation]) -> None:
-        first_unanswered, numbers, machine = next(iter(self._unanswered)), tuple(map(attrgetter("number"), part)), part[0].machine
-        if numbers[-1] - numbers[0] == len(part) - 1 < MAX_OPERATION_COUNT and {machine} == set(map(attrgetter("machine"), part)):
-            # New operations for one machine, as nearly all are, need no merging.
-            run = Operations(self.number, numbers[0], first_unanswered, machine, tuple(map(attrgetter("body"), part)))
-            self._send(leader, (run,), numbers)
-        else:
-            runs = [Operations(self.number, one.number, first_unanswered, one.machine, (one.body,)) for one in part]
-            self._send(leader, merge_operations(runs), numbers)
-        # Drop attempts whose operations have all ended. Later attempts have a last number that is at least as high.
-        while self._attempts and (oldest := next(iter(self._attempts.items())))[1][-1] < first_unanswered:
-            del self._attempts[oldest[0]]
-
-    def _send(
-        self, leader: ProposerId, actions: tuple[OpenSession | Operations | CloseSession, ...], numbers: tuple[int, ...] = ()
-    ) -> None:
-        attempt = next(self._connection.numbers)
-        if numbers:
-            self._attempts[attempt] = numbers
+    def _send(self, leader: ProposerId, actions: tuple[OpenSession | Operations | CloseSession, ...], attempt: int) -> None:
         if not self._connection.send(leader.node, LOG, Call(actions, attempt, leader.incarnation)):
             self._close_attempt(attempt, leader.node)
 
@@ -321,9 +292,9 @@ class ClientSession:
 
     def _close_attempt(self, attempt: int, node: str) -> None:
         """Note that an attempt has no effect and never will, and leave the node that did not take it. The pause is longer each time."""
-        for number in self._attempts.pop(attempt, ()):
-            if number in self._unanswered:
-                self._unanswered[number].open_count -= 1
+        for pending in self._unanswered.values():
+            if attempt in pending.attempts:
+                pending.attempts = tuple(other for other in pending.attempts if other != attempt)
         if self._leader is not None and self._leader.node == node:
             seconds = min(self._settings.first_pause_seconds * 2 ** min(self._refusal_count, 30), self._settings.last_pause_seconds)
             self._refusal_count += 1
@@ -357,11 +328,11 @@ class ClientSession:
         self._refusal = ""
         expired: set[int] = set()
         for result in message.results:
-            if result.kind is ResultKind.OPENED:
+            if result.kind is _OPENED:
                 self._note_opened(result)
             elif result.session != self.number:
                 continue
-            elif result.kind is ResultKind.EXPIRED:
+            elif result.kind is _EXPIRED:
                 expired |= self._unanswered.keys() & range(result.number, result.number + len(result.bodies))
             else:
                 self._end_answered(result)
@@ -372,28 +343,28 @@ class ClientSession:
 
     def _end_answered(self, result: Result) -> None:
         """End the operations of this result that are still open."""
-        is_done = result.kind in (ResultKind.DONE, ResultKind.ALIVE)
+        is_done = result.kind in (_DONE, _ALIVE)
         for number, body in enumerate(result.bodies, result.number):
             if (pending := self._unanswered.get(number)) is None:
                 continue
             self._has_progressed, self._refusal_count = True, 0
-            self._last_answered = max(self._last_answered, number)
+            self._last_answered = number if number > self._last_answered else self._last_answered
             if pending.is_internal:
                 self._confirmed_at = self._loop.now
             if is_done:
-                self._heard_at = max(self._heard_at, pending.numbered_at)
+                self._heard_at = pending.numbered_at if pending.numbered_at > self._heard_at else self._heard_at
                 self._end(pending, body)
             elif (raised := Raised.in_reason(body)) is not None:  # An exception of the machine is the result of every attempt.
                 self._end(pending, CommandRaisedError(raised.reason.decode(), raised.type_name, raised.text))
             elif result.kind is ResultKind.REFUSED:
                 self._end(pending, self._not_done(pending, body.decode(errors="replace")))
             # A leader whose settings allow more may have accepted an earlier attempt. Then the operation is sent until its time is over.
-            elif pending.open_count == 1:
+            elif len(pending.attempts) == 1:
                 self._end(pending, RejectedError(body.decode(errors="replace")))
 
     def _note_opened(self, result: Result) -> None:
         if result.number == self._nonce and not self.number:
-            self.number, self._nonce, self._has_sent, self._has_progressed = result.session, 0, False, True
+            self.number, self._nonce, self._has_progressed = result.session, 0, True
             self._confirmed_at = self._loop.now
             self._start_keep_alive()
 
@@ -404,12 +375,10 @@ class ClientSession:
         was never executed.
         """
         self.number = 0
-        self._attempts.clear()
         later, self._waiting = self._waiting, {}
         for pending in list(self._unanswered.values()):
-            if pending.open_count == (pending.number in expired) and not pending.is_internal:
-                pending.number = pending.open_count = 0
-                self._enqueue(pending)
+            if len(pending.attempts) == (pending.number in expired) and not pending.is_internal:
+                self._waiting[pending], pending.number, pending.attempts = None, 0, ()
             else:
                 self._end(pending, self._connection.doubt(_UNKNOWN))
         self._waiting |= later
@@ -417,7 +386,7 @@ class ClientSession:
 
     def _give_up(self, pending: PendingOperation) -> None:
         """End an operation without an answer: as not done if that is certain, and as unknown otherwise."""
-        if pending.open_count:
+        if pending.attempts:
             self._end(pending, self._connection.doubt(_UNKNOWN))
         else:
             self._end(pending, self._not_done(pending, self._refusal and f"the last answer was: {self._refusal}"))
@@ -430,13 +399,12 @@ class ClientSession:
     def _end(self, pending: PendingOperation, outcome: bytes | Exception) -> None:
         if self._unanswered.pop(pending.number, None) is None:
             del self._waiting[pending]
-            self._sessions.waiting_count -= 1
-            self._sessions.waiting_bytes -= len(pending.body)
         else:
             self._unanswered_bytes -= len(pending.body)
         if pending.is_internal:
             return
         self._sessions.open_count -= 1
+        self._sessions.open_bytes -= len(pending.body)
         try:
             result, error = (None, outcome) if isinstance(outcome, Exception) else (pending.decode(outcome), None)
         except Exception as failure:
@@ -491,16 +459,10 @@ class ClientSession:
 
     def _keep_alive(self) -> None:
         """Keep the session alive with an operation that does nothing, if it has ephemerals. Otherwise let it expire when it is idle."""
-        if not self.number:
-            return
-        is_under_way = bool(self._unanswered or self._waiting)
-        is_idle = not (self._has_sent or is_under_way)
-        if self.ephemerals and not is_under_way:
-            self._enqueue(PendingOperation(is_internal=True))
-        elif is_idle and self._was_idle:
+        if self.is_idle and self._loop.now > max(self._heard_at, self._confirmed_at) + SURE_PART * self._ttl:
             self.number = 0
-            return
-        self._was_idle = is_idle
-        self._flush()
-        self._has_sent = False
-        self._start_keep_alive()
+        if self.number:
+            if self.ephemerals and not (self._unanswered or self._waiting):
+                self._waiting[PendingOperation(is_internal=True)] = None
+            self._flush()
+            self._start_keep_alive()

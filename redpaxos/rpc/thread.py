@@ -27,7 +27,6 @@ from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import (
     CLIENT_THREAD,
     CLIENT_TIMEOUT,
-    FOREVER_SECONDS,
     YIELD_TO_LOOP,
     Bell,
     Reply,
@@ -72,7 +71,7 @@ class ClientThread:
         self.before_close: dict[Callable[[], object], None] = {}
         self.shared: WeakValueDictionary[Any, Any] = WeakValueDictionary()
         self.has_advised = False
-        self.is_closing = self.is_closed = False
+        self.is_closing = self.is_closed = self._is_ending = False
         self.posted_bytes = 0  # About the size of the operations in the inbox.
         self.inbox: deque[tuple[Callable[..., object], tuple[Any, ...], Reply[Any] | None]] = deque()
         self._transport = transport
@@ -117,19 +116,20 @@ class ClientThread:
 
     # ---- for callers -------------------------------------------------------------------------------------------------------------
 
-    def post(self, act: Callable[..., object], *arguments: Any, reply: Reply[Any] | None = None, may_gather: bool = False) -> None:
+    def post(self, act: Callable[..., object], *arguments: Any, reply: Reply[Any] | None = None, may_gather: bool = False) -> bool:
         """Have the client's thread call `act`, after all that was posted before. If the client has ended, `reply` says so.
 
-        An operation `may_gather` with others for a millisecond, while many are under way.
+        An operation `may_gather` with others for a millisecond, while many are under way. Returns False in a fork.
         """
         if os.getpid() != self._process:
-            return
+            return False
         self.inbox.append((act, arguments, reply))
         if self._ended.outcomes:
             self._refuse_posted()
         elif (sleep_count := self._sleep_count) != self._woken_count and not (may_gather and self._is_gathering):
             self._wake()
             self._woken_count = sleep_count
+        return True
 
     def start(self, task: Reply[T], work: Callable[..., Work[T]], /, *arguments: Any) -> None:
         """Have the client's thread run a coroutine function, whose result or error `task` gets."""
@@ -233,25 +233,32 @@ class ClientThread:
     # ---- on the client's thread --------------------------------------------------------------------------------------------------
 
     def turn(self) -> float:
-        """Do what was posted or is due. Returns after how many seconds the next turn is due."""
-        self._is_gathering = False
-        has_operations, self.posted_bytes = self.posted_bytes > 0, 0
-        due = self._run_posted()
+        """Do what was posted or is due. Returns after how many seconds the next turn is due; 0 or less if it is due now."""
+        loop, inbox, has_operations = self.engine.loop, self.inbox, self.posted_bytes > 0
+        self._is_gathering, self.posted_bytes, loop.now = False, 0, time.monotonic()
+        for _ in range(len(inbox)):
+            act, arguments, _reply = inbox.popleft()
+            try:
+                act(*arguments)
+            except BaseException as error:
+                loop.on_failure(error)
+        due = loop.turn(loop.now)
         if self.is_closed:
             self.end()
             return 0.0
         self._sleep_count += 1
         self._is_gathering = has_operations and self.engine.sessions.open_count >= _GATHER_COUNT
-        return 0.0 if self.inbox else min(max(0.0, due - time.monotonic()), _GATHER_SECONDS if self._is_gathering else FOREVER_SECONDS)
+        seconds = 0.0 if inbox else due - time.monotonic()
+        return min(seconds, _GATHER_SECONDS) if self._is_gathering else seconds
 
     def end(self) -> None:
         """End all calls, refuse later ones, and close the transport; idempotent."""
-        if self._ended.outcomes:
+        if self._is_ending:
             return
-        self.is_closing = self.is_closed = True
+        self.is_closing = self.is_closed = self._is_ending = True
         self.inbox.extend((act, (), None) for act in (*(kept.lose for kept in self.kept), self.engine.close))
-        self._run_posted()
-        self._run_posted()
+        self.turn()
+        self.turn()  # For what the first one has posted, such as the callbacks of lost locks.
         _open.discard(self)
         self._transport.close()
         self._ended.finish()
@@ -269,18 +276,6 @@ class ClientThread:
             self.inbox.append((self.engine.connection.hear, (channel, payload), None))  # A turn follows each delivery.
         else:
             self.post(self.engine.connection.hear, channel, payload)
-
-    def _run_posted(self) -> float:
-        """Do what was posted, and all that follows from it or is due. Returns when the next turn is due."""
-        loop = self.engine.loop
-        loop.now = time.monotonic()
-        for _ in range(len(self.inbox)):
-            act, arguments, _reply = self.inbox.popleft()
-            try:
-                act(*arguments)
-            except BaseException as error:
-                loop.on_failure(error)
-        return loop.turn(loop.now)
 
     def _refuse_posted(self) -> None:
         with suppress(IndexError):  # Several threads may do this together.

@@ -7,12 +7,9 @@ import pytest
 from redpaxos.errors import OutcomeUnknownError
 from redpaxos.locks.kept import KeptClaim
 from redpaxos.paxos.machines.kv.claims import FreeWatch, SparingWatches
-from redpaxos.paxos.machines.kv.messages import ClaimFree, Delete, Free, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.recipes import EmptyError
-from redpaxos.rpc.kv_messages import result_reader
 from tests.integration.cluster import eventually
-from tests.unit.kv.test_claims import TurnedStore
 
 
 @pytest.fixture
@@ -111,10 +108,3 @@ def test_a_worker_whose_session_has_ended_claims_again(cluster, monkeypatch):
     cluster.queue("q").put("a")
     monkeypatch.setattr(KeptClaim, "_call", end_session)
     assert (cluster.queue("q").get().value, errors) == (b"a", [])
-
-
-def test_a_client_keeps_its_session_alive_while_it_has_a_claim_that_it_submitted():
-    store, ephemerals = TurnedStore("a", "b"), {}
-    for command, count in ((ClaimFree(Free("", limit=2)), 2), (Delete("a/", prefix=True), 1)):
-        result_reader(command, ephemerals)(store.machine.execute(encode(command)))
-        assert len(ephemerals) == count

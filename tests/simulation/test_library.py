@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.locks.kept import KeptClaim
+from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import LeaderFinder
-from redpaxos.rpc.reads import Reads
 from redpaxos.simulation import run as run_plan
 from tests.simulation.library import run
 
@@ -36,7 +36,7 @@ def test_a_lock_with_two_holders_is_found_in_a_run(monkeypatch: pytest.MonkeyPat
 
 @pytest.mark.prove
 def test_a_session_read_that_misses_an_own_write_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Reads, "_note_slot", lambda reads, source, message: None)
+    monkeypatch.setattr(Connection, "seen_slot", property(lambda _: 0, lambda *_: None), raising=False)
     assert is_found("session reads", 30)
 
 

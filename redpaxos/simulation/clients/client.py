@@ -35,6 +35,7 @@ from redpaxos.paxos.settings import CallSettings
 from redpaxos.paxos.values import Command
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.sessions import PendingOperation
 from redpaxos.simulation.checkers.invariants import Invariants, place_of
 from redpaxos.simulation.checkers.recorded_request import RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import raised_body
@@ -77,7 +78,7 @@ class SimulatedClient:
         self._send, self.engine.connection.send = self.engine.connection.send, self._count_and_send  # type: ignore[method-assign]
         if sum(plan.name.encode()) % 2:
             # Half of the clients keep their session alive. The sessions of the others expire when they send nothing.
-            self.engine.sessions.use(plan.expiry_seconds).ephemerals["anything"] = 0
+            self.engine.sessions.use(plan.expiry_seconds).ephemerals.add("anything")
 
     @property
     def is_done(self) -> bool:
@@ -159,7 +160,7 @@ class SimulatedClient:
             case "call":
                 self.invariants.note_operation(request.key, request.value)
                 reply: Reply[bytes] = Reply()
-                engine.sessions.submit(self._plan.expiry_seconds, request.key, request.value, lambda _: bytes, timeout=timeout, reply=reply)
+                engine.sessions.submit(self._plan.expiry_seconds, PendingOperation(request.key, request.value, bytes, reply, timeout))
                 await engine.loop.wait(reply)
                 record.body = reply.take()
             case "ask" | "ask-stale":

@@ -9,7 +9,7 @@ MISTAKES = (
         "operations are sent to a session that is in doubt",
         "redpaxos/rpc/sessions.py",
         "self._confirm(self._leader)",
-        "self._call_first(self._leader, self._next_batch())",
+        "self._call_first(self._leader, list(self._waiting))",
         "unknown is said only of what may have been executed",
         SCENES + "test_the_first_write_after_a_pause_is_done_although_it_is_sent_twice",
     ),

@@ -91,7 +91,7 @@ MISTAKES = (
     Mistake(
         "an idle session ends though a key lasts as long as it",
         "redpaxos/rpc/sessions.py",
-        "if self.ephemerals and not is_under_way:",
+        "if self.ephemerals and not (self._unanswered or self._waiting):",
         "if False:",
         "a live client keeps what it holds",
         "tests/unit/client/test_session.py::test_a_session_with_ephemerals_is_kept_alive_by_an_empty_operation",

@@ -179,7 +179,7 @@ MISTAKES = (
     Mistake(
         "a session's client gives up what may have been executed as not done",
         "redpaxos/rpc/sessions.py",
-        "        if pending.open_count:\n",
+        "        if pending.attempts:\n",
         "        if False:\n",
         "not done is said only when no attempt is open",
         CALLS + "test_an_operation_with_an_open_attempt_ends_as_unknown",
@@ -187,7 +187,7 @@ MISTAKES = (
     Mistake(
         "a session's client repeats in the next session what the ended one may have executed",
         "redpaxos/rpc/sessions.py",
-        "pending.open_count == (pending.number in expired) and",
+        "len(pending.attempts) == (pending.number in expired) and",
         "pending.number in expired and",
         "Ongaro 6.3: an operation is executed once",
         CALLS + "test_operations_that_an_ended_session_may_have_executed_are_unknown",
@@ -203,8 +203,8 @@ MISTAKES = (
     Mistake(
         "a session's client settles what was not answered",
         "redpaxos/rpc/sessions.py",
-        "machine = next(iter(self._unanswered))",
-        "machine = next(reversed(self._unanswered))",
+        "pending.number, next(iter(self._unanswered))",
+        "pending.number, next(reversed(self._unanswered))",
         "Ongaro 6.3: an operation is executed once",
         CALLS + "test_waiting_operations_are_sent_together_with_the_first_unanswered_number",
     ),

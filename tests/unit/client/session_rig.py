@@ -32,7 +32,7 @@ class SessionRig(Rig):
 
     def submit(self, *tickets, body=b"x", machines=None, timeout=inf):
         for ticket, machine in zip(tickets, machines or ["kv"] * len(tickets), strict=True):
-            self.operations[ticket] = PendingOperation(machine, body, timeout=timeout, deadline=self.now + timeout)
+            self.operations[ticket] = PendingOperation(machine, body, timeout=timeout)
         self.turn(*(partial(self.session.submit, self.operations[ticket]) for ticket in tickets))
         return self.calls()
 
@@ -71,8 +71,8 @@ class SessionRig(Rig):
     def error(self, ticket):
         return self.operations[ticket].reply.outcomes[0][1]
 
-    def waiting(self):
-        return self.engine.sessions.waiting_count, self.engine.sessions.waiting_bytes
+    def unended(self):
+        return self.engine.sessions.open_count, self.engine.sessions.open_bytes
 
 
 def located(timeout=inf, **settings):
@@ -93,7 +93,7 @@ def opened(timeout=inf, **settings):
 def idle(*, keeps=False):
     """Return a session that was opened a second ago, with nothing under way."""
     rig = opened()
-    rig.session.ephemerals.update({"key": 1} if keeps else {})
+    rig.session.ephemerals.update(["key"] if keeps else [])
     rig.answer(1)
     rig.outcomes()
     rig.after(1.0)

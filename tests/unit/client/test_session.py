@@ -118,8 +118,8 @@ def test_a_call_is_split_at_its_size_limit():
 
 def test_the_window_bounds_how_many_are_under_way():
     rig = opened(window_count=2)
-    assert (numbers_in(rig.submit(2, 3)), rig.waiting()) == ([[2]], (1, 1))
-    assert (numbers_in(rig.answer(1)), rig.waiting()) == ([[3]], (0, 0))
+    assert (numbers_in(rig.submit(2, 3)), rig.unended()) == ([[2]], (3, 3))
+    assert (numbers_in(rig.answer(1)), rig.unended()) == ([[3]], (2, 2))
 
 
 def test_an_answer_frees_room_in_the_window():
@@ -308,7 +308,7 @@ def test_without_a_leader_only_one_keep_alive_waits():
     rig = idle(keeps=True)
     rig.submit(2, timeout=1.0)
     rig.after(100.0)
-    assert rig.waiting() == (1, 0)
+    assert len(rig.session._waiting) == 1  # noqa: SLF001 - nothing else shows a keep-alive that was not sent.
 
 
 def test_operations_that_an_ended_session_did_not_execute_move_to_the_next():
@@ -350,7 +350,7 @@ def test_operations_that_move_to_the_next_session_come_first_and_count_for_its_w
     rig.submit(2)
     rig.submit(3, body=b"y")
     rig.answer(1, 2, kind=EXPIRED)
-    assert rig.waiting() == (3, 3)
+    assert rig.unended() == (3, 3)
     assert actions_in(rig.open(8)) == [Operations(8, 3, 3, "kv", (b"x", b"x"))]
 
 
@@ -369,7 +369,7 @@ def test_a_session_with_another_nonce_is_closed():
 
 def test_a_session_that_opens_after_its_operation_was_given_up_is_kept_alive():
     rig = located(timeout=0.125)
-    rig.session.ephemerals["key"] = 1
+    rig.session.ephemerals.add("key")
     rig.after(0.125)
     rig.open()
     assert numbers_in(rig.after(20.0)) == [[1]]

@@ -40,7 +40,7 @@ def test_an_operation_that_was_never_sent_is_not_done():
     rig.submit(2, timeout=1.0)
     rig.submit(3)
     rig.after(1.0)
-    assert (rig.outcomes(), rig.waiting()) == ([(2, NOT_DONE)], (2, 2))
+    assert (rig.outcomes(), rig.unended()) == ([(2, NOT_DONE)], (2, 2))
 
 
 def test_an_attempt_that_was_not_sent_is_closed_and_repeated():

@@ -9,6 +9,7 @@ from redpaxos.errors import NotDoneError
 from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
 from redpaxos.paxos.values import CloseSession, OpenSession
 from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.sessions import PendingOperation
 from tests.unit.client.rig import SEARCH, Rig
 
 
@@ -20,12 +21,8 @@ class Served(Rig):
         self.open, self.executed, self._sessions = set(), [], count(1)
 
     def submit(self, body=b"x", *, ttl=60.0, timeout=10.0, keeps=False):
-        def prepare(ephemerals):
-            ephemerals.update({"key": 1} if keeps else {})
-            return bytes
-
         reply = Reply()
-        self.turn(lambda: self.engine.sessions.submit(ttl, "kv", body, prepare, timeout=timeout, reply=reply))
+        self.turn(lambda: self.engine.sessions.submit(ttl, PendingOperation("kv", body, bytes, reply, timeout, keeps)))
         return reply
 
     def serve(self):
@@ -120,11 +117,11 @@ def test_what_waits_in_one_session_still_counts_after_a_turn_of_another(rig):
     rig.submit(b"abc", ttl=1.0)
     rig.submit(b"de", ttl=2.0, timeout=1.0)
     sessions = rig.engine.sessions
-    assert (sessions.waiting_count, sessions.waiting_bytes) == (2, 5)
+    assert (sessions.open_count, sessions.open_bytes) == (2, 5)
     rig.wait(1.0)
-    assert (sessions.waiting_count, sessions.waiting_bytes) == (1, 3)
+    assert (sessions.open_count, sessions.open_bytes) == (1, 3)
     rig.wait(10.0)
-    assert (sessions.waiting_count, sessions.waiting_bytes) == (0, 0)
+    assert (sessions.open_count, sessions.open_bytes) == (0, 0)
 
 
 @pytest.mark.parametrize("keeps", [False, True])
