@@ -2,9 +2,8 @@
 
 lock     one holder at a time, as callers use it
 leader   runs a function on one of many processes
-claims   the queue of claims in the key-value store, as callers read it
-holding  one acquisition: what a lock, a permit, a place and a queue item have in common
-kept     one claim on the client's thread: it waits for its turn, is watched, and is removed
+claims   the queue of claims in the key-value store, and whose turn it is
+holding  one claim, from making it to removing it: what a lock, a permit, a place and a queue item have in common
 callers  tells callers apart, and knows which `with` ends
 """
 

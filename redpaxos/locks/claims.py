@@ -1,17 +1,23 @@
-"""Read the queue of claims to a lock: `lock/NAME/#` and a revision for each. kept.py makes and removes them."""
+"""Read the queue of claims to a lock, and decide whose turn it is. holding.py makes and removes the claims.
+
+A claim is an ephemeral key: a prefix such as `lock/NAME/#`, and the revision at which it was written, which is its token. A rule says whose
+turn it is, and a claim that waits watches only what is in its way. Hunt and others, "ZooKeeper" (2010), section 2.4.
+"""
 
 import os
 import reprlib
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec import Struct
 
 from redpaxos.errors import LockLostError, NotDoneError, OtherClusterError, RejectedError
-from redpaxos.kv import Condition, Item, KeyValueStore
-from redpaxos.locks.kept import KeptClaim, Line, await_change, guard_for
+from redpaxos.kv import Condition, Found, Get, Item, KeyValueStore, Range, Subject, Transaction
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changed, Changes, ClaimFree
+from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
-from redpaxos.rpc.kv_messages import checked_key
+from redpaxos.rpc.kv_messages import checked_key, decode_answer, encode_query, expect
+from redpaxos.rpc.thread import ClientThread
 
 LOCKS = "lock/"
 """Begins the keys of all locks."""
@@ -19,6 +25,8 @@ _MARK = "/#"
 """Separates a lock's name from the revision of a claim."""
 NAME_LENGTH = 1000
 """With a longer name, the key of a claim would have too many characters."""
+_CHECK_SECONDS = 10.0
+"""How often a caller that waits reads the keys again although it saw no change. It may have lost its place."""
 
 
 class Claim(Struct, frozen=True):
@@ -31,6 +39,41 @@ class Claim(Struct, frozen=True):
 
     holder: str  # The name that the caller gave as `holder`.
     token: int  # The caller's fencing token, once it holds the lock.
+
+
+def nearest(ahead: Sequence[Item]) -> str | None:
+    """The rule of a lock: a claim waits for the one before it."""
+    return ahead[0].key if ahead else None
+
+
+class Line(Struct, frozen=True):
+    """Where a kind of claim queues up, and by which rule."""
+
+    prefix: str
+    value: bytes
+    # Gets the claims ahead, the nearest first. Returns None at the claim's turn, and else the key or prefix at whose removal to ask again.
+    # Once a claim has its turn, removing earlier claims must not take it away.
+    obstacle: Callable[[Sequence[Item]], str | None] = nearest
+    lookahead: int = 1  # This many of the claims ahead are read at once. With 0 a claim never waits.
+    is_placed_once: bool = False  # Whether a claim that loses its place fails with OutcomeUnknownError, instead of taking a new one.
+    opening: Transaction | None = None  # Is carried out at the claim's turn. If a condition of it is false, the claim is given up.
+    search: ClaimFree | None = None  # Makes the claim to a free key that the store chooses. Such a claim never waits.
+
+    async def obstacle_in(self, engine: Engine, page: Found, skip: int, deadline: float) -> str | None:
+        """Apply the rule to the claims of a descending page without its first `skip`, and if need be to all claims before them."""
+        ahead = list(page.items[skip:])
+        while (obstacle := self.obstacle(ahead)) is None and page.more:
+            page = await read(engine, Range(self.prefix, page.items[-1].key, descending=True), deadline)
+            ahead += page.items
+        return obstacle
+
+    async def is_blocked(self, thread: ClientThread, deadline: float) -> bool:
+        """Return whether a new claim would have to wait. This client's own releases count as done."""
+        engine, seconds = thread.engine, deadline - thread.engine.loop.now
+        if not await thread.finish_removals(self.prefix, deadline):
+            raise engine.connection.silence(f"no answer within {seconds:.1f} s")
+        last = await read(engine, Range(self.prefix, limit=self.lookahead, descending=True), deadline)
+        return await self.obstacle_in(engine, last, 0, deadline) is not None
 
 
 class ClaimQueue:
@@ -53,8 +96,7 @@ class ClaimQueue:
         It first waits up to `timeout` seconds for releases of this client that are under way.
         """
         thread, seconds = self._store.session.thread, self._store.seconds(timeout)
-        claim = KeptClaim(self._store.session, self.line)
-        return thread.run(lambda: claim.is_blocked(thread.engine.loop.now + seconds))
+        return thread.run(lambda: self.line.is_blocked(thread, thread.engine.loop.now + seconds))
 
     def claims(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims: first the holder's, then those of the callers that wait, in order."""
@@ -110,6 +152,27 @@ def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = CL
     if [claim.created for claim in first] != [token]:
         raise LockLostError(f"lock {name!r} is not held with token {token}")
     return guard_for(first[0])
+
+
+def guard_for(claim: Item) -> Condition:
+    """Return the condition that is true while a claim exists. A claim with a time limit is written again whenever that changes."""
+    return Condition(claim.key, Subject.REVISION, "=", claim.created) if claim.session else Condition(claim.key, Subject.VERSION, ">", 0)
+
+
+async def await_change(engine: Engine, prefix: str, revision: int, seconds: float, *, only_removal: bool = False) -> None:
+    """Wait until a key with this prefix is changed, or removed, after this revision, but at most `seconds`. May return earlier."""
+    position, until = Changes(prefix, revision + 1), engine.loop.now + min(seconds, _CHECK_SECONDS)
+    while body := await engine.reads.watch(KEY_VALUE, encode_query(position), "", until - engine.loop.now):
+        page = expect(decode_answer(body), Changed)
+        if page.lost or any(change.value is None or not only_removal for change in page.changes):
+            return
+        position = Changes(prefix, page.next_revision, page.next_skip)
+
+
+async def read(engine: Engine, question: Get | Range, deadline: float) -> Found:
+    """Read keys on the client's thread."""
+    seconds = round(deadline - engine.loop.now, 3)
+    return expect(decode_answer(await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", "", seconds)), Found)
 
 
 def holder_value(holder: str) -> bytes:

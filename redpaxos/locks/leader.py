@@ -17,9 +17,8 @@ from msgspec import Struct
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks.callers import Block, ends_block
-from redpaxos.locks.claims import Claim, ClaimQueue
+from redpaxos.locks.claims import Claim, ClaimQueue, guard_for
 from redpaxos.locks.holding import Event, Holding, log
-from redpaxos.locks.kept import guard_for
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
 from redpaxos.rpc.sessions import SURE_PART
 from redpaxos.transport.threads import start_thread
@@ -98,7 +97,7 @@ class Leader:
         # The campaign sets `_term` before it looks at `_stopped`. So without a term, no work will start.
         if (term := self._term) is None:
             self._holding.give_up()
-            if self._holding.kept is not None:  # Otherwise the campaign may never have begun.
+            if self._holding.acquired_on is not None:  # Otherwise the campaign may never have begun.
                 self._ended.wait(_WITHDRAW_SECONDS if timeout is None else min(timeout, _WITHDRAW_SECONDS))
             return True
         term.stop.set()
@@ -153,12 +152,12 @@ class Leader:
         self._ended.set()
 
     def _new_holding(self) -> Holding:
-        return Holding(self._session, f"lock {self.name!r}")
+        return Holding(self._session, self._queue.line, f"lock {self.name!r}")
 
     def _campaign(self) -> bool:
         """Wait for the lock. stop() sets `_stopped` before it gives up the holding, so it misses none."""
         holding = self._holding = self._new_holding()
-        return not self._stopped.is_set() and holding.acquire(self._queue.line, FOREVER_SECONDS, self._client.seconds(CLIENT_TIMEOUT))
+        return not self._stopped.is_set() and holding.acquire(FOREVER_SECONDS, self._client.seconds(CLIENT_TIMEOUT))
 
     def _lead(self) -> bool:
         """Run the work for one term and resign. Return whether the work has returned of its own accord."""

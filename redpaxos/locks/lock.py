@@ -96,7 +96,7 @@ class Lock(ClaimQueue):
         # The last holding of each flow that has used this object. Such a flow never gets the token of another caller.
         self._last: WeakKeyDictionary[Flow, Holding] = WeakKeyDictionary()
         self._latest: Holding | None = None
-        self._losses = Losses(store.session, self._what)
+        self._losses = Losses()
 
     @property
     def token(self) -> int:
@@ -158,7 +158,8 @@ class Lock(ClaimQueue):
             if self._is_reentrant:
                 if mine.is_set():
                     raise LockLostError(f"{self._what} was lost while it was needed: release it before you acquire it again")
-                self._enter(mine, caller)
+                self._last[caller.flows[0]] = mine
+                self._enter(mine)
                 return True
             if mine.holds(timeout):
                 if seconds <= 0 and wait is UNSET:
@@ -295,29 +296,29 @@ class Lock(ClaimQueue):
         candidates = (*inherited, *self._unreleased())
         if candidates and caller.flows and (last := self._last.get(caller.flows[0])) is not None and last.claim is None:
             # This may be a `finally` after an acquire() that failed. But a pool's thread may also release for a holder without a `with`.
-            if not (candidates := tuple(held for held in candidates if not (held.kept and held.kept.is_in_block))):
+            if not (candidates := tuple(held for held in candidates if not held.is_in_block)):
                 raise RejectedError(f"{self._what} is not held by this caller: its acquire() has failed, and another caller's `with` runs")
             log.warning("a caller whose acquire() has failed releases %s for its holder: release only what was acquired", self._what)
         # Several callers may come here at once, and only one gets each.
-        return next((held for held in candidates if held.take_over()), None)
+        return next((held for held in candidates if held.take("release")), None)
 
     # ---- acquiring and releasing -------------------------------------------------------------------------------------------------
 
     def _acquire_anew(self, caller: Caller, wait: float, timeout: float) -> bool:
-        holding = self._last[caller.flows[0]] = Holding(self._store.session, self._what)
+        holding = self._last[caller.flows[0]] = Holding(self._store.session, self.line, self._what)
         try:
-            if not holding.acquire(self.line, wait, timeout):
+            if not holding.acquire(wait, timeout):
                 return False
-            holding = self._losses.settle(holding)
+            self._losses.settle(holding)
             holding.owner, holding.table, self._holdings[holding] = caller, self._holdings, None
-            self._enter(holding, caller)
+            self._enter(holding)
         except BaseException:
             self._drop(holding)
             raise
         return True
 
-    def _enter(self, holding: Holding, caller: Caller) -> None:
-        self._latest = self._last[caller.flows[0]] = holding
+    def _enter(self, holding: Holding) -> None:
+        self._latest = holding
         holding.entries[object()] = None if self._on_lost is None else self.callers.bind(self._on_lost)
         if self._on_lost is not None:
             holding.watch()
@@ -358,8 +359,7 @@ class Lock(ClaimQueue):
         """Tie what acquire() has just added, if anything, to its `with`."""
         assert block.caller is not None
         if (holding := self._own(block.caller)) is not None and (entry := next(reversed(holding.entries), None)) not in block.before:
-            block.held, block.end = holding, partial(self._leave, holding, entry)
-            holding.enter_block()
+            block.held, block.end, holding.is_in_block = holding, partial(self._leave, holding, entry), True
 
     def _cancel_block(self, block: Block) -> None:
         """Undo what acquire() may have added. A signal handler may have raised just after it, and `__exit__` will not be called."""

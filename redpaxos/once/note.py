@@ -60,7 +60,7 @@ class LockedNote:
         self.key = key_of_note(key)
         self._store = client._store(ttl)  # noqa: SLF001 - a part of the client.
         self._line = ClaimQueue(self._store, _name_of_lock(self.key)).line
-        self.holding = Holding(self._store.session, f"the lock of {self.key!r}")  # The last one, which may be over.
+        self.holding = Holding(self._store.session, self._line, f"the lock of {self.key!r}")  # The last one, which may be over.
         self.known: Note | None = None  # As this caller has last read or written it.
         self._value = b""  # The same as the store has it.
         self._client = client
@@ -103,9 +103,9 @@ class LockedNote:
     def acquire(self, wait: float) -> bool:
         """Acquire the lock unless this caller has it, and return whether that worked within `wait` seconds."""
         if not self.holding.token:
-            self.holding = Holding(self._store.session, self.holding.what)
-            if self.holding.acquire(self._line, min(wait, FOREVER_SECONDS), self._store.seconds(CLIENT_TIMEOUT)):
-                self.holding.enter_block()
+            self.holding = Holding(self._store.session, self._line, self.holding.what)
+            if self.holding.acquire(min(wait, FOREVER_SECONDS), self._store.seconds(CLIENT_TIMEOUT)):
+                self.holding.is_in_block = True
         return bool(self.holding.token)
 
     def acquire_again(self) -> None:

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Condition, Delete, Found, Get, Item, KeyValueStore, Operation, Put, Range, Subject
-from redpaxos.locks.holding import Holding
-from redpaxos.locks.kept import ROUND_TRIP_SECONDS, Line
+from redpaxos.locks.claims import Line
+from redpaxos.locks.holding import ROUND_TRIP_SECONDS, Holding
 from redpaxos.recipes.keys import Deadline, checked_count, prefix_of
 from redpaxos.rpc.kv_messages import expect
 
@@ -42,10 +42,11 @@ class Barrier:
         did not hear from it for `ttl` seconds, or did not answer when `timeout` ended.
         """
         deadline = Deadline(self._store, timeout)
-        place = Holding(self._store.session, f"the place in {self.name!r}")
+        # With a second place the call could be counted twice.
+        line = Line(self._places, b"%d" % self.parties, lookahead=0, is_placed_once=True)
+        place = Holding(self._store.session, line, f"the place in {self.name!r}")
         try:
-            # With a second place the call could be counted twice.
-            place.acquire(Line(self._places, b"%d" % self.parties, lookahead=0, is_placed_once=True), 0.0, deadline.answer_seconds())
+            place.acquire(0.0, deadline.answer_seconds())
             has_passed = self._has_passed(place, deadline)
             self._tidy_up(place)
         except (NotDoneError, OutcomeUnknownError) as error:

@@ -5,7 +5,7 @@ import time
 
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.kv import Found, Get, Item, KeyValueStore, Put
-from redpaxos.locks.kept import ROUND_TRIP_SECONDS
+from redpaxos.locks.holding import ROUND_TRIP_SECONDS
 from redpaxos.paxos.machines.kv.messages import AMOUNT_LIMIT, CLAIM_RELEASE, Add
 from redpaxos.recipes.keys import is_whole, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT

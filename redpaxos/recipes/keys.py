@@ -5,7 +5,8 @@ import time
 
 from redpaxos.errors import RejectedError
 from redpaxos.kv import KeyValueStore
-from redpaxos.locks.kept import ROUND_TRIP_SECONDS, await_change
+from redpaxos.locks.claims import await_change
+from redpaxos.locks.holding import ROUND_TRIP_SECONDS
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Found, Free
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_seconds
 from redpaxos.rpc.kv_messages import checked_key, decode_answer, encode_query, expect

@@ -9,9 +9,8 @@ from redpaxos.errors import LockLostError
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks import Event
 from redpaxos.locks.callers import Block, ends_block
-from redpaxos.locks.claims import holder_value
+from redpaxos.locks.claims import Line, holder_value
 from redpaxos.locks.holding import Holding, Losses
-from redpaxos.locks.kept import Line
 from redpaxos.recipes.keys import Deadline, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
@@ -31,8 +30,8 @@ class Party:
         self._store = store
         self._what = f"the place in {name!r}"
         # All callers share one place. Callers that join together make one each, and the first counts.
-        self._places = {Holding(store.session, self._what): None}
-        self._losses = Losses(store.session, self._what)
+        self._places = {Holding(store.session, self._line, self._what): None}
+        self._losses = Losses()
         self.name = name
 
     @property
@@ -90,11 +89,12 @@ class Party:
     def _join(self, timeout: float, block: Block) -> None:
         place, timeout = self._place(), self._store.seconds(timeout)
         if not place.token or place.is_set():
-            former, place = place, Holding(self._store.session, self._what)
+            former, place = place, Holding(self._store.session, self._line, self._what)
             former.give_up()
             try:
-                place.acquire(self._line, 0.0, timeout)
-                self._places[place := self._losses.settle(place)] = None
+                place.acquire(0.0, timeout)
+                self._losses.settle(place)
+                self._places[place] = None
                 self._places.pop(former, None)
                 if place is not self._place():
                     place.give_up()

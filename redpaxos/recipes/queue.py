@@ -20,9 +20,8 @@ from redpaxos.errors import LockLostError, NotDoneError, RedpaxosError, Rejected
 from redpaxos.kv import Append, Condition, Delete, Found, Get, Item, KeyValueStore, Operation, Put, Subject, Transaction, appended_key
 from redpaxos.locks import Event
 from redpaxos.locks.callers import Block, ends_block
-from redpaxos.locks.claims import holder_value
+from redpaxos.locks.claims import Line, holder_value
 from redpaxos.locks.holding import Holding
-from redpaxos.locks.kept import KeptClaim, Line
 from redpaxos.paxos.machines.kv.claims import claimed_key
 from redpaxos.paxos.machines.kv.messages import CLAIM_MARK, CLAIM_RELEASE, ClaimFree, Free
 from redpaxos.recipes.keys import Deadline, is_whole, prefix_of
@@ -93,12 +92,10 @@ class QueueItem:
     def _end_claim(self, removing: Sequence[Operation], then: Sequence[Operation], timeout: float) -> None:
         """Carry out operations that remove the claim, and `then`, if the claim still holds. If that fails, give the claim up."""
         self._check_claimed()
-        kept = self._lock.kept
-        assert kept is not None
         try:
-            kept.is_leaving = True
-            kept.has_left = self._store.txn([self.guard], [*removing, *then], timeout=timeout).succeeded
-            if not kept.has_left:
+            self._lock.is_leaving = True
+            self._lock.has_left = self._store.txn([self.guard], [*removing, *then], timeout=timeout).succeeded
+            if not self._lock.has_left:
                 raise LockLostError(f"the claim to {self._lock.what} was lost: another worker may have it")
         finally:
             self._lock.give_up()
@@ -159,9 +156,9 @@ class Queue:
         """
         deadline = Deadline(self._store, timeout)
         for line in self._races(deadline) if self._store.release < CLAIM_RELEASE else self._searches(deadline):
-            lock = Holding(self._store.session, f"an item of queue {self.name!r}")
+            lock = Holding(self._store.session, line, f"an item of queue {self.name!r}")
             try:
-                if lock.acquire(line, 0.0, deadline.answer_seconds(), patience=deadline.left()):
+                if lock.acquire(0.0, deadline.answer_seconds(), patience=deadline.left()):
                     return self._item_of(lock)
             except BaseException:
                 lock.give_up()
@@ -185,8 +182,7 @@ class Queue:
             is_likely = deadline.await_free(free)
 
     def _item_of(self, lock: Holding) -> QueueItem:
-        assert lock.kept is not None
-        entry, value = _keys_of(lock.kept)
+        entry, value = _keys_of(lock)
         if value is None:
             raise RejectedError(f"the key {entry.key!r} is no item of queue {self.name!r}, since it has no value: delete it")
         lock.what, self._had_item = f"item {entry.created} of queue {self.name!r}", True
@@ -226,10 +222,10 @@ class Queue:
             yield from page.items
 
 
-def _keys_of(kept: KeptClaim) -> tuple[Item, Item | None]:
+def _keys_of(lock: Holding) -> tuple[Item, Item | None]:
     """Return a claimed item's key in the order, and the key with its value."""
-    if kept.found is not None:
-        return kept.found.item, kept.found.attachment
-    assert kept.opened is not None
-    entries, values = (expect(result, Found).items for result in kept.opened.results[1:])
+    if lock.found is not None:
+        return lock.found.item, lock.found.attachment
+    assert lock.opened is not None
+    entries, values = (expect(result, Found).items for result in lock.opened.results[1:])
     return entries[0], values[0] if values else None

@@ -9,7 +9,7 @@ from typing import Unpack
 
 from redpaxos.kv import Item, KeyValueStore
 from redpaxos.locks import Claim, Lock, LockOptions
-from redpaxos.locks.kept import Line, nearest
+from redpaxos.locks.claims import Line, nearest
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 

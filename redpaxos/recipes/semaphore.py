@@ -11,7 +11,7 @@ from typing import Unpack
 
 from redpaxos.kv import Item, KeyValueStore
 from redpaxos.locks import Claim, Lock, LockOptions
-from redpaxos.locks.kept import Line
+from redpaxos.locks.claims import Line
 from redpaxos.recipes.keys import checked_count
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 

@@ -19,9 +19,8 @@ from redpaxos.client import Client
 from redpaxos.errors import LockLostError
 from redpaxos.kv import Delete, Expiring, Item, Put
 from redpaxos.locks.callers import Flow
-from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue
+from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue, Line, guard_for
 from redpaxos.locks.holding import Holding
-from redpaxos.locks.kept import Line, guard_for
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, can_wait
 
 _TTL_SECONDS = 10.0
@@ -65,8 +64,8 @@ class Acquisition:
 
     def acquire(self, wait: float, life: float | None) -> bool:
         """Wait for the lock, and hold it for `life` seconds or, without them, as long as the session lasts."""
-        holding = self.holding = Holding(self._store.session, f"lock {self.queue.name!r}")
-        if not holding.acquire(Line(self.queue.line.prefix, self.token), wait, self._store.seconds(CLIENT_TIMEOUT), life=life):
+        holding = self.holding = Holding(self._store.session, Line(self.queue.line.prefix, self.token), f"lock {self.queue.name!r}")
+        if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT), life=life):
             return False
         self.claim, self.began_at = holding.claim, time.monotonic()
         if life:
@@ -129,7 +128,7 @@ class Acquisition:
 
 def _give_up_if_removed(lost: "ref[Holding]") -> None:
     """Give up a holding that counts as lost, unless its client was only silent: it may then still hold the lock."""
-    if (holding := lost()) is not None and holding.kept is not None and time.monotonic() < holding.kept.sure_until():
+    if (holding := lost()) is not None and time.monotonic() < holding.sure_until():
         holding.give_up()
 
 

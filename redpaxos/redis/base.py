@@ -17,7 +17,7 @@ from redpaxos.client.shared import AsyncClient
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Condition, Item
 from redpaxos.locks.callers import Block, current_flows
-from redpaxos.locks.kept import guard_for
+from redpaxos.locks.claims import guard_for
 from redpaxos.redis.acquisition import Acquisition, to_bytes
 from redpaxos.redis.clients import client_for, login_of
 from redpaxos.redis.local import Local, ThreadLocal
@@ -158,7 +158,7 @@ class OnCluster:
         if (new := self.local.own()) is not before and new is not None and new.is_open:
             block.held, block.end, new.is_in_block = new, new.abandon, True
             if new.holding is not None:
-                new.holding.enter_block()
+                new.holding.is_in_block = True
 
     def _cancel_block(self, block: Block, before: Acquisition | None) -> None:
         """Undo what acquire() may have added. A signal handler may have raised just after it, and `__exit__` will not be called."""
@@ -169,8 +169,8 @@ class OnCluster:
         """Untie the acquisition from its `with` once release() has returned. That of a subclass may keep the lock on purpose."""
         if block is not None and held is not None and held is block.held:
             block.end, held.is_in_block = None, False
-            if held.holding is not None and held.holding.kept is not None:
-                held.holding.kept.is_in_block = False
+            if held.holding is not None:
+                held.holding.is_in_block = False
 
     def _refusal(self) -> LockError:
         return LockError("Unable to acquire lock within the time specified", lock_name=self.name)

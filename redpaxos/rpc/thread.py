@@ -48,7 +48,9 @@ _CANNOT_WAIT = "it was called where no answer can arrive: in a callback or final
 class Kept(Protocol):
     """Something that the client keeps in the cluster for a caller, such as the claim to a lock."""
 
-    lose: Callable[[], object]  # Tells the caller to stop.
+    def set(self) -> object:
+        """Set the event of its loss, which tells the caller to stop."""
+        ...
 
     def leave_at_exit(self) -> None:
         """Give it up if its caller can do so no more, because the process ends."""
@@ -71,7 +73,7 @@ class ClientThread:
         self.before_close: dict[Callable[[], object], None] = {}
         self.shared: WeakValueDictionary[Any, Any] = WeakValueDictionary()
         self.has_advised = False
-        self.is_closing = self.is_closed = self._is_ending = False
+        self.is_closing = self.is_closed = self._has_begun_end = False
         self.posted_bytes = 0  # About the size of the operations in the inbox.
         self.inbox: deque[tuple[Callable[..., object], tuple[Any, ...], Reply[Any] | None]] = deque()
         self._transport = transport
@@ -253,10 +255,10 @@ class ClientThread:
 
     def end(self) -> None:
         """End all calls, refuse later ones, and close the transport; idempotent."""
-        if self._is_ending:
+        if self._has_begun_end:
             return
-        self.is_closing = self.is_closed = self._is_ending = True
-        self.inbox.extend((act, (), None) for act in (*(kept.lose for kept in self.kept), self.engine.close))
+        self.is_closing = self.is_closed = self._has_begun_end = True
+        self.inbox.extend((act, (), None) for act in (*(kept.set for kept in self.kept), self.engine.close))
         self.turn()
         self.turn()  # For what the first one has posted, such as the callbacks of lost locks.
         _open.discard(self)
@@ -285,7 +287,7 @@ class ClientThread:
 
     async def _close(self) -> None:
         for kept in list(self.kept):
-            kept.lose()
+            kept.set()
         await self.finish_removals()
         self.is_closed = True
 

@@ -38,7 +38,7 @@ WAYS = {
 )
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # Ctrl-C has come between.
 def test_in_a_running_program(clients, loop, monkeypatch, way, row):
-    monkeypatch.setattr("redpaxos.locks.kept._PROMPT_SECONDS", 0.05)
+    monkeypatch.setattr("redpaxos.locks.holding._PROMPT_SECONDS", 0.05)
     client, observer = clients
     cell = Cell(row.make(client, way.__name__), Tokens(), loop, observer)
     way(cell)

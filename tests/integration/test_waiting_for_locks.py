@@ -60,7 +60,7 @@ def test_a_caller_interrupted_while_its_claim_is_sent_leaves_none(group: Group, 
 
 
 def test_a_waiting_caller_replaces_a_lost_claim(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.locks.kept._CHECK_SECONDS", 0.1)
+    monkeypatch.setattr("redpaxos.locks.claims._CHECK_SECONDS", 0.1)
     held = group.client.lock("job", holder="a")
     held.acquire()
     with group.connect() as waiting:
@@ -79,7 +79,7 @@ def test_a_waiting_caller_replaces_a_lost_claim(group: Group, monkeypatch: pytes
 
 
 def test_a_waiting_caller_survives_a_temporary_loss_of_the_cluster(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.locks.kept._CHECK_SECONDS", 0.1)
+    monkeypatch.setattr("redpaxos.locks.claims._CHECK_SECONDS", 0.1)
     held = group.client.lock("job", holder="a")
     held.acquire()
     with group.connect() as waiting:

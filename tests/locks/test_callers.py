@@ -242,7 +242,7 @@ def test_a_waiter_that_is_closed_in_the_middle_of_a_holder_releases_nothing(run)
 
 
 def test_a_task_whose_loop_is_always_late_gets_a_free_lock(run, monkeypatch):
-    monkeypatch.setattr("redpaxos.locks.kept._PROMPT_SECONDS", 0)
+    monkeypatch.setattr("redpaxos.locks.holding._PROMPT_SECONDS", 0)
 
     async def body(cluster):
         lock = cluster.lock("job")

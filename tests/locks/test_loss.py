@@ -11,7 +11,7 @@ import pytest
 import redpaxos.asyncio
 from redpaxos import LockLostError, OutcomeUnknownError
 from redpaxos.client import Client
-from redpaxos.locks.kept import KeptClaim
+from redpaxos.locks.holding import Holding
 from redpaxos.transport.memory import MemoryTransport
 from tests.integration.cluster import eventually
 
@@ -44,7 +44,7 @@ def test_a_release_whose_session_ends_under_it_is_a_loss_if_the_holder_knew_of_o
     lock.acquire()
     cluster.kv.delete_prefix("lock/job/")
     assert not (is_noticed and lock.holds())
-    monkeypatch.setattr(KeptClaim, "_call", end_session)
+    monkeypatch.setattr(Holding, "_call", end_session)
     with pytest.raises(error):
         lock.release()
 
@@ -107,8 +107,8 @@ def test_a_callback_may_be_a_coroutine_function_in_asyncio_and_may_release_the_l
 
 
 def test_only_locks_that_are_asked_about_are_watched_and_by_no_further_thread(cluster, monkeypatch):
-    watched, watch = [], KeptClaim.watch
-    monkeypatch.setattr(KeptClaim, "watch", lambda claim: watched.append(watch(claim)))
+    watched, watch = [], vars(Holding)["_watch"]
+    monkeypatch.setattr(Holding, "_watch", lambda claim: watched.append(claim) or watch(claim))
     before = set(threading.enumerate())
     locks = [cluster.lock(f"job {number}", ttl=600) for number in range(20)]
     assert all(lock.acquire() for lock in locks)

@@ -156,7 +156,7 @@ def test_acquire_takes_the_arguments_of_threading(cluster, threads):
 
 @pytest.mark.parametrize("recipe", ["barrier", "queue", "lock"])
 def test_a_wait_ends_a_round_trip_after_its_limit_if_the_cluster_goes_away(connect, cable, monkeypatch, recipe):
-    for module in ("locks.kept", "recipes.keys"):
+    for module in ("locks.holding", "recipes.keys"):
         monkeypatch.setattr(f"redpaxos.{module}.ROUND_TRIP_SECONDS", 0.1)
     cluster = connect(cable, timeout=60)
     waits = {"barrier": cluster.barrier("b", 2).wait, "queue": cluster.queue("q").get, "lock": cluster.lock("job", wait=0.1).acquire}

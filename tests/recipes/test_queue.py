@@ -12,7 +12,7 @@ import redpaxos.asyncio
 from redpaxos import LockLostError, RejectedError
 from redpaxos.client import Client
 from redpaxos.kv import Append, Put
-from redpaxos.locks.kept import KeptClaim
+from redpaxos.locks.holding import Holding
 from redpaxos.paxos.machines.kv.messages import CLAIM_RELEASE
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.recipes import EmptyError
@@ -195,19 +195,19 @@ def test_workers_that_do_not_wait_all_get_one_of_many_free_items(cluster, thread
 
 
 def test_a_worker_whose_loop_stands_keeps_no_item_beyond_its_timeout(hub, monkeypatch):
-    monkeypatch.setattr("redpaxos.locks.kept._PROMPT_SECONDS", 0.01)
-    items, take = [], KeptClaim.take
+    monkeypatch.setattr("redpaxos.locks.holding._PROMPT_SECONDS", 0.01)
+    items, take = [], Holding.take
 
-    def stand_still(claim):
+    def stand_still(claim, turn):
         """The loop does nothing between the answer and the task that waits for it, while another worker asks."""
-        monkeypatch.setattr(KeptClaim, "take", take)
+        monkeypatch.setattr(Holding, "take", take)
         with ThreadPoolExecutor(1) as other:
             items.append(other.submit(client.queue("stands").get, timeout=20).result())
-        return take(claim)
+        return take(claim, turn)
 
     with Client(MemoryTransport(hub), "test") as client:
         client.queue("stands").put("a")
-        monkeypatch.setattr(KeptClaim, "take", stand_still)
+        monkeypatch.setattr(Holding, "take", stand_still)
         with pytest.raises(EmptyError):
             asyncio.run(redpaxos.asyncio.Client(client).queue("stands").get(timeout=0.1))
         items[0].done()

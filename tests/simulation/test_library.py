@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.locks.kept import KeptClaim
+from redpaxos.locks.claims import Line
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import LeaderFinder
 from redpaxos.simulation import run as run_plan
@@ -30,7 +30,7 @@ def test_a_lock_with_two_holders_is_found_in_a_run(monkeypatch: pytest.MonkeyPat
     async def see_nobody(*_):
         return None
 
-    monkeypatch.setattr(KeptClaim, "_obstacle", see_nobody)
+    monkeypatch.setattr(Line, "obstacle_in", see_nobody)
     assert is_found("linearizability", 20)
 
 

@@ -98,7 +98,7 @@ MISTAKES = (
     ),
     Mistake(
         "a lock is taken although others are ahead",
-        "redpaxos/locks/kept.py",
+        "redpaxos/locks/claims.py",
         "return ahead[0].key if ahead else None",
         "return None",
         "one holder at a time",
@@ -106,8 +106,8 @@ MISTAKES = (
     ),
     Mistake(
         "who gives up on a lock keeps its place",
-        "redpaxos/locks/kept.py",
-        "if claim is None and not self._is_given_up:",
+        "redpaxos/locks/holding.py",
+        "if claim is None and not self._has_ended:",
         "if False:",
         "progress: a lock that nobody holds can be taken",
         "tests/integration/test_locks.py::test_a_caller_that_gives_up_leaves_the_queue",

@@ -10,16 +10,16 @@ BROKEN = "(of the recipe)"
 MISTAKES = (
     Mistake(
         "a caller whose wait is over takes the lock",
-        "redpaxos/locks/kept.py",
+        "redpaxos/locks/holding.py",
         "if loop.now >= deadline:\n                    return None",
-        "if loop.now >= deadline:\n                    break",
+        "if loop.now >= deadline:\n                    return page.items[0]",
         "never two holders",
         TEST + "[lock]",
         BROKEN,
     ),
     Mistake(
         "a holder learns of the loss after its session has ended",
-        "redpaxos/locks/kept.py",
+        "redpaxos/locks/holding.py",
         "+ SURE_PART * self._ttl",
         "+ self._ttl / SURE_PART",
         "a holder is told before another one can have the lock",
@@ -28,7 +28,7 @@ MISTAKES = (
     ),
     Mistake(
         "a guard is true once its claim is gone",
-        "redpaxos/locks/kept.py",
+        "redpaxos/locks/claims.py",
         'Subject.REVISION, "=", claim.created)',
         'Subject.REVISION, "<", claim.created + 1)',
         "no late write gets through",
