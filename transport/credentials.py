@@ -37,6 +37,7 @@ _LOOK_SECONDS = 30.0
 """How often the source is asked while no connection opens."""
 _RENEW_SECONDS = 300.0
 """The least age at which connections are replaced, if the source gives another token each time."""
+_READ_SECONDS = 0.02
 _LOGIN_BYTES = 16 * 1024
 
 _log = logging.getLogger("redpaxos")
@@ -157,23 +158,23 @@ def _read_file(path: str) -> bytes:
 def _run_command(command: tuple[str, ...], server: str) -> bytes:
     """Return what a command prints. It runs without a shell and without a terminal. Raises OSError if it fails."""
     environment, nothing = os.environ | {SERVER_VARIABLE: server}, subprocess.DEVNULL
+    given, code, until = b"", None, time.monotonic() + ASK_SECONDS
     with subprocess.Popen(command, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing, env=environment, start_new_session=True) as child:
         assert child.stdout is not None
-        end = atexit.register(partial(_end_group, child, os.getpid()))
-        try:
-            # The pipe holds a whole login, and so bounds the output. It may never end, if the command leaves an agent running.
-            code = child.wait(ASK_SECONDS)
-        except subprocess.TimeoutExpired:
-            end()
-            raise OSError(f"it did not end within {ASK_SECONDS:g} s") from None
-        finally:
-            atexit.unregister(end)
-        if code:
-            raise OSError(f"it ended with code {code}; run it by hand to see why")
+        # The pipe may never end, if the command leaves an agent running. So the end of the command counts.
         os.set_blocking(child.stdout.fileno(), False)
-        with suppress(BlockingIOError):
-            return os.read(child.stdout.fileno(), _LOGIN_BYTES + 1)
-        return b""
+        end = atexit.register(partial(_end_group, child, os.getpid()))
+        while code is None and len(given) <= _LOGIN_BYTES and time.monotonic() < until:
+            with suppress(subprocess.TimeoutExpired):
+                code = child.wait(_READ_SECONDS)
+            with suppress(BlockingIOError):
+                given += os.read(child.stdout.fileno(), _LOGIN_BYTES + 1)
+        if code is None:
+            end()
+        atexit.unregister(end)
+    if code != 0 and len(given) <= _LOGIN_BYTES:
+        raise OSError(f"it ended with code {code}; run it by hand to see why" if code else f"it did not end within {ASK_SECONDS:g} s")
+    return given
 
 
 def _end_group(child: subprocess.Popen[bytes], parent: int) -> None:

@@ -81,8 +81,11 @@ class Cluster(NamedTuple):
         except TransportError as error:
             transport.close()
             # Advice comes after a semicolon. Other errors than this one are answers of Redis.
-            needs_advice = isinstance(error, TransportDownError) and "; " not in str(error)
-            raise NotDoneError(f"{error}; check that Redis is running at that address (--redis)" if needs_advice else str(error)) from error
+            needs_advice = isinstance(error, TransportDownError) and "; " not in str(error) and ": the login " not in str(error)
+            advice = "check that Redis is running at that address (--redis)"
+            if self.login_command and str(error).endswith("not connected yet"):
+                advice = "Redis or the --login-command may be slow, so allow a longer --timeout"
+            raise NotDoneError(f"{error}; {advice}" if needs_advice else str(error)) from error
         except BaseException:
             transport.close()
             raise

@@ -10,6 +10,7 @@ from redpaxos.asyncio import connect as connect_for_tasks
 from redpaxos.cli.child_process import Supervised
 from redpaxos.config import servers_in
 from redpaxos.transport.credentials import WithLogin
+from redpaxos.transport.redis import threaded
 from tests.cli.conftest import said
 from tests.servers import RedisServer
 
@@ -72,6 +73,13 @@ def test_no_shell_reads_the_command():
 def test_a_login_that_does_not_work_is_one_line_without_the_secret(options, code, words, locked, redpaxos):
     done = redpaxos("kv", "get", "colour", "--cluster", "c", "--redis", locked[0], "--timeout", "60", *options)
     assert (done.exit_code, words in said(done), "hush" in done.output) == (code, True, False), done.output
+    assert "Redis is running" not in said(done)
+
+
+def test_a_command_that_is_slower_than_the_timeout_is_named(locked, redpaxos, monkeypatch):
+    monkeypatch.setattr(threaded, "ANSWER_SECONDS", 0.0)
+    done = redpaxos("kv", "get", "colour", "--cluster", "c", "--redis", locked[0], "--timeout", "0.01", "--login-command", "sleep 2")
+    assert "the --login-command may be slow" in said(done)
 
 
 def test_a_login_of_the_wrong_type_is_refused(locked, tmp_path, redpaxos):

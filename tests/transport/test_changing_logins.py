@@ -224,6 +224,7 @@ def test_a_login_is_a_password_or_a_user_and_a_password(script, words):
         ("echo hush; echo hush; echo hush", "gives 3 lines"),
         ("echo; echo hush", "gives an empty line"),
         ("yes hush | head -c 20000", "gives more than 16384 bytes"),
+        ("yes hush", "gives more than 16384 bytes"),
     ],
 )
 def test_a_command_that_fails_is_named_without_its_words(script, said):
