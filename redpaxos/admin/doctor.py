@@ -21,7 +21,7 @@ from redpaxos.transport.base import MAX_PAYLOAD_BYTES, TransportDownError
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX, glob_pattern
 from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.finders import make_finder
-from redpaxos.transport.redis.login import ask, close, connect, explain_failure, explain_reply, is_full
+from redpaxos.transport.redis.login import ask, close, connect, explain_failure, explain_reply, is_full, lacks_patterns
 
 _TRIP_COUNT = 5
 _FAR_SECONDS = 0.1
@@ -31,6 +31,11 @@ _MIB = 1024 * 1024
 _BUFFER_BYTES = 2 * MAX_PAYLOAD_BYTES  # Also the default of Redis.
 _ABOUT_LOGIN = re.compile(r"login|password|credential|\bauth", re.IGNORECASE)
 _ABOUT_TLS = re.compile(r"certificate|PEM|TLS")
+_ADVICE = {
+    "TLS": "check the server's certificate, and the ssl_ options of the URL",
+    "login": "check the user and password of the URL, or what --login-file or --login-command gives",
+    "connection": "check the address, and that the server runs and can be reached from this host",
+}
 _NOT_TOLD = "the server does not tell"
 
 
@@ -56,10 +61,11 @@ def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
             yield _round_trip(server)
             yield _channels(server, cluster, node, has_patterns)
         facts = _facts(server)
-        yield from (check(facts) for check in (_role, _connections, _memory, _buffer))
+        yield from (judge(facts) for judge in (_role, _connections, _memory, _buffer))
     except TransportDownError as error:
         reason = str(error)
-        yield Finding("TLS" if _ABOUT_TLS.search(reason) else "login" if _ABOUT_LOGIN.search(reason) else "connection", "failed", reason)
+        check = "TLS" if _ABOUT_TLS.search(reason) else "login" if _ABOUT_LOGIN.search(reason) else "connection"
+        yield Finding(check, "failed", reason if "; " in reason else f"{reason}; {_ADVICE[check]}")
     finally:
         finder.turn_to_next()
 
@@ -116,8 +122,7 @@ def _commands(server: Address) -> tuple[Finding, bool]:
         if refusal := _refusal(server, *command):
             advice = "" if is_full(refusal) else f"; allow +{command[0].lower()} and &{HEARTBEAT_PREFIX}*"
             return Finding("commands", "failed", f"{command[0]}: {refusal}{advice}"), False
-    # An ACL that refuses only this pattern speaks of a channel.
-    if (refusal := _refusal(server, "PSUBSCRIBE", channel + "*")) and "channel" not in refusal:
+    if lacks_patterns(_refusal(server, "PSUBSCRIBE", channel + "*")):
         text = "no PSUBSCRIBE, so a channel's name does not vouch for its sender; give all nodes and clients a --secret-file"
         return Finding("commands", "warning", text), False
     optional = "; no CLIENT REPLY, which only saves replies" if _refusal(server, "CLIENT", "REPLY", "ON") else ", CLIENT REPLY"

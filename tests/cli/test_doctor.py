@@ -84,7 +84,7 @@ def test_the_users_of_the_manual_pass_for_their_own_channels_only(server, doctor
 def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):
     server.cli("CONFIG", "SET", "requirepass", "hush")
     assert doctor(server.url)["login"].startswith("failed")
-    assert doctor(server.url.replace("//", "//:hush-not@"))["login"].startswith("failed")
+    assert doctor(server.url.replace("//", "//:hush-not@"))["login"].endswith("what --login-file or --login-command gives")
     assert doctor(server.url, "--login-command", "echo hush")["login"] == "ok: accepted, from the login command echo"
 
 

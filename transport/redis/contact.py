@@ -7,7 +7,6 @@ The first request is a pattern. If the server has no such command for this user,
 """
 
 import logging
-import re
 import secrets
 import time
 from collections import deque
@@ -18,7 +17,7 @@ from redpaxos.transport.channel_names import HEARTBEAT_PREFIX
 from redpaxos.transport.folding import Folding, is_folded
 from redpaxos.transport.redis.heartbeat import HeartbeatTracker
 from redpaxos.transport.redis.link import PUBLISH, Link
-from redpaxos.transport.redis.login import explain_reply, is_full
+from redpaxos.transport.redis.login import explain_reply, is_full, lacks_patterns
 from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, make_subscription, request
 
 SERVER_CHANGED = make_subscription(HEARTBEAT_PREFIX + "moved")
@@ -29,8 +28,6 @@ FOLDED_LISTENERS = make_subscription(HEARTBEAT_PREFIX + "folded*")
 MOVED, NEW_LOGIN = "it now leads to another server", "it changes to a new login"
 """Why a dialer ends a contact that works."""
 
-# An ACL that allows the command, and refuses only this pattern, speaks of a channel instead.
-_NO_PATTERNS = re.compile(r"\b(command|psubscribe)\b", re.IGNORECASE)
 _log = logging.getLogger(__name__)
 _warned: dict[str, object] = {}  # By the name of a server without patterns.
 
@@ -110,7 +107,7 @@ class Contact:
         subscription = self._unanswered.popleft() if self._unanswered else self._heartbeat_channel
         refusal = self.answers[subscription] = "" if type(reply) is list else explain_reply(str(reply))
         if subscription is FOLDED_LISTENERS:
-            if _NO_PATTERNS.search(refusal) and not is_full(refusal):
+            if lacks_patterns(refusal):
                 self.folding.do_without_patterns()
                 self._as_patterns = {each for each in self._unanswered if is_folded(each.key[:-1])}
         elif subscription in self._as_patterns:

@@ -115,6 +115,11 @@ def is_full(reason: str) -> bool:
     return any(words in reason for words in _FULL)
 
 
+def lacks_patterns(refusal: str) -> bool:
+    """Return whether a server refuses PSUBSCRIBE as such. An ACL that refuses only one pattern speaks of a channel instead."""
+    return bool(re.search(r"(?i)\b(command|psubscribe)\b", refusal)) and not is_full(refusal)
+
+
 def explain_failure(error: Exception, connection: Any) -> str:
     """Return why a connection of redis-py failed. The address is left out, because the caller adds it."""
     cause = error.__context__
