@@ -39,7 +39,7 @@ _CLIENT_COUNTS = re.compile(rb"\nconnected_clients:(\d+)\r.*\nmaxclients:(\d+)\r
 _PLENTY_COUNT = 100
 """A server with so many free connections is not asked for its room again."""
 _CUT_OFF = "; if Redis was up, raise its client-output-buffer-limit for pubsub"
-_EXPIRED = "it came back with a new login, so the old one may have expired; have each login ready two minutes early"
+_EXPIRED = "; the login has changed, so the old one may have expired: have each ready two minutes early"
 
 _log = logging.getLogger(__name__)
 _user_log = logging.getLogger("redpaxos")  # Commands silence the transport's own log, because they report a lost connection themselves.
@@ -78,7 +78,7 @@ class Dialer:
         self.problem = ""
         self.ready_count += not self._is_renewing  # A change to a new login is no lost connection, of which `status` would warn.
         if not self._is_renewing and self._credentials not in (None, contact.link.credentials):
-            self.loss = time.monotonic(), _EXPIRED
+            self.loss = time.monotonic(), self.loss[1].removesuffix(_CUT_OFF) + _EXPIRED
         self._credentials = contact.link.credentials
         _log.info("%s: connected", self.name, extra={"event": "redis_connected"})
         if contact.link.is_replica:
