@@ -25,7 +25,6 @@ from typing import NamedTuple
 
 from redpaxos.actors.storage.error_messages import as_storage_error, damaged, incomplete
 from redpaxos.actors.storage.files import cache_in_small_pages, move_durably, private, sync_content
-from redpaxos.paxos.errors import InvariantViolation
 
 SECTOR_BYTES = 512
 JOURNAL_BYTES = 8 * 1024 * 1024
@@ -79,24 +78,19 @@ class Journal:
             os.close(descriptor)
             raise
 
-    def has_room(self, payload_bytes: int) -> bool:
-        """Return whether a payload of this size fits without overwriting a frame that is still needed."""
-        return self._place(_FRAME_BYTES + payload_bytes) is not None
-
-    def append(self, number: int, payload: bytes) -> None:
-        """Add the next write, which must have room. It is on disk after the next sync()."""
-        header = _HEADER.pack(self._mark, number, self._synced_through, len(payload))
-        checksum = _CHECKSUM.pack(zlib.crc32(payload, zlib.crc32(header)))
+    def append(self, number: int, payload: bytes) -> bool:
+        """Add the next write, which is on disk after the next sync(). Return False instead if it has no room."""
         size = _FRAME_BYTES + len(payload)
-        place = self._place(size)
-        if place is None:
-            raise InvariantViolation(f"no room for {size} bytes in a journal of {self.size}")
-        written = os.pwritev(self._descriptor, (header, checksum, payload), place)
+        if (place := self._place(size)) is None:
+            return False
+        header = _HEADER.pack(self._mark, number, self._synced_through, len(payload))
+        written = os.pwritev(self._descriptor, (header, _CHECKSUM.pack(zlib.crc32(payload, zlib.crc32(header))), payload), place)
         if written != size:
             raise OSError(f"{written} of {size} bytes written")
         self._number = number
         self._kept.append((number, place))
-        self._offset = place + -(-size // SECTOR_BYTES) * SECTOR_BYTES
+        self._offset = place + size + -size % SECTOR_BYTES
+        return True
 
     def _place(self, size: int) -> int | None:
         """Return where a frame may begin: after the last one, or at the start of the file. Return None if it would overwrite a kept one."""

@@ -39,6 +39,7 @@ _SYNCED_MOVES = 4
 _GROUP_COUNT = 8192
 # An acceptor writes these for each vote. They contradict no earlier record, and the next write is not compared with them.
 _PLAIN = frozenset((Voted, Marked))
+_WITHOUT_GROUP = (Marked, PeerStore)
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -89,19 +90,15 @@ class JournalStorage(SqliteStorage):
         is_plain = _PLAIN.issuperset(map(type, records))
         fresh = records if is_plain else in_order(self._without_known(records))
         payload = _encode(fresh)
-        self._database.add_to_filters(fresh)
         try:
             if self._database.release < RELEASE:
                 self._upgrade_for(fresh)
-            self._journal.forget(self._write_behind.durable())
-            if not (has_room := self._journal.has_room(len(payload))):
-                self._move(sync=True)
-                self._journal.forget(self._write_behind.finish())
-            if has_room or self._journal.has_room(len(payload)):
-                self._append(payload, sync=sync)
+            self._write_behind.durable()
+            if self._append(payload, sync=sync) or self._append_after_moves(payload, sync=sync):
                 self._add_waiting(fresh, len(payload))
             else:
                 # The payload is larger than the whole journal.
+                self._database.add_to_filters(fresh)
                 self._commit(fresh, self._number + 1, sync=True)
                 self._journal.skip(self._number + 1)
             self._number += 1
@@ -122,13 +119,25 @@ class JournalStorage(SqliteStorage):
         finally:
             self._journal.close()
 
-    def _append(self, payload: bytes, *, sync: bool) -> None:
+    def _append(self, payload: bytes, *, sync: bool) -> bool:
+        """Write to the journal. Return False instead if it has no room."""
         began = time.monotonic()
-        self._journal.append(self._number + 1, payload)
+        if not self._journal.append(self._number + 1, payload):
+            return False
         if sync:
             self._journal.sync()
             self._guard.write(GuardMark(self.identity.store_id, self._number + 1))
             self.sync_times.note(began)
+        return True
+
+    def _append_after_moves(self, payload: bytes, *, sync: bool) -> bool:
+        """Append over the frames that the database has on disk. If these are too few, wait until it has all."""
+        self._journal.forget(self._write_behind.durable())
+        if self._append(payload, sync=sync):
+            return True
+        self._move(sync=True)
+        self._journal.forget(self._write_behind.finish())
+        return self._append(payload, sync=sync)
 
     def _add_waiting(self, records: Sequence[Record], size: int) -> None:
         """Keep records in memory until they are moved to the database, and count them."""
@@ -136,12 +145,18 @@ class JournalStorage(SqliteStorage):
         self._unsynced_bytes += max(size, SECTOR_BYTES)
         self._waiting_bytes += size
         self._waiting_count += 1
+        is_news = False
         for record in records:
-            if isinstance(record, (PeerStore, Marked)):
+            if isinstance(record, _WITHOUT_GROUP):
                 continue
-            self._waiting_groups.add(record.group)
-            if isinstance(record, Learned):
+            if record.group not in self._waiting_groups:
+                self._waiting_groups.add(record.group)
+                is_news = True
+            if type(record) is Learned and record.new_ids:
                 self._waiting_count += len(record.new_ids)
+                is_news = True
+        if is_news:
+            self._database.add_to_filters(records)
 
     def _move(self, *, sync: bool) -> None:
         """Start moving all waiting records to the database. With `sync`, they and all earlier ones are on disk after the move."""

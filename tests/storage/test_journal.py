@@ -6,7 +6,6 @@ import pytest
 
 from redpaxos.actors.storage.base import StoreDamagedError
 from redpaxos.actors.storage.journal import SECTOR_BYTES, Journal, create_journal, read_journal
-from redpaxos.paxos.errors import InvariantViolation
 from tests.storage.crashes import planted
 
 STORE = "5" * 32
@@ -22,7 +21,7 @@ def path(tmp_path: Path) -> Path:
 def append(journal: Journal, *numbers: int, sync: bool = True) -> None:
     """Append frames of one sector each, whose payload is their number."""
     for number in numbers:
-        journal.append(number, b"%d" % number)
+        assert journal.append(number, b"%d" % number)
         if sync:
             journal.sync()
 
@@ -71,10 +70,10 @@ def test_a_frame_of_an_earlier_incarnation_is_not_believed(path: Path) -> None:
 def test_after_the_end_of_the_file_frames_overwrite_forgotten_ones_at_its_start(path: Path) -> None:
     journal = Journal.begin(path, STORE, 0)
     append(journal, *range(1, SECTOR_COUNT))
-    assert not journal.has_room(1)
+    assert not journal.append(8, b"8")
     journal.forget(2)
     append(journal, 8, 9)
-    assert not journal.has_room(1)
+    assert not journal.append(10, b"10")
     assert found(path, 2) == [3, 4, 5, 6, 7, 8, 9]
     assert found(path, 7) == [8, 9]
 
@@ -82,8 +81,8 @@ def test_after_the_end_of_the_file_frames_overwrite_forgotten_ones_at_its_start(
 def test_a_frame_never_overwrites_one_that_is_kept(path: Path) -> None:
     journal = Journal.begin(path, STORE, 0)
     append(journal, *range(1, SECTOR_COUNT))
-    with pytest.raises(InvariantViolation, match="no room for"):
-        append(journal, SECTOR_COUNT)
+    assert not journal.append(SECTOR_COUNT, b"")
+    assert found(path, 0) == list(range(1, SECTOR_COUNT))
 
 
 def test_a_frame_that_does_not_fit_after_the_last_one_goes_to_the_start(path: Path) -> None:
@@ -91,11 +90,10 @@ def test_a_frame_that_does_not_fit_after_the_last_one_goes_to_the_start(path: Pa
     append(journal, 1, 2, 3, 4, 5, 6)
     journal.forget(3)
     two_sectors = b"x" * SECTOR_BYTES
-    assert journal.has_room(len(two_sectors))
-    journal.append(7, two_sectors)
+    assert journal.append(7, two_sectors)
     assert [frame.number for frame in read_journal(path, STORE, 3)[0]] == [4, 5, 6, 7]
-    assert not journal.has_room(len(two_sectors))
-    assert journal.has_room(1)
+    assert not journal.append(8, two_sectors)
+    assert journal.append(8, b"8")
 
 
 def test_a_missing_number_among_unsynced_frames_ends_them(path: Path) -> None:
@@ -144,11 +142,10 @@ def test_the_journal_of_another_store_is_damage(path: Path) -> None:
         read_journal(path, "6" * 32, 0)
 
 
-def test_a_journal_says_whether_a_payload_fits(path: Path) -> None:
+@pytest.mark.parametrize("used_count", [0, 1])
+def test_a_journal_takes_a_payload_that_just_fits(path: Path, used_count: int) -> None:
     journal = Journal.begin(path, STORE, 0)
-    room = (SECTOR_COUNT - 1) * SECTOR_BYTES - 32
-    assert journal.has_room(room)
-    assert not journal.has_room(room + 1)
-    append(journal, 1)
-    assert journal.has_room(room - SECTOR_BYTES)
-    assert not journal.has_room(room - SECTOR_BYTES + 1)
+    append(journal, *range(1, used_count + 1))
+    room = (SECTOR_COUNT - 1 - used_count) * SECTOR_BYTES - 32
+    assert not journal.append(used_count + 1, bytes(room + 1))
+    assert journal.append(used_count + 1, bytes(room))

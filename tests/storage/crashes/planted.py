@@ -22,18 +22,18 @@ def _do_not_sync(*_: Any) -> None:
     """Sync nothing."""
 
 
-def _sync_then_append(store: Any, payload: bytes, *, sync: bool) -> None:
+def _sync_then_append(store: Any, payload: bytes, *, sync: bool) -> bool:
     if sync:
         store._journal.sync()
         store._guard.write(GuardMark(store.identity.store_id, store._number))
-    store._journal.append(store._number + 1, payload)
+    return store._journal.append(store._number + 1, payload)
 
 
-def _mark_then_sync(store: Any, payload: bytes, *, sync: bool) -> None:
-    store._journal.append(store._number + 1, payload)
-    if sync:
+def _mark_then_sync(store: Any, payload: bytes, *, sync: bool) -> bool:
+    if (has_room := store._journal.append(store._number + 1, payload)) and sync:
         store._guard.write(GuardMark(store.identity.store_id, store._number + 1))
         store._journal.sync()
+    return has_room
 
 
 def _move_unsynced(write_behind: Any, records: Any, number: int, sync: bool) -> None:
