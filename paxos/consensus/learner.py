@@ -87,12 +87,12 @@ class Learner:
     def handle(self, source: str, message: LearnerMessage) -> Effects:
         """Count a vote, take a value, or help another learner."""
         match message:
-            case Proposed():
-                return self._proposed(message)
             case Accepted():
                 return self._accepted(source, message)
             case Decided():
                 return self._decided(source, message)
+            case Proposed():
+                return self._proposed(message)
             case VotesPage():
                 return self._votes_page(source, message)
             case ChosenPage():

@@ -113,6 +113,9 @@ class ProposalQueue:
         Commands share a slot with no other actions, because the log keeps their slots for ever.
         """
         actions, limit_bytes = self.actions, self._batch_bytes
+        if len(actions) == 1 and not self._is_decree and not self._piggybacked:
+            self.size_bytes = 0
+            return (actions.popleft(),)
         batch: list[Action] = []
         size = 0
         has_commands = bool(actions) and isinstance(actions[0], Command)

@@ -113,9 +113,9 @@ class Replica:
     def handle(self, source: str, message: ReplicaMessage) -> Effects:
         """Execute the next slot, or defer it if it takes long; or save the next part of a snapshot, or free leftovers."""
         match message:
-            case Chosen() if self._is_outdated:
-                return NOTHING
             case Chosen():
+                if self._is_outdated:
+                    return NOTHING
                 if not self.backlog and (len(message.value) <= SLOW_VALUE_BYTES or not self.executor.machines):
                     # Without machines this is quick, and a client that asks for a decree in the same cycle needs the result.
                     return self._execute(message)

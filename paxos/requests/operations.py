@@ -53,9 +53,10 @@ class OperationHandler:
         self._new_actions: list[Action] = []
         # Operations that were proposed in this term and are not executed yet, by session. A repeated one is not proposed again.
         self._in_flight: dict[int, set[int]] = {}
-        # The last operations that were accepted, and their client, if no other message came after them. A busy client sends hundreds of
-        # consecutive operations in one cycle.
-        self._last: tuple[str, Operations] | None = None
+        # The client, session and machine that passed the checks last, if only such calls came since; then the session's first new number,
+        # and its operations in flight. A busy client sends hundreds of operations in one cycle.
+        self._checked: tuple[str, int, str] | None = None
+        self._first_new, self._checked_in_flight = 0, set[int]()
         # The results of this cycle, by client.
         self._results: dict[str, list[Result]] = {}
         # The results of this cycle that tell of an exception, each with its client.
@@ -68,12 +69,10 @@ class OperationHandler:
 
     def handle(self, source: str, message: OperationMessage) -> Effects:
         """Accept operations, and collect the results to send."""
-        if self._last is not None and isinstance(message, Call) and self._extend_last(source, message, *self._last):
+        if type(message) is Call and message.incarnation == self._context.incarnation and self._take_lone(source, message.actions):
             return NOTHING
-        self._last = None
+        self._checked = None
         match message:
-            case Call():
-                return self._take(source, message) if message.incarnation == self._context.incarnation else NOTHING
             case Executed():
                 if self._in_flight:
                     self._note_executed(message)
@@ -83,6 +82,8 @@ class OperationHandler:
                     for client, result in message.results:
                         self._tell(client, result)
                 return NOTHING
+            case Call():
+                return self._take(source, message) if message.incarnation == self._context.incarnation else NOTHING
             case Elected():
                 self._ballot, self._leases, self._in_flight = message.ballot, SessionLeases(self._executor.sessions), {}
                 return self._announce()
@@ -97,7 +98,7 @@ class OperationHandler:
 
     def flush(self) -> Effects:
         """End the cycle, before the proposer does: propose all new actions together, and send each client its results."""
-        taken, self._new_actions, self._last = self._new_actions, [], None
+        taken, self._new_actions, self._checked = self._new_actions, [], None
         if self._ballot != ZERO and self._leases.has_work(self._context.time.milliseconds):
             taken += self._leases.find_expired(self._context.time.milliseconds, self._proposer.advance_clock())
         if not (taken or self._results or self._raised):
@@ -124,22 +125,37 @@ class OperationHandler:
         leader_info = LeaderInfo(self._context.node, self._context.incarnation)
         return Effects(send=tuple(Send(client, leader_info) for client in self._executor.sessions.clients(_CLIENT_COUNT)))
 
-    def _extend_last(self, source: str, message: Call, client: str, last: Operations) -> bool:
-        """Accept a single operation that directly follows the last one; the checks of that one hold for it as well."""
-        if len(message.actions) != 1 or message.incarnation != self._context.incarnation:
+    def _take_lone(self, source: str, actions: Sequence[Action]) -> bool:
+        """Accept the usual call, which is one new operation of an open session. Return False for any other."""
+        if len(actions) != 1 or type(run := actions[0]) is not Operations or len(run.bodies) != 1:
             return False
-        (run,) = message.actions
-        if client != source or not isinstance(run, Operations) or run.session != last.session or run.machine != last.machine:
+        if (source, run.session, run.machine) != self._checked and not self._check_session(source, run):
             return False
-        number, in_flight = run.number, self._in_flight[run.session]
-        if number != last.end_number or number in in_flight or number >= END_SLOT:
-            return False
-        if len(run.bodies) != 1 or len(run.bodies[0]) > self._context.settings.value_bytes:
+        number, in_flight = run.number, self._checked_in_flight
+        if not self._first_new <= number < END_SLOT or number in in_flight or len(run.bodies[0]) > self._context.settings.value_bytes:
             return False
         in_flight.add(number)
         self._new_actions.append(run)
-        self._last = source, run
         return True
+
+    def _check_session(self, source: str, run: Operations) -> bool:
+        """Return whether this leader takes new operations of that client and session for that machine."""
+        session = self._executor.sessions.find(run.session)
+        if self._ballot == ZERO or session is None or session.client != source or self._executor.refusal(run.machine):
+            return False
+        if self._proposer.queue.size_bytes > self._context.settings.waiting_bytes:
+            return False
+        self._checked = source, run.session, run.machine
+        self._first_new, self._checked_in_flight = session.end_number, self._in_flight_of(run.session)
+        return True
+
+    def _in_flight_of(self, session: int) -> set[int]:
+        """Return the numbers of a session's operations in flight, to which the caller may add."""
+        in_flight, sessions = self._in_flight.setdefault(session, set()), self._executor.sessions
+        if len(self._in_flight) > len(sessions):
+            # Forget the sessions that have ended.
+            self._in_flight = {number: numbers for number, numbers in self._in_flight.items() if sessions.find(number) is not None}
+        return in_flight
 
     def _note_executed(self, message: Executed) -> None:
         """Remove executed operations from those in flight: the session has their results."""
@@ -195,14 +211,8 @@ class OperationHandler:
                 self._leases.renew(run.session)
             return sending(source, CallDeclined(attempt, OVERLOADED, self.leader))
         for run in operations:
-            self._in_flight.setdefault(run.session, set()).update(range(run.number, run.end_number))
-        sessions = self._executor.sessions
-        if len(self._in_flight) > len(sessions):
-            # Forget the sessions that have ended.
-            self._in_flight = {number: in_flight for number, in_flight in self._in_flight.items() if sessions.find(number) is not None}
+            self._in_flight_of(run.session).update(range(run.number, run.end_number))
         self._new_actions += new_actions
-        if new_actions and isinstance(last := new_actions[-1], Operations) and last.machine:
-            self._last = source, last
         return NOTHING
 
     def _renews_without_log(self, run: Operations) -> bool:

@@ -209,7 +209,7 @@ def test_an_overloaded_leader_still_renews_sessions() -> None:
     stage.open()
     stage.proposer.queue.size_bytes = 101
     assert stage.call(keep_alive(1)) == sending_local(KeepAlive("c1", keep_alive(1)))
-    assert stage.call(OPEN, operation(1)) == sending("c1", CallDeclined(3, "overloaded, try later", ""))
+    assert stage.call(OPEN, operation(1)) == stage.call(operation(1)) == sending("c1", CallDeclined(3, "overloaded, try later", ""))
     stage.time.milliseconds = 1200
     assert stage.handler.flush() == NOTHING
     # The operations of another client do not renew the session.
