@@ -41,7 +41,7 @@ from redpaxos.paxos.messages.lineage import StoreBehind
 from redpaxos.paxos.messages.local import Begin, Expired, Forget, Message
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
-from redpaxos.paxos.messages.wire import Accepted, AskReport, Report
+from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Report
 from redpaxos.paxos.role_group import STEADY, RoleGroup
 from redpaxos.paxos.storage.records import Record
 from redpaxos.paxos.storage.releases import LINEAGE_RELEASE, RELEASE
@@ -56,6 +56,8 @@ _LOOPBACK_MILLISECONDS = 3000
 # In place of a group, for the timers of the lineage.
 _LINEAGE = ""
 _VOTES = frozenset((Accepted, LeaderConfirmed))
+# The log's acceptor is flushed only to drop old votes from its memory: after one in so many votes, and after any other message.
+_FLUSHED_SLOTS = 32
 
 _ActorMessage = AskReport | StoreMismatch | ForgetDecrees
 """What is for the actor itself, and not for the roles of one group."""
@@ -78,6 +80,7 @@ class RoleActor(pykka.ThreadingActor):
         self._log = RoleGroup(self._node, ())
         self._decrees = ActiveGroups()
         self._timers = Timers(wiring.mailbox, wiring.random, wiring.timers)
+        self._decode = wiring.codec.decode
         self._duplicate_filter = DuplicateFilter()
         self._sequence_counter = sequence_counter = SequenceCounter()
         self._peers = Peers(wiring.context, wiring.storage, self.store, sequence_counter.last)
@@ -252,26 +255,26 @@ class RoleActor(pykka.ThreadingActor):
 
         The lineage holds the frames of a store that may be behind. They come here again as `released`.
         """
+        lineage = self._lineage
         try:
-            envelope = released or self._wiring.codec.decode(payload, channel)
-            if released is None:
+            if (envelope := released) is None:
+                envelope = self._decode(payload, channel)
                 # The store is checked first. A new store numbers its frames from 1, and these must not count as duplicates.
                 if records := self._peers.check_envelope(channel, envelope):
                     self._outbox.records += records
                 if not self._loopback_check.is_heard:
                     self._check_loopback(channel, envelope.source)
-                if not self._lineage.has_turned and self._wiring.context.releases.cluster >= LINEAGE_RELEASE:
-                    self._apply_lineage(self._lineage.turn())
-                if (envelope.store_id or self._lineage.search) and (effects := self._lineage.receive(channel, envelope)) is not None:
+                if not lineage.has_turned:
+                    self._turn_lineage()
+                if (envelope.store_id or lineage.search) and (effects := lineage.receive(channel, envelope)) is not None:
                     self._apply_lineage(effects)
                     return
-            sender_key = f"{channel}/{envelope.store_id}" if envelope.store_id else channel
-            if self._duplicate_filter.is_fresh(sender_key, envelope.incarnation, envelope.sequence):
+            if self._duplicate_filter.is_fresh((channel, envelope.store_id), envelope.incarnation, envelope.sequence):
                 for letter in envelope.letters:
                     self._dispatch(letter.group, envelope.source, letter.message)
             elif envelope.mark is not None:
-                highest = self._duplicate_filter.highest(sender_key, envelope.incarnation)
-                self._outbox.lineage_sends += self._lineage.note_repeated(channel, envelope, highest).send
+                highest = self._duplicate_filter.highest((channel, envelope.store_id), envelope.incarnation)
+                self._outbox.lineage_sends += lineage.note_repeated(channel, envelope, highest).send
         except MalformedError as error:
             self._refuse_malformed(channel, payload, error)
         except MembershipChangedError as error:
@@ -289,6 +292,10 @@ class RoleActor(pykka.ThreadingActor):
             self._peers.note_version(channel, payload[2])
         if error.kind in ("wire version", "signature"):
             self._peers.note_refused(channel, str(error))
+
+    def _turn_lineage(self) -> None:
+        if self._wiring.context.releases.cluster >= LINEAGE_RELEASE:
+            self._apply_lineage(self._lineage.turn())
 
     def _apply_lineage(self, effects: Effects) -> None:
         """Carry out what the lineage wants. The roles take back what is doubted before they get the frames that it has released."""
@@ -319,21 +326,25 @@ class RoleActor(pykka.ThreadingActor):
 
     def _dispatch(self, group: str, source: str, message: Message) -> None:
         """Let the group's roles handle a message, and collect their effects."""
-        if type(message) not in STEADY:
+        kind = type(message)
+        if kind not in STEADY:
             if self._outbox.put_off:
                 self._outbox.catch_up()
             if isinstance(message, _ActorMessage):
                 self._handle_itself(group, source, message)
                 return
-        if role_group := self._log if group == LOG else self._decrees.find(group):
-            effects = role_group.handle(source, message)
-            # Most votes decide nothing. They leave nothing to flush, and neither does an acceptor that confirms a leader.
-            if type(message) is not ConfirmLeader and (effects is not NOTHING or type(message) not in _VOTES):
-                self._touched[group] = role_group
-            if effects is not NOTHING:
-                self._collect(group, effects)
-        else:
+        if (role_group := self._log if group == LOG else self._decrees.find(group)) is None:
             self._open_decree(group, source, message)
+            return
+        effects = role_group.handle(source, message)
+        if effects is NOTHING:
+            # Most votes decide nothing, and leave nothing to flush.
+            if kind not in _VOTES:
+                self._touched[group] = role_group
+            return
+        if not (kind is ConfirmLeader or (type(message) is Accept and message.slot % _FLUSHED_SLOTS and role_group is self._log)):
+            self._touched[group] = role_group
+        self._collect(group, effects)
 
     def _handle_itself(self, group: str, source: str, message: _ActorMessage) -> None:
         match message:
@@ -400,8 +411,8 @@ class RoleActor(pykka.ThreadingActor):
             for group, role_group in touched.items():
                 if (effects := role_group.flush()) is not NOTHING:
                     self._collect(group, effects)
-            if not self._lineage.has_turned and self._wiring.context.releases.cluster >= LINEAGE_RELEASE:
-                self._apply_lineage(self._lineage.turn())
+            if not self._lineage.has_turned:
+                self._turn_lineage()
             self._outbox.write_then_send()
             if self._fast_path_records or self._reported_to:
                 self._fast_path_records.clear()

@@ -5,6 +5,9 @@ order, so a recent gap may close again.
 """
 
 from collections import OrderedDict
+from collections.abc import Hashable
+
+from msgspec import Struct
 
 _WINDOW = 256
 _ALL = (1 << _WINDOW) - 1
@@ -37,48 +40,66 @@ class SequenceCounter:
         return self._last.get(channel, self._forgotten_end)
 
 
+class _Seen(Struct, gc=False):
+    """The frames that came from one incarnation of a sender on one channel."""
+
+    incarnation: int
+    highest: int
+    # A bit for each of the _WINDOW numbers up to `noted`. All numbers above that, up to the highest, came in order.
+    noted: int
+    bits: int = 1
+
+    def note(self) -> None:
+        """Bring the bits up to the highest number."""
+        count = min(self.highest - self.noted, _WINDOW)
+        self.noted, self.bits = self.highest, (((self.bits + 1) << count) - 1) & _ALL
+
+
 class DuplicateFilter:
     """Remembers which frames arrived, for each sender and channel."""
 
     def __init__(self) -> None:
-        # For each channel, which names the sender: its incarnation, the highest number, and a bit for each of the last _WINDOW numbers.
-        self._seen: OrderedDict[str, tuple[int, int, int]] = OrderedDict()
+        # By a key that names both. The first is forgotten when there are too many, unless it has sent in order since it was last noted.
+        self._seen: OrderedDict[Hashable, _Seen] = OrderedDict()
         self.duplicate_count = 0
         self.gap_count = 0
 
-    def is_fresh(self, channel: str, incarnation: int, number: int) -> bool:
+    def is_fresh(self, sender: Hashable, incarnation: int, number: int) -> bool:
         """Record a frame. Return False if it is a duplicate, too old to tell, or from an earlier incarnation."""
-        known = self._seen.get(channel)
-        if known is not None and incarnation == known[0] and number == known[1] + 1:
+        seen = self._seen.get(sender)
+        if seen is not None and number == seen.highest + 1 and incarnation == seen.incarnation:
             # Nearly every frame has the next number.
-            self._seen[channel] = (incarnation, number, _ALL if known[2] == _ALL else (known[2] << 1 | 1) & _ALL)
-            self._seen.move_to_end(channel)
+            seen.highest = number
             return True
-        if known is None or incarnation > known[0]:
-            self._remember(channel, (incarnation, number, 1))
+        if seen is None or incarnation > seen.incarnation:
+            self._remember(sender, _Seen(incarnation, number, number))
             return True
-        known_incarnation, highest, bits = known
+        seen.note()
+        self._seen.move_to_end(sender)
+        known_incarnation, highest, bits = seen.incarnation, seen.highest, seen.bits
         if incarnation < known_incarnation or number + _WINDOW <= highest or (number <= highest and bits >> (highest - number) & 1):
             self.duplicate_count += 1
             return False
         if number > highest:
             self.gap_count += number - highest - 1
-            bits = (bits << min(number - highest, _WINDOW) | 1) & _ALL
-            highest = number
+            seen.bits = (bits << min(number - highest, _WINDOW) | 1) & _ALL
+            seen.highest = seen.noted = number
         else:
             # Frames from before the first one that arrived were never counted as lost.
             self.gap_count = max(0, self.gap_count - 1)
-            bits |= 1 << (highest - number)
-        self._remember(channel, (known_incarnation, highest, bits))
+            seen.bits |= 1 << (highest - number)
         return True
 
-    def highest(self, channel: str, incarnation: int) -> int:
+    def highest(self, sender: Hashable, incarnation: int) -> int:
         """Return the highest number that came from this incarnation, or 0 if a later one has followed it."""
-        known_incarnation, highest, _ = self._seen[channel]
-        return highest if known_incarnation == incarnation else 0
+        seen = self._seen[sender]
+        return seen.highest if seen.incarnation == incarnation else 0
 
-    def _remember(self, channel: str, seen: tuple[int, int, int]) -> None:
-        self._seen[channel] = seen
-        self._seen.move_to_end(channel)
-        if len(self._seen) > _SENDER_COUNT:
-            self._seen.popitem(last=False)
+    def _remember(self, sender: Hashable, seen: _Seen) -> None:
+        self._seen.pop(sender, None)
+        while len(self._seen) >= _SENDER_COUNT:
+            first, former = self._seen.popitem(last=False)
+            if former.noted < former.highest:
+                former.note()
+                self._seen[first] = former
+        self._seen[sender] = seen

@@ -7,8 +7,9 @@ From release 4 on, a node hands proposals to its own acceptor and gets its answe
 pass the same checks. A proposal is handed over after it is published, so that all acceptors sync at the same time.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import lru_cache, partial
+from itertools import chain
 
 from msgspec import Struct
 
@@ -17,6 +18,7 @@ from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.incoming.sequence_numbers import SequenceCounter
 from redpaxos.actors.outgoing.framing import in_frames
 from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos.batch import in_pages
 from redpaxos.paxos.consensus.acceptor import merge_accepted
 from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, Announcement, Send
 from redpaxos.paxos.groups import LOG
@@ -29,11 +31,14 @@ from redpaxos.paxos.storage.records import LAZY, Record, may_wait
 from redpaxos.paxos.storage.releases import HAND_OVER_RELEASE
 from redpaxos.transport.base import TransportError
 
+Frame = tuple[str, bytes]
+"""A channel, and a payload for it."""
+
 _ROUTE_COUNT = 8192
 _PUT_OFF_COUNT = 32
 _WAITING_COUNT = 4096
 _PORTION_BYTES = 8 * 1024 * 1024
-"""At most about this much is published at a time, so that a very large output is never in memory as a whole."""
+"""At most this much, or one frame, is published at a time, so that a very large output is never in memory as a whole."""
 
 _LAZY = frozenset(LAZY)
 _ANSWERS = frozenset((Promise, Accepted, Nack, Echo, ProbeReply, VotesPage, LeaderConfirmed))
@@ -75,6 +80,9 @@ class Outbox:
         self.inner_channels = [wiring.channels.outgoing(target, node) for target in (OTHER_ACCEPTORS, node + LEARNER_SUFFIX)]
         self._is_member = node in wiring.context.quorum.members
         self._fingerprint = wiring.context.quorum.fingerprint
+        self._releases, self._cluster_id = wiring.context.releases, wiring.context.cluster_id
+        self._highest_release = wiring.context.settings.highest_release
+        self._encode = wiring.codec.encode
         self._sequence_counter = sequence_counter
         self._peers = peers
         self._lineage = lineage
@@ -88,19 +96,8 @@ class Outbox:
         # Cleared before the write, so that nothing is sent if it fails.
         self.records, self.sends, self.announcements = [], [], []
         needs_sync = lineage.needs_sync or not _LAZY.issuperset(map(type, records))
-        if not needs_sync and len(self.put_off) + len(records) < _PUT_OFF_COUNT and all(map(may_wait, records)):
-            self.put_off += records
-            records = []
-        elif self.put_off:
-            records, self.put_off = self.put_off + records, []
-        if needs_sync and lineage.is_alive:
-            # Frames carry the store's next mark only after it is on disk.
-            marked = lineage.own.next_record(self._wiring.context.time.milliseconds)
-            self._wiring.storage.write([*records, marked], sync=True)
-            lineage.own.note_synced(marked)
-            lineage.needs_sync = False
-        elif needs_sync:
-            self._wiring.storage.write(records, sync=True)
+        if needs_sync:
+            self._write_synced(records)
         if self.lineage_sends:
             self.send_lineage()
         if lineage.search is not None:
@@ -110,7 +107,22 @@ class Outbox:
             self._send(sends, announcements)
         if records and not needs_sync:
             # These records only repeat what a quorum has on disk, so the messages need not wait for them.
-            self._wiring.storage.write(records, sync=False)
+            self.put_off += records
+            if len(self.put_off) >= _PUT_OFF_COUNT or not all(map(may_wait, records)):
+                self.catch_up()
+
+    def _write_synced(self, records: list[Record]) -> None:
+        if self.put_off:
+            records, self.put_off = self.put_off + records, []
+        if self._lineage.is_alive:
+            # Frames carry the store's next mark only after it is on disk.
+            own = self._lineage.own
+            marked = own.next_record(self._wiring.context.time.milliseconds)
+            self._wiring.storage.write([*records, marked], sync=True)
+            own.note_synced(marked)
+            self._lineage.needs_sync = False
+        else:
+            self._wiring.storage.write(records, sync=True)
 
     def catch_up(self) -> None:
         """Write the records that were put off, without a sync."""
@@ -122,58 +134,86 @@ class Outbox:
         """Send each message of the lineage in a frame of its own, without a number, because receivers never hold these."""
         sends, self.lineage_sends = self.lineage_sends, []
         for send in sends:
-            self._send([(LOG, send)], (), is_numbered=False)
+            self._publish((self._frame(self._route_of(send.target, type(send.message), False), (Letter(LOG, send.message),), 0),))
 
     def send_last(self, group: str, send: Send) -> None:
         """Send one message of an actor that has failed, and nothing else of its cycle. The message must depend on no write."""
         self._send([(group, send)], ())
 
-    def _send(self, sends: Sequence[tuple[str, Send]], announcements: Sequence[Announcement], *, is_numbered: bool = True) -> None:
-        wiring, context, peers, lineage = self._wiring, self._wiring.context, self._peers, self._lineage
-        hand_over = wiring.hand_over if context.releases.cluster >= HAND_OVER_RELEASE and self._is_member else None
+    def _send(self, sends: Sequence[tuple[str, Send]], announcements: Sequence[Announcement]) -> None:
+        """Send the messages with the same route together, and then the announcements."""
+        hand_over = self._wiring.hand_over if self._releases.cluster >= HAND_OVER_RELEASE and self._is_member else None
+        if len(sends) == 1 and not announcements:
+            # Most cycles of the steady state have one message.
+            ((group, send),) = sends
+            route = self._route_of(send.target, type(send.message), hand_over is not None)
+            frame = self._frame(route, (Letter(group, send.message),), self._sequence_counter.next(route.channel))
+            if route.is_published:
+                self._publish((frame,))
+            if hand_over is not None and route.is_handed_over:
+                hand_over(*frame)
+            return
+        handed: list[Frame] = []
+        frames = chain(self._frames(sends, None if hand_over is None else handed), map(self._announced, announcements))
+        for portion in in_pages(frames, _payload_bytes, _PORTION_BYTES):
+            self._publish(portion)
+        while hand_over is not None and handed:
+            hand_over(*handed.pop(0))
+
+    def _frames(self, sends: Sequence[tuple[str, Send]], handed: list[Frame] | None) -> Iterator[Frame]:
+        """Yield the frames to publish, and add those for the node's other actor to `handed`, unless that is None."""
         by_route: dict[_Route, list[Letter]] = {}
         for group, send in sends:
-            route = self._route_of(send.target, type(send.message), hand_over is not None)
+            route = self._route_of(send.target, type(send.message), handed is not None)
             by_route.setdefault(route, []).append(Letter(group, send.message))
-        frames: list[tuple[str, bytes]] = []
-        handed: list[tuple[str, bytes]] = []
-        size = 0
         for route, letters in by_route.items():
-            # If a node has lost its store, the new one must not lead with promises that the lost one received.
-            addressee = peers.known.get(route.addressee, "") if route.addressee else ""
-            release, offer, mark = context.releases.cluster, context.settings.highest_release, lineage.own.mark
-            if route.is_for_client or route.target in peers.client_releases:
-                release, offer, mark = peers.client_releases.get(route.target, 1), release, None
-            about = self._fingerprint, addressee, release, offer, context.cluster_id.known, mark, lineage.record_count
-            for part in in_frames(merge_accepted(letters) if route.addressee else letters) if len(letters) > 1 else (letters,):
-                if size >= _PORTION_BYTES:
-                    self._publish(frames)
-                    frames, size = [], 0
-                sequence = self._sequence_counter.next(route.channel) if is_numbered else 0
-                payload = wiring.codec.encode(Envelope(*(*self._sender, sequence, tuple(part), *about)), route.channel)
-                if route.is_handed_over:
-                    handed.append((route.channel, payload))
+            for part in in_frames(merge_accepted(letters) if route.addressee else letters) if len(letters) > 1 else (tuple(letters),):
+                frame = self._frame(route, part, self._sequence_counter.next(route.channel))
+                if handed is not None and route.is_handed_over:
+                    handed.append(frame)
                 if route.is_published:
-                    frames.append((route.channel, payload))
-                    size += len(payload)
-        for announcement in announcements:
-            if size >= _PORTION_BYTES:
-                self._publish(frames)
-                frames, size = [], 0
-            frames.append((wiring.channels.json_channel(announcement.json_channel), announcement.payload))
-            size += len(announcement.payload)
-        if frames:
-            self._publish(frames)
-        if hand_over is not None:
-            for frame in handed:
-                hand_over(*frame)
+                    yield frame
 
-    def _publish(self, frames: list[tuple[str, bytes]]) -> None:
+    def _frame(self, route: _Route, letters: tuple[Letter, ...], number: int) -> Frame:
+        peers, lineage = self._peers, self._lineage
+        if route.is_for_client or route.target in peers.client_releases:
+            release, offer, mark = peers.client_releases.get(route.target, 1), self._releases.cluster, None
+        else:
+            release, offer, mark = self._releases.cluster, self._highest_release, lineage.own.mark
+        # If a node has lost its store, the new one must not lead with promises that the lost one received.
+        addressee = peers.known.get(route.addressee, "")
+        cluster, node, store, store_id, incarnation = self._sender
+        envelope = Envelope(
+            cluster,
+            node,
+            store,
+            store_id,
+            incarnation,
+            number,
+            letters,
+            self._fingerprint,
+            addressee,
+            release,
+            offer,
+            self._cluster_id.known,
+            mark,
+            lineage.record_count,
+        )
+        return route.channel, self._encode(envelope, route.channel)
+
+    def _announced(self, announcement: Announcement) -> Frame:
+        return self._wiring.channels.json_channel(announcement.json_channel), announcement.payload
+
+    def _publish(self, frames: Sequence[Frame]) -> None:
         try:
             self._wiring.transport.publish_together(frames)
         except TransportError:
             # The protocol allows for lost messages: a node that needs one asks again.
             self._rejections.refused["publish failed"] += 1
+
+
+def _payload_bytes(frame: Frame) -> int:
+    return len(frame[1])
 
 
 def _find_route(channels: Channels, node: str, target: str, kind: type, hands_over: bool) -> _Route:

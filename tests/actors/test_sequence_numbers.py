@@ -82,3 +82,17 @@ def test_memory_is_bounded_and_the_longest_silent_is_forgotten() -> None:
         fresh(sequences, 1, channel=str(number))
     assert fresh(sequences, 1, channel="silent") == [True]
     assert fresh(sequences, 1, channel="19999") == [False]
+
+
+def test_a_sender_that_goes_on_in_order_is_not_forgotten() -> None:
+    sequences = DuplicateFilter()
+    fresh(sequences, 1, 2, channel="busy")
+    for number in range(20_000):
+        fresh(sequences, 1, channel=str(number))
+    assert fresh(sequences, 2, channel="busy") + fresh(sequences, 1, channel="0") == [False, True]
+
+
+def test_a_gap_stays_open_behind_frames_that_came_in_order() -> None:
+    sequences = DuplicateFilter()
+    fresh(sequences, 1, *range(3, 200))
+    assert fresh(sequences, 2, 2, 3, 150, 199) == [True, False, False, False, False]

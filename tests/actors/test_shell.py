@@ -442,7 +442,7 @@ def test_a_very_large_output_is_published_in_portions(stage: Stage) -> None:
     stage.transport.publish_together = lambda frames: portions.append(len(frames))
     stage.play("n2", *[AskVotes(0, 0)] * 5)
     stage.drain()
-    assert portions == [3, 2]
+    assert portions == [2, 2, 1]
 
 
 def test_a_node_that_receives_others_but_never_itself_logs_that_once() -> None:

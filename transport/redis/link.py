@@ -148,8 +148,7 @@ class Link:
             for _ in range(_CHUNK_COUNT):
                 size = self.listening.receive(self._chunk)
                 self._parser.feed(self._chunk, 0, size)
-                while (reply := self._parser.gets()) is not False:
-                    replies.append(reply)
+                replies += iter(self._parser.gets, False)
                 if size < CHUNK_BYTES or len(replies) >= _REPLY_COUNT:
                     break
         except ValueError as error:

@@ -8,6 +8,7 @@ import math
 import secrets
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
@@ -103,30 +104,22 @@ class PolledTransport:
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
         """Publish several payloads, in one send for each server; see the port."""
-        commands: dict[int, list[bytes]] = {}
-        paths, oversize_bytes = self._paths, 0
+        commands: list[bytes] = []
+        oversize_bytes = 0
+        for channel, payload in frames:
+            if (size := len(payload)) > MAX_PAYLOAD_BYTES:
+                oversize_bytes = size
+            else:
+                name = encode_name(channel)
+                commands.append(PUBLISH % (len(name), name, size, payload))
         with self._lock:
             if self._subscriptions.is_stopped or not self._ready:
                 self._refuse_when_closed()
                 raise TransportDownError(self.stats().problem)
-            now = time.monotonic() if paths else 0.0
-            for channel, payload in frames:
-                if (size := len(payload)) > MAX_PAYLOAD_BYTES:
-                    oversize_bytes = size
-                    continue
-                name = encode_name(channel)
-                command = PUBLISH % (len(name), name, size, payload)
-                for server in paths.servers_for(channel, payload, now) if paths else self._ready:
-                    commands.setdefault(server, []).append(command)
-            is_taken = not commands
-            for server, some in commands.items():
-                is_taken |= self._send(self._ready[server], some)
-            if paths and self._review_at == math.inf and paths.needs_review:
-                self._review_at = now + REVIEW_SECONDS
-                self._wake()
+            is_taken = self._send(self._ready[0], commands) if self._paths is None else self._spread(self._paths, frames, commands)
         if oversize_bytes:
             raise PayloadTooLargeError(f"a payload of {oversize_bytes} bytes is over the limit of {MAX_PAYLOAD_BYTES}")
-        if not is_taken:
+        if commands and not is_taken:
             raise TransportError("the connection broke while publishing, or too much waits for the server")
 
     def stats(self) -> TransportStats:
@@ -185,6 +178,18 @@ class PolledTransport:
     def _refuse_when_closed(self) -> None:
         if self._subscriptions.is_stopped:
             raise TransportClosedError(f"the transport to {' and '.join(dialer.name for dialer in self._dialers)} is closed")
+
+    def _spread(self, paths: Paths, frames: Sequence[tuple[str, bytes]], commands: list[bytes]) -> bool:
+        """Send the command of each frame over the servers that lead to its receivers. Returns False if all may have been dropped."""
+        now, by_server = time.monotonic(), defaultdict(list)
+        for (channel, payload), command in zip((frame for frame in frames if len(frame[1]) <= MAX_PAYLOAD_BYTES), commands, strict=True):
+            for server in paths.servers_for(channel, payload, now):
+                by_server[server].append(command)
+        are_taken = [self._send(self._ready[server], some) for server, some in by_server.items()]
+        if self._review_at == math.inf and paths.needs_review:
+            self._review_at = now + REVIEW_SECONDS
+            self._wake()
+        return any(are_taken) or not are_taken
 
     def _send(self, contact: Contact, commands: list[bytes]) -> bool:
         """Send commands, or leave them to the polling thread. Returns False if they may have been dropped."""
@@ -248,13 +253,13 @@ class PolledTransport:
 
     def _read(self, contact: Contact) -> None:
         contact.is_idle = False
-        listening = contact.link.listening
+        listening, dispatch, server = contact.link.listening, self._subscriptions.dispatch, contact.server
         try:
             for reply in contact.link.read():
-                if self._subscriptions.dispatch(contact.server, reply):
+                if dispatch(server, reply):
                     continue
                 if unfolded := contact.folding.unfold(reply, time.monotonic()):
-                    self._subscriptions.dispatch(contact.server, unfolded)
+                    dispatch(server, unfolded)
                 else:
                     with self._lock:
                         self._handle_reply(contact, reply)
