@@ -308,7 +308,7 @@ def linearizable_read() -> str:
 
 
 def lock() -> str:
-    """Draw two clients that want one lock, with the commands of redpaxos/locks/kept.py."""
+    """Draw two clients that want one lock, with the commands of redpaxos/locks/holding.py."""
     scene = _store("ann", "bob")
     scene.names, scene.hidden = ("ann", "p1", "bob"), (*scene.hidden, Accept, Accepted)
     prefix = "lock/job/#"

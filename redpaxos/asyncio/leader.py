@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
-from typing import Self
 from weakref import ref
 
 from msgspec import Struct
@@ -16,7 +15,7 @@ from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, r
 from redpaxos.asyncio.lock import Event
 from redpaxos.errors import RejectedError
 from redpaxos.kv import Condition, KeyValueStore
-from redpaxos.locks.callers import Block, ends_block
+from redpaxos.locks.callers import Block, aenter_held, ends_block
 from redpaxos.rpc.futures import Reply, wait_for
 
 
@@ -56,8 +55,13 @@ class Leader(AsyncWrapper[locks.Leader]):
         self._work = work
         self._context = copy_context()
         super().__init__(locks.Leader(store, name, self._run_work, holder))
-        # Only the loop keeps the task. So once the loop is closed, the task is collected and withdraws.
-        self._campaign = ref(self._loop.create_task(self._run(), name=f"redpaxos-lead-{name}"))
+        self._abandon = partial(self._wrapped.stop, 0)
+        try:
+            # Only the loop keeps the task. So once the loop is closed, the task is collected and withdraws.
+            self._campaign = ref(self._loop.create_task(self._run(), name=f"redpaxos-lead-{name}"))
+        except BaseException:
+            self._abandon()  # The caller gets no object to stop it with.
+            raise
 
     @property
     def name(self) -> str:
@@ -69,9 +73,7 @@ class Leader(AsyncWrapper[locks.Leader]):
         """Return whether the work runs in this process, and was not told to stop."""
         return self._wrapped.is_leading
 
-    async def __aenter__(self) -> Self:
-        Block.of(self).end = partial(self._wrapped.stop, 0)
-        return self
+    __aenter__ = aenter_held
 
     @ends_block
     async def __aexit__(self, kind: type[BaseException] | None = None, *error: object, block: Block | None = None) -> None:

@@ -8,7 +8,7 @@ from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, r
 from redpaxos.asyncio.lock import Event, Lock
 from redpaxos.kv import Condition
 from redpaxos.locks import Claim, LockOptions
-from redpaxos.locks.callers import Block, ends_block
+from redpaxos.locks.callers import Block, aenter_held, ends_block
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 __all__ = ["Barrier", "Counter", "Ids", "Party", "Queue", "QueueItem", "ReadWriteLock", "Semaphore", "SharedLock"]
@@ -76,6 +76,7 @@ class QueueItem(AsyncWrapper[recipes.QueueItem]):
 
     def __init__(self, behind: recipes.QueueItem) -> None:
         super().__init__(behind)
+        self._abandon = behind._abandon  # noqa: SLF001 - its twin.
         self.id, self.value, self.attempt, self.token, self.guard = behind.id, behind.value, behind.attempt, behind.token, behind.guard
 
     @property
@@ -83,9 +84,7 @@ class QueueItem(AsyncWrapper[recipes.QueueItem]):
         """Return an event that is set before another worker can claim the item."""
         return Event(self._wrapped.lost)
 
-    async def __aenter__(self) -> Self:
-        Block.of(self).end = self._wrapped._lock.give_up  # noqa: SLF001 - its twin.
-        return self
+    __aenter__ = aenter_held
 
     @ends_block
     async def __aexit__(self, *error: Any, block: Block | None = None) -> None:

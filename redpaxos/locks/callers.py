@@ -14,6 +14,7 @@ from weakref import ref
 from msgspec import Struct
 
 F = TypeVar("F", bound=Callable[..., Any])
+S = TypeVar("S")
 
 _FLOW_COUNT = 8
 """A flow knows this many of the flows that it comes from, since each task may start the next for ever."""
@@ -123,17 +124,22 @@ class _BlockExit(partial[Any]):
         update_wrapper(self, method)
 
     def __get__(self, subject: object, kind: type | None = None) -> Callable[..., Any]:
-        if subject is None:
-            # ExitStack fetches it from the class. Dropping that ends nothing, because pop_all() lets a program keep what it has entered.
-            _next.block = ref(block := Block())
-            return update_wrapper(_StackExit(self.func, block=block), self.func)
-        # A `with` fetches `__exit__` just before it calls `__enter__`, and keeps it until the statement is over.
-        block, marker = Block(subject), _Marker()
-        bound = partial(self.func, subject, block=block)
-        if self._is_async:
-            bound = partial(_begin_async_exit, block, bound)
-        vars(bound)["marker"], block.watch, _next.block = marker, ref(marker, block.note_end), ref(block)
-        return bound
+        try:
+            if subject is None:
+                # ExitStack fetches it from the class. Dropping that ends nothing, because pop_all() lets a program keep what it entered.
+                _next.block = ref(block := Block())
+                return update_wrapper(_StackExit(self.func, block=block), self.func)
+            # A `with` fetches `__exit__` just before it calls `__enter__`, and keeps it until the statement is over.
+            block, marker = Block(subject), _Marker()
+            bound = partial(self.func, subject, block=block)
+            if self._is_async:
+                bound = partial(_begin_async_exit, block, bound)
+            vars(bound)["marker"], block.watch, _next.block = marker, ref(marker, block.note_end), ref(block)
+            return bound
+        except BaseException:
+            if (abandon := getattr(subject, "_abandon", None)) is not None:
+                abandon()
+            raise
 
 
 def _begin_async_exit(block: Block, method: Callable[..., Any], *error: object) -> Any:
@@ -149,3 +155,25 @@ def _begin_async_exit(block: Block, method: Callable[..., Any], *error: object) 
 def ends_block(method: F) -> F:
     """Let an `__exit__` or `__aexit__` get its statement's Block as the argument `block`."""
     return cast(F, _BlockExit(method))
+
+
+def enter_held(subject: S) -> S:
+    """The `__enter__` of what is held before its `with` begins, as a queue item is. Its `_abandon` gives it up without waiting.
+
+    If the statement is interrupted as it begins, the caller has no name for the subject yet, and could never give it up.
+    """
+    try:
+        Block.of(subject).end = cast(Any, subject)._abandon  # noqa: SLF001 - this is its method.
+        return subject
+    except BaseException:
+        cast(Any, subject)._abandon()  # noqa: SLF001
+        raise
+
+
+async def aenter_held(subject: S) -> S:
+    """The same as `__aenter__`."""
+    try:
+        return enter_held(subject)
+    except BaseException:
+        cast(Any, subject)._abandon()  # noqa: SLF001 - this is its method.
+        raise

@@ -9,14 +9,13 @@ import reprlib
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import partial
 from typing import Self
 
 from msgspec import Struct
 
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Condition, KeyValueStore
-from redpaxos.locks.callers import Block, ends_block
+from redpaxos.locks.callers import Block, ends_block, enter_held
 from redpaxos.locks.claims import Claim, ClaimQueue, guard_for
 from redpaxos.locks.holding import Event, Holding, log
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
@@ -103,9 +102,7 @@ class Leader:
         term.stop.set()
         return threading.current_thread() is not self._thread and self._ended.wait(timeout)
 
-    def __enter__(self) -> Self:
-        Block.of(self).end = partial(self.stop, 0)
-        return self
+    __enter__ = enter_held
 
     @ends_block
     def __exit__(self, kind: type[BaseException] | None = None, *error: object, block: Block | None = None) -> None:
@@ -123,7 +120,7 @@ class Leader:
             start_thread(f"redpaxos-lead-{self.name}", run)
             return self
         except BaseException:
-            self.stop(0)  # The caller gets no object to stop it with.
+            self._abandon()  # The caller gets no object to stop it with.
             raise
 
     def run(self) -> None:
@@ -142,6 +139,9 @@ class Leader:
                 self._stopped.wait(min(_PAUSE_SECONDS, (1 - SURE_PART) * self._session.ttl))
         finally:
             self._end()
+
+    def _abandon(self) -> None:
+        self.stop(0)
 
     def _end(self) -> None:
         """Note that the campaign runs no more; idempotent."""

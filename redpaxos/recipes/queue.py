@@ -14,12 +14,11 @@ from contextlib import suppress
 from datetime import timedelta
 from itertools import chain, pairwise
 from types import TracebackType
-from typing import Self
 
 from redpaxos.errors import LockLostError, NotDoneError, RedpaxosError, RejectedError
 from redpaxos.kv import Append, Condition, Delete, Found, Get, Item, KeyValueStore, Operation, Put, Subject, Transaction, appended_key
 from redpaxos.locks import Event
-from redpaxos.locks.callers import Block, ends_block
+from redpaxos.locks.callers import Block, ends_block, enter_held
 from redpaxos.locks.claims import Line, holder_value
 from redpaxos.locks.holding import Holding
 from redpaxos.paxos.machines.kv.claims import claimed_key
@@ -56,6 +55,7 @@ class QueueItem:
 
     def __init__(self, store: KeyValueStore, lock: Holding, entry: Item, value: Item) -> None:
         self._store, self._lock, self._entry_key, self._value_key = store, lock, entry.key, value.key
+        self._abandon = lock.give_up
         self.id = entry.created  #: What put() has returned.
         self.value = value.value  #: What was put, as bytes.
         self.attempt = entry.version - 1  #: 1 for the first worker that claims the item, 2 for the next, and so on.
@@ -104,9 +104,7 @@ class QueueItem:
         if not self._lock.token:
             raise RejectedError(f"{self._lock.what} is done or given back already")
 
-    def __enter__(self) -> Self:
-        Block.of(self).end = self._lock.give_up
-        return self
+    __enter__ = enter_held
 
     @ends_block
     def __exit__(

@@ -60,18 +60,16 @@ class Thing:
 
     async def hold(self, body):
         """Await `body(held)` inside a `with` of the thing."""
-        opened, has_entered = await self.open(), False
+        opened = await self.open()
         try:
             if self.is_async:
                 async with opened as entered:
-                    has_entered = True
                     await body(await self.view(entered))
             else:
                 with opened as entered:
-                    has_entered = True
                     await body(await self.view(entered))
-        except KeyboardInterrupt:
-            if self.IS_MADE_HELD and not has_entered:
+        except KeyboardInterrupt as interrupt:
+            if self.IS_MADE_HELD and _is_before_first_line(interrupt):
                 await self.abandon(opened)
             raise
 
@@ -82,6 +80,12 @@ class Thing:
     def rival(self, client):
         """Return the same thing as another client has it, which has to wait for this one."""
         return type(self)(client, self.name)
+
+
+def _is_before_first_line(interrupt):
+    """Return whether a real signal was handled as the `with` called a method of its subject, where no `try` can catch it."""
+    call = interrupt.__traceback__.tb_next
+    return call.tb_lineno == call.tb_frame.f_code.co_firstlineno and call.tb_frame.f_code.co_name.endswith(("__get__", "enter_held"))
 
 
 class Lock(Thing):
