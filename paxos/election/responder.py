@@ -40,14 +40,14 @@ class ElectionResponder:
     def handle(self, source: str, message: ElectionResponderMessage) -> Effects:
         """Echo a leader, or answer a candidate."""
         match message:
-            case Heartbeat():
-                return self._heartbeat(source, message)
-            case Probe():
-                return Effects(send=(Send(source, self._reply(message)),))
             case Accept():
                 if message.ballot.node == source and message.ballot >= self.highest:
                     self._leader_timeout.hear_leader()
                 return NOTHING
+            case Heartbeat():
+                return self._heartbeat(source, message)
+            case Probe():
+                return Effects(send=(Send(source, self._reply(message)),))
             case Expired():
                 return self._expired() if message.timer == LEADER_HEARD else NOTHING
             case Resigned():

@@ -37,9 +37,11 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon, Learned, Removed, Truncated
 from redpaxos.paxos.storage.snapshot import LogPosition, Origin, SnapshotWriter, Verdict, check_snapshot, origin_of
-from redpaxos.paxos.values import SLOW_VALUE_BYTES, Batch, Command, Entry, Trim
+from redpaxos.paxos.values import SLOW_VALUE_BYTES, Batch, Command, Entry, Operations, Trim
 
 ReplicaMessage = Begin | Chosen | SlotsSkipped | Expired | Stopping | Trimmed | Forget
+
+_USUAL = frozenset((Operations,))
 
 SAVE = "save"
 FREE = "free leftovers"
@@ -164,6 +166,28 @@ class Replica:
         if message.slot != self.next_slot:
             raise InvariantViolation(f"{self.group}: slot {message.slot} was reported out of order, expected {self.next_slot}")
         batch = decode_batch(message.value)
+        if _USUAL.issuperset(map(type, batch.actions)) and not self.is_without_state:
+            effects = self._execute_operations(message, batch)
+        else:
+            effects = self._execute_any(message, batch)
+        if not self.executor.machines:
+            return effects
+        if (freeing := self._free_later()) is not NOTHING:
+            effects += freeing
+        self._count_executed(self.next_slot, message.value)
+        if self._unsaved_bytes < self._settings.snapshot_bytes or self._unsaved_bytes < self.saved_bytes:
+            return effects
+        return effects + self.begin_saving()
+
+    def _execute_operations(self, message: Chosen, batch: Batch) -> Effects:
+        """Execute a slot of the steady state. It gives no entries and no digest, and changes neither horizon nor release."""
+        replies = self.executor.execute(message.slot, batch)
+        self.next_slot += 1
+        learned = Learned(self.group, message.slot, message.ballot, message.value, self.next_revision, 0, ())
+        executed = Executed(message.slot, message.ballot, (), replies, 0, self.executor.sessions.clock)
+        return Effects(persist=(learned,), send_local=(executed,))
+
+    def _execute_any(self, message: Chosen, batch: Batch) -> Effects:
         first_revision, release = self.next_revision, self.executor.release
         if self.is_without_state and (numbering := message.numbering) is not None:
             first_revision, count = numbering.first_revision, numbering.command_count
@@ -183,14 +207,7 @@ class Replica:
         digest, clock = self.executor.digest_after(message.slot), self.executor.sessions.clock
         executed = Executed(message.slot, message.ballot, entries, replies, digest, clock)
         effects = Effects(persist=(learned, *trimmed.persist), send_local=(*trimmed.send_local, executed))
-        if self.executor.release > release:
-            effects += sending_local(Upgraded(self.executor.release, message.slot))
-        if not self.executor.machines:
-            return effects
-        if (freeing := self._free_later()) is not NOTHING:
-            effects += freeing
-        self._count_executed(self.next_slot, message.value)
-        return effects if self._unsaved_bytes < max(self._settings.snapshot_bytes, self.saved_bytes) else effects + self.begin_saving()
+        return effects + sending_local(Upgraded(self.executor.release, message.slot)) if self.executor.release > release else effects
 
     def _trim(self, batch: Batch, end_revision: int) -> Effects:
         """Carry out the trims of the slot that was just executed, whose entries end before this revision."""
