@@ -1,13 +1,15 @@
 """Decide from which frames an actor that has no cluster id may take one.
 
 After all disks were emptied, the former cluster's id may still be heard: in a late frame, or from a node that has kept its disk. If a new
-acceptor took that id, the former clients would trust the new cluster. So an acceptor takes an id only
+acceptor took that id, the former clients would trust the new cluster. So an actor takes an id only
 
-- if it has voted for that id, or
-- from an admitted acceptor that has the id and has registered this very store, or whose store it remembers already.
+- if it has voted for that id;
+- from a proposer that has just had it decided, or from an acceptor, if the actor remembers that sender's store from before;
+- from an admitted acceptor that answers this very store's request to be registered;
+- or from the acceptor in its own process.
 
-So the first acceptor of a cluster that has an id has voted for it, and all others get it from that one. A log store takes the id from the
-acceptor beside it. A node without an acceptor takes the first id that it hears, so the word of a log store proves nothing.
+So each id goes back to votes in the actor's own cluster. Only a node that cannot found a cluster takes the first id that it hears, such as
+one without an acceptor. That is why an ordinary frame of a log store proves nothing.
 """
 
 from redpaxos.paxos.batch import decode_batch
@@ -18,9 +20,13 @@ from redpaxos.paxos.joining.admission import ACCEPTOR_STORE, should_remember_sto
 from redpaxos.paxos.joining.facts import StoreFacts
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import RegisterStore, StoreRegistered
-from redpaxos.paxos.messages.wire import AskReport
+from redpaxos.paxos.messages.wire import AskReport, Decided
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Command
+
+
+def _announces_id(envelope: Envelope) -> bool:
+    return any(letter.group == FOUNDING and isinstance(letter.message, Decided) for letter in envelope.letters)
 
 
 class IdProof:
@@ -40,7 +46,7 @@ class IdProof:
         """Return whether the actor may take the id of this frame. `is_remembered` says whether it remembers the sender's store."""
         if envelope.cluster_id == self._context.cluster_id.given or envelope.store_id == self._acceptor_store_id:
             return True
-        if is_remembered and envelope.store == ACCEPTOR_STORE:
+        if is_remembered and (envelope.store == ACCEPTOR_STORE or _announces_id(envelope)):
             return True
         messages = [letter.message for letter in envelope.letters]
         if not self._acceptor_store_id or self._is_newcomer():

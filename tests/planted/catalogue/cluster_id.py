@@ -33,7 +33,7 @@ MISTAKES = (
     Mistake(
         "a founder takes the id of a proposer that it remembers",
         _PROOF,
-        "if is_remembered and envelope.store == ACCEPTOR_STORE:",
+        "if is_remembered and (envelope.store == ACCEPTOR_STORE or _announces_id(envelope)):",
         "if is_remembered:",
         "an id names one history",
         _TESTS + "test_a_founder_takes_no_id_from_a_proposer_that_it_remembers",

@@ -14,6 +14,7 @@ from redpaxos.paxos.joining.admission import LISTEN, REGISTER_STORE, Admission
 from redpaxos.paxos.joining.changes import objection
 from redpaxos.paxos.joining.facts import ADMITTED
 from redpaxos.paxos.joining.peers import Peers, PeerStoreMismatchError
+from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.local import Deposed, Expired, IdDrawn, Propose, StartCampaign, Upgraded
 from redpaxos.paxos.messages.membership import Members, OtherCluster, RegisterStore, StoreRegistered
@@ -189,6 +190,15 @@ def test_an_actor_takes_a_proven_id_for_good(setting, message, store):
     assert recorded_cluster_id({record.store: record.store_id for record in records}) == OURS
     assert (node.releases.cluster, node.rivals, node.cluster_id.adopt(THEIRS)) == (4, {}, ())
     assert f"a2/{store}" in peers.known
+
+
+def test_a_log_store_takes_the_id_from_a_leader_that_it_remembers_when_that_announces_the_decision():
+    peers, node = peers_with(store="log", beside="beside")
+    decision = {"store": "log", "cluster_id": OURS, "letters": (Letter(FOUNDING, Decided(FIRST, 0, batch(Command(OURS, b"null")))),)}
+    answer(peers, "a2", **decision)
+    check(peers, "a2", LEADS, store="log")
+    check(peers, "a2", **decision)
+    assert node.cluster_id.known == OURS
 
 
 def test_a_log_store_takes_the_id_from_the_acceptor_beside_it():
