@@ -138,7 +138,7 @@ def _state_roles(context: NodeContext, store_reader: StoreReader, replica: Repli
         Demand(context),
         SnapshotSource(store_reader, replica, context.time),
         Truncation(context, store_reader, replica),
-        ClusterUpgrade(context, lambda: replica.next_slot, store_reader.identity),
+        ClusterUpgrade(context, lambda: replica.next_slot, store_reader),
         Purge(context, store_reader, replica),
         BackupHandler(context, store_reader, replica),
         DecreeSource(context, store_reader),

@@ -12,6 +12,7 @@ name                     value      meaning
 /members-corrected/N     names      the first members, as they were corrected before the store took part
 /members/NUMBER          JSON       the members after a change
 /cluster-id              the id     the cluster's id; paxos/storage/cluster_id.py writes it
+/founder                 empty      a node of release 4 or later has made this log store; paxos/replica/upgrade.py writes it
 /release/NUMBER          empty      the cluster has turned to this release; paxos/storage/releases.py writes it, as stores read it too
 """
 

@@ -18,17 +18,19 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
-from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Expired, IdDrawn, Propose, Upgraded
+from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Deposed, Elected, Expired, IdDrawn, Propose, Upgraded
 from redpaxos.paxos.messages.wire import AskReport, FindLeader
-from redpaxos.paxos.storage.cluster_id import ID_RELEASE, draw_cluster_id
-from redpaxos.paxos.storage.reader import Identity
+from redpaxos.paxos.storage.cluster_id import FOUNDER, ID_RELEASE, draw_cluster_id
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import PeerStore
 from redpaxos.paxos.values import Upgrade
 
-UpgradeMessage = Elected | Deposed | Expired | FindLeader | Upgraded
+UpgradeMessage = Begin | Elected | Deposed | Expired | FindLeader | Upgraded
 
 FOUND = "found"
-# How often a founder looks at the offers and for the id, and how long it waits for silent members at most.
-_FOUND_SECONDS, _LONGEST_SILENCE_SECONDS = 0.01, 1.0
+# A founder looks at the offers and for the id after pauses that double, from the first to the longest.
+_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS = 0.001, 0.01
+_LONGEST_SILENCE_SECONDS = 1.0
 
 # The leader waits for so many heartbeats for the reports, and asks again after the second number.
 _ANSWER_HEARTBEATS = 3
@@ -42,9 +44,13 @@ class ClusterUpgrade:
 
     handles = get_args(UpgradeMessage)
 
-    def __init__(self, context: NodeContext, next_slot: Callable[[], int], identity: Identity) -> None:
+    def __init__(self, context: NodeContext, next_slot: Callable[[], int], store_reader: StoreReader) -> None:
         self._cluster_id = context.cluster_id
-        self._identity = identity
+        self._identity = store_reader.identity
+        # Whether the store is new, or was made by a node of this release. Any other may belong to an older cluster with an empty log.
+        self._is_new_store = self._identity.boot_count == 1 and context.settings.highest_release >= ID_RELEASE
+        self._may_found = self._is_new_store or FOUNDER in store_reader.peer_stores()
+        self._pause_seconds = _FIRST_PAUSE_SECONDS
         self._has_drawn = False
         self._quorum = context.quorum
         # How long a founder waits for silent members, and when that ends, in milliseconds.
@@ -76,6 +82,8 @@ class ClusterUpgrade:
                     self._leaving = self._members.intersection(message.leaving)
                     self._leaving_until = self._time.milliseconds + _LEAVING_MILLISECONDS
                 return NOTHING
+            case Begin():
+                return Effects(persist=(PeerStore(FOUNDER, ""),)) if self._is_new_store else NOTHING
             case Elected():
                 return self._elected(message)
             case Deposed():
@@ -91,9 +99,9 @@ class ClusterUpgrade:
         return self._draw() if not self._cluster_id.known and self._releases.cluster >= ID_RELEASE else NOTHING
 
     def _elected(self, message: Elected) -> Effects:
-        """Found the cluster if this node is elected by the first members, with an empty log, at its first start."""
+        """Found the cluster if this node is elected by the first members, and has an empty log that no older release has made."""
         self._heartbeat_count = 0
-        is_first = message.free_slot == 0 and self._identity.boot_count == 1 and self._quorum.number == 0
+        is_first = message.free_slot == 0 and self._may_found and self._quorum.number == 0
         if not is_first or not self._releases.offered:
             return self._draw_if_due()
         self._silence_end = self._time.milliseconds + self._silence_milliseconds
@@ -108,7 +116,8 @@ class ClusterUpgrade:
         self._cluster_id.is_awaited = not self._cluster_id.expected and (may_draw or self._has_drawn)
         if not self._cluster_id.is_awaited:
             return NOTHING
-        return Effects(timers=(StartTimer(FOUND, _FOUND_SECONDS),)) + (self._draw() if is_enough else NOTHING)
+        pause, self._pause_seconds = self._pause_seconds, min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
+        return Effects(timers=(StartTimer(FOUND, pause),)) + (self._draw() if is_enough else NOTHING)
 
     def _draw(self) -> Effects:
         """Draw an id, once: the proposer of its decree goes on until one is decided."""

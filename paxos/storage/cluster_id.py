@@ -14,6 +14,9 @@ from redpaxos.paxos.storage.records import PeerStore
 ID_RELEASE = 4
 """From this release on, a cluster has an id. A cluster that has an id runs as this release or a later one."""
 
+FOUNDER = "/founder"
+"""The name of the PeerStore record in a log store that was made by a node with ID_RELEASE, and so comes from no older cluster."""
+
 _NAME = "/cluster-id"
 _FORM = re.compile("[0-9a-f]{16}")
 _RIVAL_COUNT = 100

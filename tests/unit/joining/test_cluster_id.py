@@ -49,6 +49,13 @@ def test_the_first_leader_of_a_new_cluster_draws_the_id_at_once_and_only_once():
     assert leader.beats(50, NEW) == NOTHING
 
 
+@pytest.mark.parametrize(("first_release", "count"), [(4, 1), (3, 0)])
+def test_a_founder_that_has_restarted_draws_the_id_at_once_unless_its_store_is_of_an_older_release(first_release, count):
+    first = Leader(next_slot=0, boot_count=1, highest_release=first_release)
+    restarted = Leader(next_slot=0, boot_count=2, offers=NEW, records=first.at_start.persist)
+    assert len(draws(restarted.at_election)) == restarted.context.cluster_id.is_awaited == count
+
+
 @pytest.mark.parametrize("offers", [{"a1": 4, "a2": 4}, NEW | {"a3": 3}, NEW | {"learner": 3}], ids=["silent", "old", "old learner"])
 def test_no_id_is_drawn_while_a_node_may_be_older(offers):
     leader = Leader(next_slot=0, boot_count=1, offers=offers)

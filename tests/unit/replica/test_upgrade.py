@@ -10,7 +10,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.membership import first_members
-from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, Propose, Upgraded
+from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Elected, Expired, Propose, Upgraded
 from redpaxos.paxos.messages.wire import AskReport, Decided, FindLeader
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
@@ -26,9 +26,12 @@ PROPOSES = sending_local(Propose((Upgrade(2),)))
 
 
 class Leader:
-    def __init__(self, next_slot=5, boot_count=2, offers=(), members=MEMBERS, **settings):
+    def __init__(self, next_slot=5, boot_count=2, offers=(), members=MEMBERS, records=(), **settings):
         self.context = context(settings=Settings(**settings), membership=first_members(members))
-        self.role = ClusterUpgrade(self.context, lambda: next_slot, MemoryStorage("demo", "p1", "store-1", boot_count).identity)
+        store = MemoryStorage("demo", "p1", "store-1", boot_count)
+        store.write(records, sync=True)
+        self.role = ClusterUpgrade(self.context, lambda: next_slot, store)
+        self.at_start = self.role.handle("p1", Begin())
         self.context.releases.offered.update(offers)
         self.at_election = self.role.handle("p1", Elected(FIRST, next_slot))
 
