@@ -17,6 +17,10 @@ class NoSeatError(StoreMismatchError):
     """The members have no seat for this node's acceptor store."""
 
 
+class FormerSeatError(NoSeatError):
+    """This node's acceptor store has voted, but its name has come back on another disk since."""
+
+
 class BannedStoreError(StoreMismatchError):
     """An earlier run has found that a store of this node is behind."""
 
@@ -68,7 +72,7 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
         latest = learned_members(node, latest, log)
     if (acceptor := facts.get(ACCEPTOR_STORE)) is not None:
         if objection := objection_to_seat(node, acceptor, latest):
-            raise NoSeatError(objection)
+            raise (FormerSeatError if acceptor.is_admitted and node in latest.members else NoSeatError)(objection)
         if node in latest.returned and not acceptor.has_seat(seat := latest.seat_of(node)):
             stores[ACCEPTOR_STORE].write((acceptor.note_seat(seat),), sync=True)
     elif node in latest.returned:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 
-from redpaxos.actors.membership import BannedStoreError, NoSeatError, joined_membership
+from redpaxos.actors.membership import BannedStoreError, FormerSeatError, NoSeatError, joined_membership
 from redpaxos.admin.members.changes import Reports, decided_members, join, reported_members
 from redpaxos.admin.members.waiting import WaitingNode
 from redpaxos.admin.report import read_reports
@@ -80,6 +80,9 @@ class SeatFinder:
     def is_behind(self, error: Exception) -> bool:
         """Return whether the node has failed because one of its stores is an old copy. An empty log store forgets ballots too."""
         cause = error.__cause__ or error
+        if isinstance(cause, FormerSeatError):
+            # The copy is older than this name's last replacement. If the later disk is in use, this node is a twin.
+            return not self._is_name_in_use()
         return isinstance(cause, StoreBehindError | BannedStoreError) or (isinstance(cause, OldCopyError) and self._is_admitted())
 
     def note_refusal(self, error: Exception) -> None:
@@ -87,6 +90,14 @@ class SeatFinder:
         self.was_refused = True
         if self._is_admitted():
             raise error
+
+    def _is_name_in_use(self) -> bool:
+        try:
+            return any(self._connected().reports(node=self._config.name, timeout=_QUERY_SECONDS))
+        except NotDoneError:
+            return False
+        finally:
+            self._disconnect()
 
     def _is_admitted(self) -> bool:
         with closing(self._open_store(ACCEPTOR_STORE)) as acceptor:

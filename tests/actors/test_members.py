@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.actors.acceptor import AcceptorActor
 from redpaxos.actors.base import RoleActor
-from redpaxos.actors.membership import check_members, joined_membership, latest_members
+from redpaxos.actors.membership import FormerSeatError, check_members, joined_membership, latest_members
 from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.memory import MemoryStorage
@@ -117,7 +117,7 @@ def test_a_new_disk_keeps_the_seat_of_its_name_until_the_next_one_comes() -> Non
     latest_members("n3", stores, RETURNED)
     stores["acceptor"].write((admitted("n3"),), sync=True)
     assert latest_members("n3", stores, FOUNDERS) == RETURNED
-    with pytest.raises(StoreMismatchError, match="this is the old one"):
+    with pytest.raises(FormerSeatError, match="this is the old one"):
         latest_members("n3", stores, RETURNED.joined("n3", "third", 2, lost="n3"))
     with pytest.raises(StoreMismatchError, match="but no acceptor"):
         latest_members("n3", {"log": stores_of("n3")["log"]}, RETURNED)

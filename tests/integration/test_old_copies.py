@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from redpaxos.admin.health import Health
+from redpaxos.admin.report import read_reports
 from redpaxos.paxos.storage.releases import RELEASE
 from tests.integration.cluster import Cluster, eventually
 
@@ -48,6 +49,23 @@ def test_an_old_copy_stops_and_comes_back_with_rejoins(cluster, pattern):
         assert client.kv.get("key", timeout=30).value == b"new"
         kept = {path.name for path in (cluster.directory / "n2" / "set-aside-1").iterdir()}
         assert kept >= {name for name in old if not name.endswith("-wal")}
+
+
+@pytest.mark.prove
+def test_a_copy_that_is_older_than_the_last_replacement_comes_back_with_rejoins(cluster):
+    """Starts nodes seven times, and replaces a member twice."""
+    with cluster.client() as client:
+        revert_n2(cluster, client, "*")
+        for number in (1, 2):
+            cluster.start("n2", options=["--rejoins"])
+            seated = ("n2", True, number)
+            eventually(
+                lambda seated=seated: seated in [(one.node, one.admitted, one.membership.number) for one in read_reports(client.status())]
+            )
+            cluster.kill("n2")
+            assert (cluster.directory / "n2" / "set-aside-1" / "acceptor.sqlite3").exists()
+            shutil.rmtree(cluster.directory / "n2")
+            shutil.copytree(cluster.directory / "copy", cluster.directory / "n2")
 
 
 def test_a_clone_stops_alone_even_with_rejoins(cluster):
