@@ -21,7 +21,7 @@ from redpaxos.client import Client
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.once.exact import UnstorableError
 from redpaxos.once.keys import Key
-from redpaxos.once.note import LockedNote, Note, key_of_note
+from redpaxos.once.note import LockedNote, Note
 from redpaxos.once.results import ResultCodec
 from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
 from redpaxos.rpc.futures import checked_seconds
@@ -99,8 +99,7 @@ class Job:
     """One call of a job. In Celery, `message` is the id of the message that is delivered."""
 
     def __init__(self, client: Client, key: Key, rules: Rules, codec: ResultCodec, message: str = "") -> None:
-        is_noted_unsorted = key.unsorted != key.text and client.kv.get(key_of_note(key.unsorted)) is not None
-        self._note = LockedNote(client, key.unsorted if is_noted_unsorted else key.text, rules.ttl)
+        self._note = LockedNote(client, [key.text] if rules.keep == 0 else key, rules.ttl)  # Release 3 has no `keep=0`.
         self._key = self._note.key
         self._rules = rules
         self._codec = codec
@@ -150,7 +149,7 @@ class Job:
 
     def _enter_work(self) -> None:
         self.has_started = True
-        self._working = _Working(self._note.holding.token, os.getpid(), _working.get())
+        self._working = _Working(self._note.token, os.getpid(), _working.get())
         _working.set(self._working)
 
     def _leave_work(self, error: BaseException | None = None) -> bool:
@@ -189,9 +188,10 @@ class Job:
         if has_died and self._rules.if_died == "raise":
             if self._note.is_unchanged():
                 self._note.release()
-                raise WorkerDiedError(f"a worker started {self._key!r} and left no result: delete that key to run the job again", "")
+                keys = " and ".join(["that key", *map(repr, self._note.keys[1:])])
+                raise WorkerDiedError(f"a worker started {self._key!r} and left no result: delete {keys} to run the job again", "")
             return False
-        self._start = Note("started", self._note.holding.token)
+        self._start = Note("started", self._note.token)
         # This note must outlast any work. Its ttl only lets a cluster that is too old for `keep` refuse before the work.
         is_started = self._note.replace(self._start, None if self._rules.keep is None else LONGEST_TTL_SECONDS)
         if is_started and has_died:
@@ -203,7 +203,7 @@ class Job:
         self.has_finished = True
         if self._note.is_forked:
             return result  # The job is its parent's.
-        for note in self._codec.notes_with(result, Note("done", self._note.holding.token, message=self._message)):
+        for note in self._codec.notes_with(result, Note("done", self._note.token, message=self._message)):
             if not note.has_result:
                 _log.error("%.200r is done, but other callers will not get its result: %s", self._key, note.why_not_stored)
                 self._end(note)

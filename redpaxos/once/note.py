@@ -2,10 +2,15 @@
 
 A job has the lock `once/KEY`, and its note is JSON under the key `once/KEY`. Only the holder of the lock writes the note, and only if the
 note is still the one that it has read. A KEY that no lock can have as its name is replaced by its beginning and its digest.
+
+Some calls had another KEY in release 3 (keys.py). Such a call takes the locks of both keys and writes its note under both, in one
+transaction. So a host of release 3 waits for it and finds its result, and the other way round.
 """
 
 import re
 import reprlib
+import time
+from collections.abc import Iterable
 from contextlib import suppress
 from hashlib import sha256
 from typing import Literal, cast
@@ -22,6 +27,8 @@ from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, can_wait
 
 # Release 3 put NaN into the note of a Celery task, which then is no JSON.
 _WITH_ANY_RESULT = re.compile(rb'\{"state":"done","token":(\d+),"result":(.+)\}')
+_LARGEST_COPY_BYTES = 500_000
+"""Two larger notes do not fit into one transaction, so the second key then says only that the job is done."""
 
 
 class Note(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -56,13 +63,14 @@ def _name_of_lock(key: str) -> str:
 class LockedNote:
     """The note of one job with its lock, as one caller uses them. A `with` gives the lock up, however it ends."""
 
-    def __init__(self, client: Client, key: str, ttl: float) -> None:
-        self.key = key_of_note(key)
+    def __init__(self, client: Client, keys: Iterable[str], ttl: float) -> None:
+        """`keys` has the job's key, and then that of release 3 if it differs."""
+        self.keys = list(dict.fromkeys(map(key_of_note, keys)))
+        self.key = self.keys[0]
         self._store = client._store(ttl)  # noqa: SLF001 - a part of the client.
-        self._line = ClaimQueue(self._store, _name_of_lock(self.key)).line
-        self.holding = Holding(self._store.session, self._line, f"the lock of {self.key!r}")  # The last one, which may be over.
+        self._holdings = {key: self._new_holding(key) for key in self.keys}  # The last ones, which may be over.
         self.known: Note | None = None  # As this caller has last read or written it.
-        self._value = b""  # The same as the store has it.
+        self._values = dict.fromkeys(self.keys, b"")  # The same as the store has it.
         self._client = client
         self.may_block = True  # False in a task.
 
@@ -72,8 +80,15 @@ class LockedNote:
     @ends_block
     def __exit__(self, kind: object, error: BaseException | None, traceback: object, *, block: Block | None = None) -> None:
         if error is not None and self.may_block:
-            self.holding.leave(error)
+            for holding in self._holdings.values():
+                holding.leave(error)
         self._give_up()
+
+    @property
+    def token(self) -> int:
+        """The fencing token, or 0 if the lock is not held."""
+        tokens = [holding.token for holding in self._holdings.values()]
+        return max(tokens) if all(tokens) else 0
 
     @property
     def is_forked(self) -> bool:
@@ -82,7 +97,7 @@ class LockedNote:
 
     def read(self) -> None:
         """Read the note, which needs no lock."""
-        self._learn_from(self._client.kv.get(self.key))
+        self._learn_from([self._client.kv.get(key) for key in self.keys])
 
     def is_unchanged(self) -> bool:
         """Return whether the lock is held and the note is the known one. If not, learn as replace() does."""
@@ -93,50 +108,65 @@ class LockedNote:
 
         Otherwise learn the present note, or that the lock is lost. This waits for as long as the cluster is away.
         """
-        value = msgspec.json.encode(note) if note else b""
-        put = Put(self.key, value)
-        if not self._if_unchanged([Delete(self.key) if note is None else put if ttl is None else Expiring(put, ttl)]):
+        values = dict.fromkeys(self.keys, msgspec.json.encode(note) if note else b"")
+        if note and len(values[self.key]) > _LARGEST_COPY_BYTES:
+            short = msgspec.json.encode(Note("done", note.token, why_not_stored="only release 4 and later can read it"))
+            values |= dict.fromkeys(self.keys[1:], short)
+        puts = [Put(key, value) for key, value in values.items()]
+        if not self._if_unchanged([Delete(put.key) if note is None else put if ttl is None else Expiring(put, ttl) for put in puts]):
             return False
-        self.known, self._value = note, value
+        self.known, self._values = note, values
         return True
 
     def acquire(self, wait: float) -> bool:
         """Acquire the lock unless this caller has it, and return whether that worked within `wait` seconds."""
-        if not self.holding.token:
-            self.holding = Holding(self._store.session, self._line, self.holding.what)
-            if self.holding.acquire(min(wait, FOREVER_SECONDS), self._store.seconds(CLIENT_TIMEOUT)):
-                self.holding.is_in_block = True
-        return bool(self.holding.token)
+        wait = min(wait, FOREVER_SECONDS)
+        for key in self.keys:
+            if not self._holdings[key].token:
+                holding = self._holdings[key] = self._new_holding(key)
+                began = time.monotonic()
+                if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT)):
+                    return False
+                holding.is_in_block = True
+                wait = max(0.0, wait - (time.monotonic() - began))
+        return bool(self.token)
 
     def acquire_again(self) -> None:
         """Acquire the lock if it was lost. This waits for as long as the cluster is away."""
-        while not self.holding.token:
+        while not self.token:
             with suppress(NotDoneError):
                 self.acquire(FOREVER_SECONDS)
             self._check_waiting()
 
     def release(self) -> None:
         """Release the lock, if it is held."""
-        if self.holding.token:
-            with suppress(RedpaxosError):
-                self.holding.release(self._store.seconds(CLIENT_TIMEOUT))
+        for holding in self._holdings.values():
+            if holding.token:
+                with suppress(RedpaxosError):
+                    holding.release(self._store.seconds(CLIENT_TIMEOUT))
+
+    def _new_holding(self, key: str) -> Holding:
+        return Holding(self._store.session, ClaimQueue(self._store, _name_of_lock(key)).line, f"the lock of {key!r}")
 
     def _give_up(self) -> None:
-        self.holding.give_up()
+        for holding in self._holdings.values():
+            holding.give_up()
 
     def _if_unchanged(self, writes: list[Operation]) -> bool:
-        outcome = self._until_answered([self.holding.guard, Condition(self.key, Subject.VALUE, "=", self._value)], writes)
+        conditions = [holding.guard for holding in self._holdings.values()]
+        conditions += (Condition(key, Subject.VALUE, "=", value) for key, value in self._values.items())
+        outcome = self._until_answered(conditions, writes)
         if not outcome.succeeded:
-            before = self._value
-            self._learn_from(next(iter(cast(Found, outcome.results[0]).items), None))
-            if self._value == before:
-                self.release()  # So it was the guard that failed.
+            before = self._values
+            self._learn_from([next(iter(cast(Found, found).items), None) for found in outcome.results])
+            if self._values == before:
+                self.release()  # So it was a guard that failed.
         return outcome.succeeded
 
     def _until_answered(self, conditions: list[Condition], writes: list[Operation]) -> Branch:
         while True:
             with suppress(NotDoneError, OutcomeUnknownError):
-                return self._client.kv.txn(conditions, writes, [Get(self.key)])
+                return self._client.kv.txn(conditions, writes, [Get(key) for key in self.keys])
             self._check_waiting()
 
     def _check_waiting(self) -> None:
@@ -148,13 +178,16 @@ class LockedNote:
         if self._store.is_closed:
             raise OutcomeUnknownError(f"the state of job {self.key!r} is unknown, because the client was closed", "")
 
-    def _learn_from(self, item: Item | None) -> None:
-        self.known = self._decode(item.value) if item else None
-        self._value = item.value if item else b""
+    def _learn_from(self, items: list[Item | None]) -> None:
+        """Take the note from what the keys have. If they differ, a job that is done counts first, and then the later start."""
+        notes = [_decode(item) for item in items if item]
+        self.known = max(notes, key=lambda note: (note.state == "done", note.has_result, note.token), default=None)
+        self._values = {key: item.value if item else b"" for key, item in zip(self.keys, items, strict=True)}
 
-    def _decode(self, value: bytes) -> Note:
-        with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            return msgspec.json.decode(value, type=Note)
-        if done := _WITH_ANY_RESULT.fullmatch(value):
-            return Note("done", int(done[1]), msgspec.Raw(done[2]))
-        raise RejectedError(f"the key {self.key!r} has a value that `once` did not write, {reprlib.repr(value)}: choose another key")
+
+def _decode(item: Item) -> Note:
+    with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return msgspec.json.decode(item.value, type=Note)
+    if done := _WITH_ANY_RESULT.fullmatch(item.value):
+        return Note("done", int(done[1]), msgspec.Raw(done[2]))
+    raise RejectedError(f"the key {item.key!r} has a value that `once` did not write, {reprlib.repr(item.value)}: choose another key")

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
+from itertools import count
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Protocol, TypedDict, TypeVar
 from unittest.mock import Mock
@@ -17,9 +18,9 @@ import msgspec
 import pytest
 from pydantic import AnyUrl, BaseModel, Field, SecretStr
 
-from redpaxos.errors import RejectedError
-from redpaxos.once import ResultNotStoredError, once
-from tests.integration.cluster import Cluster
+from redpaxos.errors import NotDoneError, RejectedError
+from redpaxos.once import ResultNotStoredError, WorkerDiedError, once
+from tests.integration.cluster import Cluster, eventually
 from tests.releases import OldClientError
 
 
@@ -118,7 +119,7 @@ def test_a_key_that_other_calls_may_get_is_refused_before_any_work(client, key):
 
 def test_ordinary_arguments_have_the_key_that_python_formats(client):
     looks_vague = "<Order object at 0x7f0123456789> object (None) ... "
-    values = [7, 0.1, 1e22, None, "ü", b"\xff", [1, (2,)], {"b": 1, "a": 2}, {1, 2, 3}, date(2026, 6, 1), Decimal("9.90"), UUID(int=1)]
+    values = [7, 0.1, math.inf, None, "ü", b"\xff", [1, (2,)], {"a": 2, "b": 1}, {1, 2, 3}, date(2026, 6, 1), Decimal("9.9"), UUID(int=1)]
     values += [State.PAID, Box([1]), Path("/a"), Receipt(amount=1), looks_vague, Box(looks_vague), {looks_vague: 1}, "x" * 991]
     assert keys_of(client, "pay/{order}", *values) == sorted(f"once/pay/{value}" for value in values)
 
@@ -132,7 +133,38 @@ def test_a_key_may_name_a_field_of_an_object_without_text(client):
 def test_a_set_has_one_key_in_any_order(client, key):
     sets = [{0, 8, 16}, set(range(16, -1, -8)), Box({"d", "a", "c", "b"}), {frozenset([8, 0]), frozenset([1])}]
     expected = ["{0, 8, 16}", "Box(content={'a', 'b', 'c', 'd'})", "{frozenset({1}), frozenset({0, 8})}"]
-    assert keys_of(client, key, *sets) == sorted(f"once/{text}" for text in expected)
+    assert {f"once/{text}" for text in expected} <= set(keys_of(client, key, *sets))
+
+
+@pytest.mark.parametrize("key", ["pay/{order}", "pay/{order!r}"])
+def test_equal_arguments_are_one_job_however_they_print(client, key):
+    circle = []
+    circle.append(circle)
+    jobs = [(7.0, 7, Decimal("7.00")), (0, -0.0), (Decimal("9.90"), Decimal("9.9")), (7.5,), (Decimal("1E+999999999"),), (circle, circle)]
+    jobs += [({"b": [1.0], "a": {8, 0}}, {"a": {0.0, 8}, "b": [1]}), (["7.0", 7.0], ["7.0", 7]), (["7", 7],), (70.0, Decimal(70))]
+    numbers = count()
+    pay = once(client, key=key)(lambda order: next(numbers))
+    assert [{pay(order) for order in equal} for equal in jobs] == [{number} for number in range(len(jobs))]
+
+
+def test_a_field_with_a_format_prints_as_that_says(client):
+    assert keys_of(client, "pay/{order:.1f}", 7, 7.0, Decimal("7.00")) == ["once/pay/7.0"]
+
+
+def test_a_call_waits_for_release_3_under_its_key_and_finds_that_it_died(client):
+    pay = once(client, key="pay/{order}", wait=0, if_died="raise")(lambda order: "x" * 600_000)
+    client.kv.put("once/pay/7.0", '{"state":"started","token":1}')
+    with client.lock("once/pay/7.0"), pytest.raises(NotDoneError, match="another caller still runs"):
+        pay(7.0)
+    eventually(lambda: not list(client.kv.items("lock/")))
+    with pytest.raises(WorkerDiedError, match=r"'once/pay/7' and left no result: delete that key and 'once/pay/7\.0' to"):
+        pay(7.0)
+    client.kv.delete("once/pay/7.0")
+    assert pay(7.0) == pay(7.0) == pay(7) == "x" * 600_000
+
+
+def test_release_3_finds_the_lock_of_its_key_held_during_the_work(client):
+    assert once(client, key="pay/{order}")(lambda order: client.lock("once/pay/{8, 1}").acquire(0))({8, 1}) is False
 
 
 def test_long_and_odd_keys_are_told_apart(client):
@@ -252,8 +284,10 @@ def test_hosts_of_release_3_and_of_this_one_take_turns(redis_server, tmp_path, r
         cluster.start_and_settle(client)
         with releases[3].client(cluster) as old:
             old("from redpaxos.once import once; pay = once(client, key='pay/{order}')(lambda order, result='old': result)")
-            for order in (7, 0.5, "a/#ü", [1, None], {"b": 1, "a": 2}, {1, 2}, {8, 1}, "x" * 991):
+            for order in (7, 8.0, 0.5, "a/#ü", [1, None], {"b": 1, "a": 2}, {1, 2}, {8, 1}, "x" * 991):
                 assert old("pay(order)", order=order) == new(order) == "old"
+            for order in (9.0, {"d": 1, "c": 2}, {16, 1}):
+                assert new(order) == old("pay(order)", order=order) == "new"
             for order, (result, as_before) in enumerate([("new", "new"), ((1, b"a"), [1, "YQ=="]), (math.nan, None)], 100):
                 new(order, result)
                 assert old("pay(order)", order=order) == as_before
