@@ -30,6 +30,11 @@ def is_model(kind: type) -> bool:
     return hasattr(kind, "model_validate_json")
 
 
+def has_fields(kind: type) -> bool:
+    """Return whether this is a dataclass, a Struct, a named tuple or a model of pydantic."""
+    return _fields_of(kind) is not None or is_model(kind)
+
+
 class ExactJson:
     """Writes and reads such text. It finds a class among the given ones, or else in the modules that are loaded."""
 

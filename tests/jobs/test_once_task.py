@@ -1,6 +1,7 @@
 """What a OnceTask does with its deliveries. Celery's tracer runs them in this process, as a worker would."""
 
 import math
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
@@ -9,6 +10,8 @@ from celery import Celery
 from celery.app.trace import build_tracer
 from celery.exceptions import SoftTimeLimitExceeded
 from celery.result import AsyncResult
+from kombu.exceptions import OperationalError
+from pydantic import BaseModel
 
 from redpaxos.celery import OnceTask, once_task
 from redpaxos.errors import NotDoneError, RejectedError
@@ -34,6 +37,23 @@ def deliver(task, task_id, *arguments, **request):
     """Return the state and the result of one delivery."""
     traced = build_tracer(task.name, task, app=task.app)(task_id, arguments, {}, {"id": task_id, **request})
     return (traced.info.state, traced.info.retval) if traced.info else ("SUCCESS", traced.retval)
+
+
+@dataclass
+class Receipt:
+    cents: int
+
+
+class Invoice(BaseModel):
+    cents: int
+
+
+def error_callbacks(app, refunds):
+    @app.task(shared=False)
+    def refund(request, error, traceback):
+        refunds.append(type(error))
+
+    return [refund.s()]
 
 
 def never():
@@ -168,11 +188,7 @@ def test_no_error_callback_runs_for_a_job_that_is_done_without_a_stored_result(t
     def export(is_broken=False):
         return 1 / 0 if is_broken else "x" * 1_500_000
 
-    @export.app.task(shared=False)
-    def refund(request, error, traceback):
-        refunds.append(type(error))
-
-    errbacks = [refund.s()]
+    errbacks = error_callbacks(export.app, refunds)
     assert deliver(export, "a", True, errbacks=errbacks)[0] == "FAILURE"
     assert [deliver(export, "b", errbacks=errbacks)[0] for _ in range(2)] == ["SUCCESS", "IGNORED"]
     assert export.AsyncResult("b").state == "SUCCESS"
@@ -180,6 +196,60 @@ def test_no_error_callback_runs_for_a_job_that_is_done_without_a_stored_result(t
         state, error = deliver(export, "c", errbacks=errbacks)
         assert (state, type(error)) == ("FAILURE", ResultNotStoredError)
     assert refunds == [ZeroDivisionError]
+
+
+@pytest.fixture
+def export(task):
+    """Return a task whose message "lost" is done without a stored result, by a worker that has not given Celery the result."""
+    export = task(once_ttl=2)(returning("x" * 1_500_000))
+    export.backend.forget("lost")
+    deliver(export, "lost", ignore_result=True)
+    return export
+
+
+def test_a_task_whose_result_died_with_its_worker_succeeds_without_it(export, pauses):
+    assert (deliver(export, "lost")[0], sum(pauses)) == ("SUCCESS", 2)
+    assert "larger than 1 MiB" in export.AsyncResult("lost").get(timeout=0.1)["ResultNotStoredError"]
+
+
+def test_another_delivery_leaves_a_living_worker_the_time_to_give_celery_its_result(export):
+    once_task.time.sleep = lambda _: export.backend.mark_as_done("lost", "the result")
+    assert (deliver(export, "lost")[0], export.AsyncResult("lost").result) == ("IGNORED", "the result")
+
+
+def test_another_delivery_goes_back_into_the_queue_while_celerys_backend_is_away(export, monkeypatch):
+    monkeypatch.setattr(export.backend, "get_state", lambda _: 1 / 0)
+    assert deliver(export, "lost")[0] == "REJECTED"
+
+
+@pytest.mark.parametrize("result", [Receipt(1), {1, 2}, {(1, 2): 3}, object()], ids=lambda result: type(result).__name__)
+def test_a_task_whose_result_celery_cannot_store_succeeds_without_it(task, result):
+    pay, refunds = task()(returning(result)), []
+    pay.backend.forget("a")
+    errbacks = error_callbacks(pay.app, refunds)
+    assert {deliver(pay, "a", errbacks=errbacks)[0] for _ in range(2)} <= {"SUCCESS", "IGNORED"}
+    assert "Celery cannot write its result" in pay.AsyncResult("a").get(timeout=0.1)["ResultNotStoredError"]
+    assert (refunds, pay.apply().result) == ([], result)
+
+
+@pytest.mark.parametrize("link", ["callbacks", "chain"])
+def test_a_result_that_celery_cannot_send_on_fails_no_task(task, link):
+    pay = task(ignore_result=True)(returning(Receipt(1)))
+    state, result = deliver(pay, "a", **{link: [pay.app.signature("mail")]})
+    assert (state, list(result)) == ("SUCCESS", ["ResultNotStoredError"])
+    assert deliver(pay, "a", **{link: [pay.app.signature("mail", immutable=True)]}) == ("SUCCESS", Receipt(1))
+
+
+@pytest.mark.filterwarnings("ignore:Exception raised outside body")
+def test_no_error_callback_runs_if_celerys_backend_fails_after_the_work(task, monkeypatch):
+    def store_only_failures(task_id, result, state, **_):
+        if state == "SUCCESS":
+            raise OperationalError
+
+    pay, refunds = task()(returning("paid")), []
+    monkeypatch.setattr(pay.backend, "store_result", store_only_failures)
+    deliver(pay, "a", errbacks=error_callbacks(pay.app, refunds))
+    assert refunds == []
 
 
 @pytest.mark.parametrize("result", [{"average": math.nan}, [math.inf, b"\xff"], "caf\udce9.txt", {1: (2, 3)}], ids=ascii)
@@ -196,9 +266,10 @@ def test_a_result_that_only_celery_can_write_comes_as_from_its_backend(task):
 
 
 @pytest.mark.parametrize("options", [{}, {"bind": True, "autoretry_for": [RuntimeError]}], ids=["plain", "wrapped"])
-def test_a_result_for_which_celery_would_fail_the_task_is_refused_before_any_work(task, options):
+@pytest.mark.parametrize("annotation", [SimpleNamespace | None, Receipt, list[Invoice]], ids=str)
+def test_a_result_for_which_celery_would_fail_the_task_is_refused_before_any_work(task, options, annotation):
     @task(**options)
-    def pay(*_) -> SimpleNamespace | None:
+    def pay(*_) -> annotation:
         pytest.fail("it ran")
 
     state, error = deliver(pay, "a")
@@ -212,6 +283,8 @@ def test_a_task_may_name_any_result_that_celery_ignores_or_can_write(task):
 
     assert deliver(task(name="ignored", ignore_result=True)(returning(SimpleNamespace(), SimpleNamespace)), "a")[0] == "SUCCESS"
     assert deliver(task(name="written")(returning(Order(), Order | AsyncResult)), "b")[0] == "SUCCESS"
+    dumped = task(name="dumped", pydantic=True, autoretry_for=[OSError])(returning(Invoice(cents=1), Invoice))
+    assert deliver(dumped, "c") == ("SUCCESS", {"cents": 1})
 
 
 def test_a_note_that_release_3_spoiled_with_nan_is_read(task, client):
