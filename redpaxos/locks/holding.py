@@ -377,11 +377,10 @@ class Holding(Event):
             cancel_timer(timer)
         thread.kept.pop(self, None)
         thread.removals[removed] = self._line.prefix, loop.now + linger_seconds
-        removed.wakers[partial(thread.removals.pop, removed, None)] = None
-        loop.start(self._remove(self._entry, self._turn), removed)
+        loop.start(self._remove(self._entry, self._turn, removed), removed)
         self._entry, self._timers = None, ()
 
-    async def _remove(self, entry: PendingOperation | None, turn: object) -> bool:
+    async def _remove(self, entry: PendingOperation | None, turn: object, removed: Reply[bool]) -> bool:
         """Remove a try's claim if it was made, however long that takes. Raises OutcomeUnknownError if it may have been there until now."""
         loop = self._engine.loop
         try:
@@ -411,6 +410,7 @@ class Holding(Event):
                         raise doubt
                     return bool(deleted.count)
         finally:
+            del self._thread.removals[removed]
             if turn is not None:
                 self._session.ephemerals.discard(turn)
 

@@ -7,8 +7,7 @@ An operation ends as done, as not done (no attempt of it can be executed any mor
 may be executed in any order. Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
 """
 
-from collections.abc import Callable, Hashable
-from itertools import islice
+from collections.abc import Callable, Hashable, Iterable
 from math import inf
 from operator import attrgetter
 from typing import Any
@@ -226,21 +225,22 @@ class ClientSession:
         elif self._loop.now > max(self._heard_at, self._confirmed_at) + SURE_PART * self._ttl:
             self._confirm(self._leader)
         else:
-            limits, unanswered, number = self._settings, self._unanswered, self._next_number
-            room = min(limits.window_count - len(unanswered), limits.span_count - number + next(iter(unanswered), number))
-            self._call_first(self._leader, list(islice(self._waiting, max(0, room))))
+            self._call_first(self._leader, self._waiting)
 
-    def _call_first(self, leader: ProposerId, batch: list[PendingOperation]) -> None:
-        """Number these waiting operations and send them, as far as their bytes fit the window."""
-        for pending in batch:
-            if pending.body and self._unanswered and self._unanswered_bytes + len(pending.body) > self._settings.window_bytes:
-                del batch[batch.index(pending) :]
+    def _call_first(self, leader: ProposerId, waiting: Iterable[PendingOperation]) -> None:
+        """Number these waiting operations and send them, as far as they fit the window. A keep-alive always does."""
+        limits, unanswered, batch = self._settings, self._unanswered, []
+        first_number = next(iter(unanswered)) if unanswered else self._next_number
+        for pending in waiting:
+            number, size = self._next_number, self._unanswered_bytes + len(pending.body)
+            is_beyond = len(unanswered) >= limits.window_count or number - first_number >= limits.span_count or size > limits.window_bytes
+            if is_beyond and unanswered and not pending.is_internal:
                 break
+            pending.number, pending.numbered_at, unanswered[number] = number, self._loop.now, pending
+            self._next_number, self._unanswered_bytes = number + 1, size
+            batch.append(pending)
+        for pending in batch:
             del self._waiting[pending]
-            pending.number, pending.numbered_at = self._next_number, self._loop.now
-            self._unanswered[pending.number] = pending
-            self._unanswered_bytes += len(pending.body)
-            self._next_number += 1
         self._call(leader, batch)
 
     def _confirm(self, leader: ProposerId) -> None:
