@@ -14,7 +14,7 @@ from weakref import ref
 from msgspec import Struct
 
 F = TypeVar("F", bound=Callable[..., Any])
-S = TypeVar("S")
+S = TypeVar("S", bound=Any)
 
 _FLOW_COUNT = 8
 """A flow knows this many of the flows that it comes from, since each task may start the next for ever."""
@@ -157,23 +157,23 @@ def ends_block(method: F) -> F:
     return cast(F, _BlockExit(method))
 
 
-def enter_held(subject: S) -> S:
+def enter_held(self: S) -> S:
     """The `__enter__` of what is held before its `with` begins, as a queue item is. Its `_abandon` gives it up without waiting.
 
-    If the statement is interrupted as it begins, the caller has no name for the subject yet, and could never give it up.
+    If the statement is interrupted as it begins, the caller has no name for the object yet, and could never give it up.
     """
     try:
-        Block.of(subject).end = cast(Any, subject)._abandon  # noqa: SLF001 - this is its method.
-        return subject
+        Block.of(self).end = self._abandon
+        return self
     except BaseException:
-        cast(Any, subject)._abandon()  # noqa: SLF001
+        self._abandon()
         raise
 
 
-async def aenter_held(subject: S) -> S:
+async def aenter_held(self: S) -> S:
     """The same as `__aenter__`."""
     try:
-        return enter_held(subject)
+        return enter_held(self)
     except BaseException:
-        cast(Any, subject)._abandon()  # noqa: SLF001 - this is its method.
+        self._abandon()
         raise
