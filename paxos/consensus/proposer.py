@@ -226,7 +226,7 @@ class Proposer:
             case Nack():
                 return self._refused(source, message)
             case Doubted():
-                return self._take_back_promise(message.member)
+                return self._take_back_promise(message.member) + self._ask_vote_again(message.member)
             case FindDecision():
                 return self._find_decision()
             case Withdraw():
@@ -403,6 +403,13 @@ class Proposer:
         if message.slot >= phase.next_slot or (proposed is not None and is_whole and proposed != message.value):
             raise InvariantViolation(f"{self.group}: slot {message.slot} chosen with another value than proposed at {phase.ballot.shown}")
         return sending_local(NothingInFlight()) if phase.is_paused and not phase.in_flight else NOTHING
+
+    def _ask_vote_again(self, acceptor: str) -> Effects:
+        """Repeat the oldest proposal, for which the learner has taken back this acceptor's vote. The retry timer covers the others."""
+        if not isinstance(phase := self.phase, Leading) or not phase.in_flight:
+            return NOTHING
+        slot = min(phase.in_flight)
+        return Effects(send=(Send(acceptor, Accept(phase.ballot, slot, phase.in_flight[slot], self.next_slot)),))
 
     def _decided(self) -> Effects:
         self.queue.clear()

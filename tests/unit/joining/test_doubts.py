@@ -10,10 +10,10 @@ from redpaxos.paxos.effects import NOTHING, Send
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.joining.state_transfer import NEXT_STATE, StateTransfer
 from redpaxos.paxos.membership import first_members
-from redpaxos.paxos.messages.local import Begin, Doubted, Expired, Proposed, StartCampaign
+from redpaxos.paxos.messages.local import Begin, Doubted, Expired, Propose, Proposed, StartCampaign
 from redpaxos.paxos.messages.membership import AskState, StatePage
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed, ReadIndex, ReadIndexReply
-from redpaxos.paxos.messages.wire import Accepted, Prepare, Promise, Submit
+from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare, Promise, Submit
 from redpaxos.paxos.values import value_digest
 from tests.unit.node_context import BLUE, FIRST, batch, context, empty_store
 
@@ -40,6 +40,14 @@ def test_a_proposer_takes_back_a_promise_and_asks_again():
     assert not isinstance(proposer.phase, Leading)
     proposer.handle("a2", PROMISE)
     assert isinstance(proposer.phase, Leading)
+
+
+def test_a_leader_asks_at_once_for_the_vote_that_its_oldest_proposal_has_lost():
+    roles = assemble_proposer(context(), LOG, empty_store())
+    for source, message in (("p1", StartCampaign(ZERO)), ("a1", PROMISE), ("a2", PROMISE), ("p1", Propose((BLUE,)))):
+        roles.handle(source, message)
+    (accept,) = (send.message for send in roles.flush().send if isinstance(send.message, Accept))
+    assert roles.handle("p1", DOUBTED).send == (Send("a2", accept),)
 
 
 def test_a_leader_takes_back_the_confirmation_of_a_read():
