@@ -8,8 +8,8 @@ admitted, so a restart waits for no answers. A restart before the admission keep
 Nodes remember from which store a member's votes and promises came, and ignore any other. They do not remember a store for what it says
 before its admission. So an emptied disk that was started by mistake does not shut out the admitted one.
 
-Founders listen first. A new store joins a founded cluster if an admitted member of it has registered the store. Otherwise it founds one,
-and only if it has listened for a while, hears no founded cluster of its name, and has neither heard nor been given an id.
+A new store joins a founded cluster if an admitted member of that cluster has registered it. Otherwise it founds a cluster, but listens
+first. It founds none while it hears a founded cluster of its name, and none if it has an id or was given one.
 """
 
 from collections.abc import Iterable
@@ -38,16 +38,17 @@ _LISTEN_HEARTBEATS, _LONGEST_LISTEN_SECONDS = 1.2, 1.0
 _MAX_PROBES = 100
 # What an acceptor's store may send before it is admitted, besides a StoreRegistered without `is_founded`.
 _UNADMITTED = (RegisterStore, StoreMismatch, AskReport, Report, Members, AskState, AskSnapshot, *get_args(LineageMessage))
-# What a proposer's store sends only after a quorum has promised it a ballot, and what it sends to get promises and votes.
+# What a proposer's store sends only after a quorum has promised it a ballot.
 _LEADING = (Decided, Heartbeat)
+# What it sends to get promises and votes.
 _CAMPAIGNING = (Prepare, Accept, Heartbeat)
 
 
 def should_remember_store(store: str, messages: Iterable[Message], receiver: str) -> bool:
     """Return whether the actor with the store `receiver` has to remember the sender's store as the one of its node.
 
-    An acceptor remembers a proposer's store before it promises anything. All others remember a store once it has sent what no second
-    store of the node can send, because enough acceptors remember the first.
+    An acceptor's store is remembered once a message shows that it is admitted. A proposer's store is remembered by an acceptor before
+    that promises anything, and by all others once it leads. So an empty disk that was started by mistake is not taken for the real one.
     """
     if store == ACCEPTOR_STORE:
         return any(
@@ -78,11 +79,11 @@ class Admission:
         self.abstains = self._facts.abstentions
         # The other members that have registered this store.
         self.answered_by = {other for other in self._quorum.members if self._facts.is_registered_by(other)}
-        # Whether an admitted member of a founded cluster is among them, and whether a founded cluster had time to be heard.
+        # Whether one of them is admitted and has a cluster id, and whether this store has listened long enough to hear another cluster.
         self._is_invited = self._has_listened = False
         self.needed_count = context.quorum.admit_count
         self._pause_seconds = context.settings.ask_seconds
-        # What the store has yet to learn, after a member was removed.
+        # After a member was removed, the store has to copy the votes of a quorum (state_transfer.py). `refresh` is None once it has.
         is_stale = context.membership.has_shrunk and not self._facts.is_refreshed(context.membership)
         self.refresh = Refresh(context, store_reader, store_id, has_replica=has_replica) if is_stale else None
 
@@ -125,7 +126,7 @@ class Admission:
         return self._quorum.admits(self.answered_by) and (self._is_invited or may_found)
 
     def _ask_registration(self) -> Effects:
-        """Ask all acceptors, again and again. Those of another cluster of this name answer too, and so are heard."""
+        """Ask all acceptors to register this store, and repeat that after a pause. Their answers also reveal a founded cluster."""
         if self._is_admissible():
             return self._admit()
         pause = StartTimer(REGISTER_STORE, self._pause_seconds, self._pause_seconds)

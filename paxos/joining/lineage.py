@@ -1,20 +1,30 @@
-"""Lineage: no member that has recorded a store's later life counts its vote, or forms a quorum with it.
+"""Detect old copies of a store, and keep their votes out of every quorum that has a member which knows better.
 
-An old copy of a store has the right id, but has forgotten promises. Only others can tell. From the turn to release 4 on:
+An old copy, such as a restored snapshot of a volume, has the right store id but has forgotten promises. Nothing on it shows that, so the
+other nodes have to remember how far the store had got. The words for that:
 
-1. Each synced write of a store has its next *mark* in it (marks.py), and each frame carries the last mark that is synced. So a store that
-   only crashed contains every mark that it ever announced.
-2. Each actor *records* the latest marks of the members' stores a few times a second, without a sync, and passes them on to everyone.
-3. A store that is told of a mark of its own that it lacks is *behind*, and stops for good.
-4. The roles get a frame only if its mark follows from all that the actor knows of that store, and the actor has all that the sender has
-   recorded. Nearly always the frame itself shows both. Otherwise the actor holds it, and asks that store alone to *check* the marks.
-   So a late frame costs a round trip and stops no node, and a restart needs no other member than those whose votes count anyway.
-5. When a third node passes on a mark that a store is not known to contain, the roles take back what they have counted of that store. With
-   rule 4, no quorum has both a store that is behind and a member that has recorded that, whichever answers first.
-6. A life begins only after a search for a twin (twins.py), and is recorded only after a check. A twin that runs makes one more synced
-   write, so that the copy is behind for good.
-7. A machine that is reverted with its memory may have synced nothing since, but numbers its frames again. It is told so, and restarts,
-   because it does not know what it has proposed at its ballot.
+life     one run of a store, from a start to the next
+mark     a point in a store's history: a life, and the number of synced writes in it (marks.py)
+behind   a store is behind if another node knows a mark of it that it has never reached
+witness  what this actor knows of one other store (witness.py)
+doubt    a mark that a third node has passed on, and that the store has not yet shown to have reached
+check    the question to a store whether it has reached some marks
+
+The rules hold from the turn to release 4 on:
+
+1. Each synced write includes the store's next mark, and each frame carries the last synced mark. So a store that has only crashed has
+   reached every mark that it ever sent.
+2. A few times a second, each actor records the latest marks of the members' stores, without a sync, and sends them to everyone.
+3. A store that hears of a mark of its own that it has not reached stops for good.
+4. The roles get a frame only if its mark continues all that the actor knows of the sender's store, and the actor has heard all that the
+   sender has recorded. Nearly always the frame itself shows both. Otherwise the actor holds the frame, and sends a check to that store.
+   So a late frame costs a round trip but stops no node, and a restart needs no member whose vote is not needed anyway.
+5. When the actor gets a doubt about an acceptor, the roles take back that acceptor's answers. So an old copy never forms a quorum with a
+   member that has recorded its later life, whichever of the two answers first.
+6. A life begins only after a search for a twin (twins.py), and others record it only after a check. A store that hears its twin makes one
+   more synced write, which leaves the twin behind for good.
+7. A machine that is reverted with its memory may have synced nothing since the snapshot, but it repeats the numbers of its frames. The
+   receivers tell it so. It then restarts, because it has forgotten what it proposed at its ballot.
 
 What remains is a quorum in which no member had recorded the later life. Rule 5 is that of the crash vectors in Michael, Ports, Sharma,
 Szekeres, "Recovering Shared Objects Without Stable Storage" (2017). docs/design.md#old-copies-and-twins has the reasons.
@@ -54,7 +64,7 @@ _EARLY_COUNT = 4096
 
 
 class Lineage:
-    """The rule above, for one actor. It gets every envelope that Peers has accepted, and puts held ones into `released`."""
+    """Applies these rules to each envelope that Peers has accepted. A frame that it held goes to `released` when the roles may have it."""
 
     def __init__(
         self, context: NodeContext, store_reader: StoreReader, store: str, known: Mapping[str, str], *, has_looked: bool, has_acceptor: bool
@@ -73,25 +83,30 @@ class Lineage:
         self.own = OwnLineage(StoreFacts(store_reader), self._recorded, self._incarnation)
         self._recorded.pop(OWN, None)
         self._witnesses: dict[str, Witness] = {}
-        # How often this incarnation has recorded news. Frames carry the number, so that a receiver notices what it has missed.
+        # How often this incarnation has recorded new marks. Frames carry the count, so a receiver notices if it has missed a `Marks`.
         self.record_count = 0
+        # The own mark when the actor last sent `Marks`.
         self._announced: Mark | None = None
         self._question_number = context.first_number
-        # The checks that this log store answers once the acceptor beside it has confirmed these marks, by the asking store.
+        # Checks that this log store has yet to answer, by the name of the asking store. Each has the asking node, the number of the check,
+        # and the marks that the acceptor of this node has to confirm first.
         self._deferred: dict[str, tuple[str, int, frozenset[Mark]]] = {}
-        # Whether the cluster has turned, and whether this life has begun. In between there is a search.
+        # Whether the cluster has turned to release 4, and whether this life has begun. Between the two, the actor may search for a twin.
         self.has_turned = self.is_alive = False
         self.search: TwinSearch | None = None
-        # A store that has met no other has no twin, and one that has run for a while before the turn would have met it.
+        # The search is skipped for a new store, which has met no other. It is also skipped if the cluster turns after `_searches_until`,
+        # because an actor that has run for so long would have heard its twin.
         self._may_have_twin = not has_looked and any(not name.startswith("/") for name in known)
         self._searches_until = context.time.milliseconds + 1000 * context.settings.election_timeout_seconds
-        # The frames that came before this life could answer, and which node said meanwhile that this store is behind.
+        # The frames that came before this life began.
         self._early: deque[Frame] = deque(maxlen=_EARLY_COUNT)
+        # The node that knows a mark which this store has not reached; empty if there is none.
         self._accuser = ""
+        # The incarnation of the twin that was heard last. Each twin causes one synced write.
         self._last_twin = 0
         # Whether the actor has to sync in this cycle, even if its roles do not.
         self.needs_sync = False
-        # What others have heard of this incarnation, for the actor to compare with what it has sent.
+        # The highest frame numbers that others have got from this incarnation. If it has not sent so many, its machine was reverted.
         self.heard: list[FramesHeard] = []
         # Frames that were held, and that the roles may have now.
         self.released: deque[Frame] = deque()
@@ -111,13 +126,16 @@ class Lineage:
         return self.search.ask()
 
     def expired(self, timer: str) -> Effects:
-        """Ask for a twin again, or record what has changed."""
+        """Handle a timer: ask for a twin again, or record the marks that have changed."""
         if timer == LOOK:
             return NOTHING if self.search is None else self.search.ask()
         return Effects(timers=(StartTimer(RECORD, self._context.settings.retry_seconds),)) + self._record() + self._receive_early()
 
     def receive(self, channel: str, envelope: Envelope) -> Effects | None:
-        """Return None if the roles may have the envelope now. Raise StoreBehindError or TwinRunsError if this node has to stop."""
+        """Return None if the roles may have the envelope now, and otherwise what to do in its place.
+
+        Raise StoreBehindError or TwinRunsError if this node has to stop.
+        """
         if not envelope.store_id or envelope.source.startswith(CLIENT_PREFIX):
             return None if self.search is None else self._keep_for_later(channel, envelope)
         name = f"{envelope.source}/{envelope.store}/{envelope.store_id}"
@@ -133,7 +151,7 @@ class Lineage:
             if not witness.doubts and envelope.record_count == witness.record_count:
                 return None
         elif mark is None and (witness is None or not witness.marks):
-            # The sender has not heard of the turn, and no later life of it is known.
+            # The sender has no marks, because it has not heard of the turn. No node has recorded one either, so it is no old copy.
             return None
         if all(isinstance(letter.message, StoreMismatch) for letter in envelope.letters):
             # The sender refuses this store, so it would not answer a check.
@@ -143,7 +161,7 @@ class Lineage:
         return self._check(witness)
 
     def note_repeated(self, channel: str, envelope: Envelope, highest: int) -> Effects:
-        """Tell the sender of a repeated frame, now and then, how far its numbers on that channel had got."""
+        """Tell the sender of a repeated frame the highest number that it has sent on this channel, at most once in `retry_seconds`."""
         witness, now = self._witness(f"{envelope.source}/{envelope.store}/{envelope.store_id}"), self._context.time.milliseconds
         if highest <= envelope.sequence or now < witness.tells_at:
             return NOTHING
@@ -167,7 +185,7 @@ class Lineage:
         return NOTHING
 
     def _receive_own(self, channel: str, envelope: Envelope, message: object) -> Effects | None:
-        """Take a frame under this store's id: of this life, of a former one, or of a twin."""
+        """Handle a frame that has this store's own id. It comes from this life, from a former one, or from a twin."""
         incarnation, mark = envelope.incarnation, envelope.mark
         if self.search is not None:
             if message == TwinFound(self._incarnation):
@@ -175,7 +193,8 @@ class Lineage:
             if isinstance(message, LookForTwin):
                 self.search.hear(incarnation, message)
             return self._begin_life() if self.search.is_over else NOTHING
-        # Between two lives that neither store has lived, the members decide: they tell the one that they have not recorded.
+        # A later mark in one of this store's own lives proves that it is behind. If the twin is in a life of its own, either of the two
+        # may be the copy. Then the other members decide: they stop the one whose life they have not recorded.
         if mark is not None and self.own.lacks(mark) and (self.own.has_lived(incarnation) or self._is_only_member):
             raise StoreBehindError(self._node, self._store, "its twin")
         if incarnation == self._incarnation or not self.is_alive:
@@ -189,12 +208,15 @@ class Lineage:
         return self._context.quorum.members == {self._node}
 
     def _is_contained(self, teller: Witness, incarnation: int, recorded: Iterable[Marked]) -> bool:
-        """Return whether this store contains all these marks of it. Stop if it does not, unless the teller may be a twin's other store."""
+        """Return whether this store has reached all its marks in `recorded`. If it has not, raise StoreBehindError.
+
+        A teller with this node's name is believed only once its life is confirmed, because it may be the other store of a clone.
+        """
         if not any(self.own.lacks(mark) for row in recorded if row.store == self._name for mark in row.marks):
             return True
         if teller.node != self._node or teller.is_in_life(incarnation) or self._is_only_member:
             self._accuser = teller.node if teller.node != self._node else f"its {teller.store} store"
-            # During the search the node waits, because a clone has to say that its twin runs.
+            # The error waits for the end of the search. A clone has to stop with TwinRunsError, so that it does not rejoin.
             if self.search is None:
                 raise StoreBehindError(self._node, self._store, self._accuser)
         return False
@@ -231,7 +253,7 @@ class Lineage:
                 assert_never(message)
 
     def _passed_on(self, witness: Witness, envelope: Envelope, message: Marks) -> Effects:
-        """Take what a store has recorded, once its life is confirmed. Until then it may be a clone that has recorded other clones."""
+        """Take the marks that another store has recorded. Its own life is checked first: it may be a clone that has recorded clones."""
         self._is_contained(witness, envelope.incarnation, message.recorded)
         if self.search is not None or envelope.mark is None:
             return NOTHING
@@ -241,7 +263,7 @@ class Lineage:
         return self._take_marks(witness.node, message.recorded)
 
     def _take_marks(self, teller: str, recorded: Iterable[Marked]) -> Effects:
-        """Keep the marks of other stores that are news, and let the roles take back what they have counted of such an acceptor."""
+        """Keep passed-on marks as doubts. For each acceptor with a new doubt, tell the roles to take back its answers."""
         doubted = []
         for row in recorded:
             if row.store != self._name and self._is_present(row.store):
@@ -251,7 +273,7 @@ class Lineage:
         return sending_local(*doubted) if doubted else NOTHING
 
     def _is_present(self, name: str) -> bool:
-        """Return whether this may be a member's store, and none that was replaced."""
+        """Return whether the store belongs to a member, unless the actor remembers another store for that member."""
         store, _, store_id = name.rpartition("/")
         return name.partition("/")[0] in self._context.quorum.members and self._known.get(store, store_id) == store_id
 
@@ -261,7 +283,7 @@ class Lineage:
         return tuple(row for row in rows if row.marks)
 
     def _record(self) -> Effects:
-        """Write the marks that have changed, and pass on all, with the own one in the frame."""
+        """Write the marks that have changed, and send all marks to everyone. The frame's header carries this store's own mark."""
         marked = self._marked()
         news = tuple(row for row in marked if self._recorded.get(row.store) != row.marks)
         if not news and self._announced == self.own.mark:
@@ -285,9 +307,10 @@ class Lineage:
         return sending(witness.node, CheckMarks(witness.store, question.number, (Marked(witness.name, question.marks), *beside)))
 
     def _answer(self, asker: Witness, envelope: Envelope, message: CheckMarks) -> Effects:
-        """Confirm the marks. A log store first has the acceptor beside it confirm its own.
+        """Answer a check. A log store waits until the acceptor of its node has confirmed its marks too.
 
-        A leader syncs nothing for a proposal. So only its acceptor shows that it was reverted with its memory, and may use a slot again.
+        A leader that is reverted with its memory may propose a second value for a slot. Its log store cannot show that, because a
+        proposal needs no sync. Its acceptor can, because it has synced its vote.
         """
         if not self._is_contained(asker, envelope.incarnation, message.recorded) or message.store != self._store:
             return NOTHING
@@ -308,7 +331,10 @@ class Lineage:
         return sending(node, MarksChecked(number, self.own.answer, self._marked()))
 
     def _confirmed(self, witness: Witness, envelope: Envelope, message: MarksChecked) -> Effects:
-        """Release the frames that the answer vouches for, and judge the later ones again. Record a new life at once, with a sync."""
+        """Take the answer to a check: release the frames that came before the check, and judge the later ones again.
+
+        A new life of the store is recorded at once, with a sync.
+        """
         question = witness.question
         if question is None or question.number != message.number:
             return NOTHING

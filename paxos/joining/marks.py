@@ -1,8 +1,10 @@
-"""Marks: how far the synced writes of a store got, and whether one such point follows from another.
+"""Make and compare marks. A mark names a point in the history of a store's synced writes.
 
-A *life* of a store lasts from one start to the next, and is named by its incarnation, which has a nonce. So a copy that restarts never has
-the lives of its original. Within a life, a mark counts the synced writes. A machine that is reverted with its memory goes on in the same
-life and repeats counts. So each write also gets a stamp from the clock, and a mark has the *trail* of the latest stamps.
+A *life* of a store lasts from one start to the next. Its name is the incarnation, which includes a random nonce. So a copy that is started
+never has the same life as its original. A mark names a life, and counts the synced writes in it.
+
+A machine that is reverted with its memory stays in the same life, and reaches the same counts with other writes. To tell those apart, each
+write gets a *stamp* from the clock, and a mark also has a *trail*: the stamps of the latest writes.
 """
 
 from collections.abc import Mapping
@@ -15,7 +17,7 @@ OWN = ""
 
 _STAMP_BYTES = 2
 _STAMP_END = 1 << 8 * _STAMP_BYTES
-# The trails in frames and on disk, in the answer to a check, and in memory.
+# A trail has 16 stamps in frames and on disk, 256 in the answer to a check, and 4,096 in memory.
 _SHORT_BYTES = 16 * _STAMP_BYTES
 _ANSWER_BYTES = 256 * _STAMP_BYTES
 _LONG_BYTES = 4096 * _STAMP_BYTES
@@ -27,7 +29,7 @@ def shortened(mark: Mark, trail_bytes: int = _SHORT_BYTES) -> Mark:
 
 
 def contains(later: Mark, earlier: Mark) -> bool | None:
-    """Return whether the writes up to `earlier` are among those up to `later`, in one life; None if the trail is too short to tell."""
+    """Return whether a store passed `earlier` on its way to `later`, in one life; None if the trail is too short to tell."""
     if later.incarnation != earlier.incarnation or later.write_count < earlier.write_count:
         return False
     end = len(later.trail) - (later.write_count - earlier.write_count) * _STAMP_BYTES
@@ -35,7 +37,7 @@ def contains(later: Mark, earlier: Mark) -> bool | None:
 
 
 def extended(known: Mark, found: Mark) -> Mark | None:
-    """Return `found`, which is later, with the stamps of both marks; None unless their trails prove that it follows from `known`."""
+    """Return the later mark `found` with both trails joined; None if the trails do not overlap, or differ where they do."""
     new_bytes = (found.write_count - known.write_count) * _STAMP_BYTES
     shared, stamps = found.trail[:-new_bytes], found.trail[-new_bytes:]
     if found.incarnation != known.incarnation or not shared or not known.trail.endswith(shared[-len(known.trail) :]):
@@ -73,7 +75,7 @@ class OwnLineage:
 
     @property
     def answer(self) -> Mark:
-        """Return the present mark with a trail that reaches back to what other nodes may still pass on."""
+        """Return the mark for the answer to a check. Its longer trail also covers the older marks that nodes may still pass on."""
         return shortened(self._lives[self._incarnation], _ANSWER_BYTES)
 
     def has_lived(self, incarnation: int) -> bool:

@@ -199,13 +199,13 @@ class Peers:
         return self._follow(envelope) if envelope.release > self._releases.cluster or envelope.cluster_id > self._cluster_id.known else ()
 
     def _follow(self, envelope: Envelope) -> tuple[PeerStore, ...]:
-        """Take the release and the id from a node of this cluster, which uses them only when they are decided."""
+        """Take the release and the cluster's id from a frame. The sender names them only after they are decided."""
         return self._releases.turn_to(envelope.release) + (self._cluster_id.adopt(envelope.cluster_id) if envelope.cluster_id else ())
 
     def _check_other_id(self, envelope: Envelope) -> bool:
-        """Return whether a node that has not the expected id may yet be of this cluster, because it or this actor has heard none so far.
+        """Return whether a sender with an unexpected id may still belong to this cluster, because one of the two has no id yet.
 
-        An actor that was given the id is sure, so no other cluster can stop it: it raises EnvelopeRejectedError at once.
+        An actor that was given its id raises EnvelopeRejectedError instead. So no frame of another cluster can make it stop.
         """
         mine, theirs = self._cluster_id, envelope.cluster_id
         if theirs:
@@ -219,7 +219,7 @@ class Peers:
     def _other_cluster(self, envelope: Envelope, answer: Send | None = None, *, sender: str = "") -> EnvelopeRejectedError:
         theirs, mine = envelope.cluster_id, self._cluster_id.expected
         reason = f"{envelope.source} has the cluster id {theirs or 'none'}, and this node {mine or 'none'}"
-        # Each node hears the id a moment after it is decided.
+        # A missing id is no lasting fault, because each node hears the id a moment after it is decided.
         is_transient = not (theirs and mine) or theirs == mine
         return EnvelopeRejectedError("other cluster id", sender or envelope.source, reason, answer, is_transient=is_transient)
 
@@ -257,7 +257,8 @@ class Peers:
                     f"{envelope.cluster_id}, which still runs: set this directory aside, and {REPLACE_ADVICE}"
                 )
             return MembershipChangedError(max(theirs, key=lambda other: other.number))
-        # This node's members inform a node that is behind, and ask one that may be ahead. Two nodes never go on answering each other.
+        # Answer with this node's members if the sender is behind. If it may be ahead, do so now and then, which makes it send its own.
+        # Members that neither follow nor precede this node's get no answer, or the two nodes would answer each other forever.
         self._other_members_count[source] += 1
         is_behind = any(mine.follows(other) for other in theirs) or (not theirs and mine.number > 0)
         is_asked = not theirs and self._other_members_count[source] % _ASK_EVERY == 1
@@ -277,7 +278,7 @@ class Peers:
         is_new = self._store == ACCEPTOR_STORE and not StoreFacts(self._store_reader).is_admitted
         if is_new or not self._quorum.prepared(members - self._rejected_by):
             raise PeerStoreMismatchError(f"node {self._node} {warning}: {LOST_STORE_ADVICE}")
-        # The other members are enough. These few met an empty disk that was started by mistake, or have another cluster's directory.
+        # A quorum still accepts this store. The others may have met an empty disk under this name, or run on another cluster's directory.
         return warning
 
     def _is_mutual_mismatch(self, envelope: Envelope) -> bool:
@@ -307,7 +308,7 @@ class Peers:
         return (PeerStore(store, envelope.store_id),)
 
     def _check_own_store(self, channel: str, envelope: Envelope) -> None:
-        """Raise StoreBehindError if another process has this incarnation, or before the turn any copy of this store."""
+        """Raise StoreBehindError if another process sends as this incarnation. Before release 4, any process on a copy is enough."""
         store_id = self._identity.store_id
         if envelope.store_id != store_id:
             # A late message from a store that this node had before. No process uses that store, so none is told.
@@ -327,7 +328,8 @@ class Peers:
         if is_later or is_reported:
             raise StoreBehindError(self._node, self._store, "its twin")
         if envelope.incarnation != mine and any(isinstance(letter.message, AskReport) for letter in envelope.letters):
-            # A late message of an earlier incarnation, or a copy that was opened less often and learns of this process by the answer.
+            # The message may be a late one of an earlier incarnation. It may also come from a copy with a lower boot count, which stops
+            # when it gets the answer.
             raise EnvelopeRejectedError(
                 "former life", f"{self._node}/{self._store}", "it is late", Send(self._node, AskReport()), is_transient=True
             )

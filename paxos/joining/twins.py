@@ -1,8 +1,10 @@
 """Look for a twin: another process that runs on a copy of this actor's store.
 
-An actor that starts asks everyone several times, a heartbeat apart, and sends nothing else meanwhile. So no member records a life of a
-clone, which would make its original look old. A question counts once the actor has heard it itself, so an outage of Redis hides no twin.
-A twin that runs answers, and the actor stops. Of two that look at the same time, the one with the lower incarnation waits for the other.
+An actor that starts asks everyone several times, a heartbeat apart. If a twin runs, it answers, and the actor stops. During the search the
+actor sends nothing else. So no member records a life of a clone, which would make the original look like an old copy.
+
+A question counts only when the actor has received it itself, so that an outage of Redis hides no twin. If two twins search at the same
+time, the one with the lower incarnation prolongs its search, until the other has finished and answers it.
 """
 
 import math
@@ -35,7 +37,7 @@ class TwinSearch:
         return Effects(send=(Send(EVERYONE, LookForTwin(self._number)),), timers=(StartTimer(LOOK, self._pause_seconds),))
 
     def hear(self, incarnation: int, message: LookForTwin) -> None:
-        """Count the actor's own question, or begin again after a twin's. A late one of a former life has a lower incarnation."""
+        """Count the actor's own question, or prolong the search after a twin's. A lower incarnation may be a late frame, and is ignored."""
         if incarnation > self._incarnation:
             self._end_number = self._number + self._needed_count + 1
         elif incarnation == self._incarnation and message.number == self._number:

@@ -18,7 +18,7 @@ _CHECKED_COUNT = 64
 
 
 class Question(Struct):
-    """A check that is not answered yet. The answer vouches for these marks, and for the frames that had come before it was first sent."""
+    """A check that is not answered yet: the marks that the store has to confirm, and the frames that its answer will release."""
 
     number: int
     marks: tuple[Mark, ...]
@@ -28,9 +28,9 @@ class Question(Struct):
 
 
 def _ends(marks: Iterable[Mark]) -> tuple[Mark, ...]:
-    """Return the marks that no other mark is known to contain: of each life the highest, and the lowest few.
+    """Drop each mark that a later one is known to contain. Of the rest, return for each life the highest and the lowest three.
 
-    The highest alone is not enough, because a machine that is reverted with its memory overtakes the counts of its own life.
+    The highest alone is not enough: it may come from a machine that was reverted with its memory, and has since made more writes.
     """
     lives: dict[int, list[Mark]] = {}
     for mark in sorted(set(marks), key=lambda mark: (mark.incarnation, mark.write_count, mark.trail)):
@@ -47,22 +47,22 @@ class Witness:
         self.name = name
         self.node, _, rest = name.partition("/")
         self.store = rest.partition("/")[0]
-        # The latest mark that the store has shown to follow from all that came before it; None before its first answer to a check.
+        # The store's latest mark that is known to continue its earlier ones; None until it has answered a check.
         self.mark: Mark | None = None
-        # The same with the trail that frames have. Most frames repeat it.
+        # That mark with a short trail, as frames carry it. Most frames repeat it, so one comparison accepts them.
         self.last_followed: Mark | None = None
-        # The marks that it has yet to confirm, by the node that told of each and its place among that node's.
+        # Passed-on marks that the store has yet to confirm. The key is the node that passed one on, and an index among that node's marks.
         self.doubts: dict[tuple[str, int], Mark] = {}
         # The store's `record_count` when it last passed on what it had recorded.
         self.record_count = -1
         self.question: Question | None = None
         # The latest frames that wait for the next question. Older ones are lost, as on a network.
         self.held: deque[Frame] = deque(maxlen=_HELD_COUNT)
-        # Whether it has said that it is behind, and no store of this id has gone on since.
+        # Whether the store has announced that it stops as an old copy. A later mark or answer clears this, since another copy then runs.
         self.is_behind = False
-        # From when on it may be told again which of its frames have come, in milliseconds.
+        # The earliest time for the next `FramesHeard` to the store, in milliseconds.
         self.tells_at = 0
-        # Marks that it has confirmed, and that other nodes may go on passing on.
+        # Marks that the store has confirmed. They cause no new doubt when other nodes pass them on again.
         self._checked: deque[Mark] = deque(maxlen=_CHECKED_COUNT)
 
     @property
@@ -80,9 +80,9 @@ class Witness:
         return self.mark is not None and self.mark.incarnation == incarnation
 
     def follow(self, mark: Mark) -> bool:
-        """Take a mark from the store itself, and return True, if it is the known one or follows from that.
+        """Return whether a mark in the store's own frame equals or continues the known one, and keep it if so.
 
-        An earlier one may be late, but may also come from a machine that was reverted with its memory.
+        An earlier mark needs a check: the frame may only be late, but the machine may also have been reverted with its memory.
         """
         if self.mark is None:
             return False
@@ -96,7 +96,7 @@ class Witness:
         return True
 
     def doubt(self, teller: str, marks: Iterable[Mark]) -> list[Mark]:
-        """Keep those marks from another node that the store is not known to contain. Return the new ones."""
+        """Keep as doubts those marks from `teller` that the store is not known to have reached. Return the ones that are new."""
         unproven = [mark for mark in marks if not (self.mark and contains(self.mark, mark))]
         news = [mark for mark in unproven if mark not in self._checked and mark not in self.doubts.values()]
         if news:
@@ -105,13 +105,13 @@ class Witness:
         return news
 
     def ask(self, number: int) -> Question:
-        """Begin a check of all that is known and held."""
+        """Begin a check that covers all known marks and all held frames."""
         self.question = Question(number, self.marks, list(self.held))
         self.held.clear()
         return self.question
 
     def confirm(self, question: Question, mark: Mark, record_count: int) -> list[Frame]:
-        """Take the answer to the check. Return the frames that it vouches for; those of another life are dropped."""
+        """Take the answer to the check. Return the frames that waited for it, without those of another life than the answer's."""
         self.question, self.record_count, self.is_behind = None, record_count, False
         self._checked += question.marks
         self.doubts = {key: doubt for key, doubt in self.doubts.items() if doubt not in question.marks}
