@@ -28,7 +28,6 @@ class Truncation:
 
     handles = get_args(TruncationMessage)
     observes = Executed
-    is_idle = True
 
     def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica) -> None:
         self._node = context.node
@@ -46,6 +45,8 @@ class Truncation:
         self._last_sent = SnapshotSaved(0, 0)
         # The slot of the snapshot that each other node has on disk.
         self._saved_slots: dict[str, int] = {}
+        # False after a step of the greatest length, which may have left more. One step for many slots would not keep up with them.
+        self.is_idle = True
 
     def handle(self, source: str, message: TruncationMessage) -> Effects:
         """Note the snapshots of other nodes, and truncate the log when the replica has a new position."""
@@ -66,11 +67,13 @@ class Truncation:
         # A node that missed less than a snapshot's size catches up faster from the log.
         limit_bytes = self._replica.executed_bytes - max(self._kept_bytes, self._replica.saved_bytes)
         slot, log_positions = self._truncated_slot, self._replica.log_positions
+        position_count = len(log_positions)
         # The last position stays, since the distance to the next one is counted from there.
         for position in log_positions[:-1][:_MAX_POSITIONS]:
             if position.slot <= limit_slot and position.executed_bytes <= limit_bytes:
                 slot = max(slot, position.slot)
                 log_positions.remove(position)
+        self.is_idle = position_count - len(log_positions) < _MAX_POSITIONS
         is_shorter, self._truncated_slot = slot > self._truncated_slot, slot
         former, self._last_sent = self._last_sent, SnapshotSaved(self._replica.durable_slot, slot)
         if former == self._last_sent:

@@ -14,7 +14,9 @@ from redpaxos.actors.wiring import WAKE
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskChosen, ChosenPage, Decided, Heartbeat, Prepare, Promise, Submit
+from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.values import Command
 from tests.actors.stage import CHANNELS, CODEC, Stage
@@ -214,3 +216,16 @@ def test_slots_are_written_before_the_store_is_closed():
     stage.is_restarting = True
     stage.actor.on_stop()
     assert written_slots(stage) == [[0, 1]]
+
+
+def test_truncation_keeps_up_however_many_slots_come_between_two_timers():
+    stage = Stage(LearnerActor, settings=Settings(snapshot_bytes=1024, kept_log_bytes=1024, snapshot_pause_seconds=0.0))
+    stage.play("n2", SnapshotSaved(END_SLOT - 1, 0), target="everyone")
+    for slot in range(1000):
+        stage.play("n2", Decided(OTHER, slot, NOOP), target="learners")
+        while slot % 50 == 0 and (due := [expire for seconds, expire in stage.timers.waiting if not seconds]):
+            stage.timers.waiting.clear()
+            for expire in due:
+                expire()
+            stage.drain()
+    assert stage.storage.truncated(LOG) >= 800
