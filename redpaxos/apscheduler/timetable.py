@@ -174,7 +174,8 @@ class Timetable:
 
     def replace(self, stored: Stored, value: Value | None) -> bool:
         """Write a job, or delete it. Returns False if `stored` is outdated."""
-        return self._store.txn(self._unchanged(stored), self._writes(stored.id, stored.value, value)).succeeded
+        unchanged = [_is_as_read(self._jobs + stored.id, stored.job), _is_as_read(self._last + stored.id, stored.last)]
+        return self._store.txn(unchanged, self._writes(stored.id, stored.value, value)).succeeded
 
     def claim(self, moves: Sequence[Move], host: str, receipt: Receipt) -> int:
         """Make all moves and return their revision, or make none and return 0.
@@ -185,7 +186,8 @@ class Timetable:
         writes: list[Operation] = [Expiring(Put(key, text), _RECEIPT_SECONDS)]
         for move in moves:
             writes += [*self._writes(move.stored.id, move.stored.value, move.following), self._note(move.stored.id, move.last_run)]
-        branch = self._store.txn([condition for move in moves for condition in self._unchanged(move.stored)], writes, [Get(key)])
+        # Every write of last/ID also writes or deletes job/ID, so that key alone tells whether another scheduler was faster.
+        branch = self._store.txn([_is_as_read(self._jobs + move.stored.id, move.stored.job) for move in moves], writes, [Get(key)])
         if branch.succeeded:
             return branch.revision
         return next((item.revision for item in expect(branch.results[0], Found).items if item.value == text), 0)
@@ -200,11 +202,6 @@ class Timetable:
     def _due_of(self, item: Item) -> Due:
         due_time, _, job_id = item.key.removeprefix(self._due).partition("/")
         return Due(due_time, job_id, item.created)
-
-    def _unchanged(self, stored: Stored) -> list[Condition]:
-        return [
-            _has(prefix + stored.id, item.revision if item else 0) for prefix, item in ((self._jobs, stored.job), (self._last, stored.last))
-        ]
 
     def _writes(self, job_id: str, former: Value | None, value: Value | None) -> list[Operation]:
         writes: list[Operation] = [Put(self._jobs + job_id, msgspec.msgpack.encode(value)) if value else Delete(self._jobs + job_id)]
@@ -235,6 +232,10 @@ def text_of(moment: datetime) -> str:
 def _is_reservable(key: str) -> bool:
     """Return whether the cluster can reserve this key: not if it is very long, or looks like a reservation itself."""
     return len(key) <= CLAIMABLE_LENGTH and claimed_key(key) == key
+
+
+def _is_as_read(key: str, item: Item | None) -> Condition:
+    return _has(key, item.revision if item else 0)
 
 
 def _has(key: str, revision: int) -> Condition:
