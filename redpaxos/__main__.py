@@ -1,5 +1,6 @@
 """Run the program `redpaxos`, also as `python -m redpaxos`."""
 
+import gc
 import os
 import signal
 import sys
@@ -15,6 +16,9 @@ def main() -> None:
         run()
     except KeyboardInterrupt:
         sys.exit(130)
+    finally:
+        # Python would search all modules for garbage as it ends, which is a quarter of a short command's time.
+        gc.freeze()
 
 
 if __name__ == "__main__":
