@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -295,7 +296,12 @@ def test_status_fits_into_80_columns_and_leaves_no_blanks_at_its_ends(cluster: R
 def test_status_lists_refused_messages_below_the_table(cluster: Redpaxos, redis_server: RedisServer) -> None:
     with redis.Redis.from_url(redis_server.unix_url) as client:
         client.publish(f"redpaxos:{{{CLUSTER}.0}}:n2:from:n9", b"no frame")
-    eventually(lambda: "n2 refused: not a frame 2" in cluster("status").stdout.splitlines())
+
+    def is_listed() -> None:
+        # At the first start n2 may also have refused a message that came too early.
+        assert re.search(r"^n2 refused: (.*, )?not a frame 2(,|$)", cluster("status").stdout, re.MULTILINE)
+
+    eventually(is_listed)
 
 
 def test_status_of_one_node_says_nothing_of_the_others(cluster: Redpaxos) -> None:
@@ -359,9 +365,13 @@ def test_another_node_becomes_the_leader(cluster: Redpaxos) -> None:
 
 def test_a_node_that_cannot_lead_is_exit_code_4_and_an_invalid_name_is_a_usage_error(cluster: Redpaxos) -> None:
     """The leader waits for three seconds, since a node may be about to start."""
-    result = cluster("lead", "transfer", "n7")
-    assert result.exit_code == 4
-    assert "n7 is no member, and was not ready in time" in said(result)
+
+    def is_refused() -> None:
+        result = cluster("lead", "transfer", "n7")
+        assert result.exit_code == 4
+        assert "n7 is no member, and was not ready in time" in said(result)
+
+    eventually(is_refused, 60)  # An election meanwhile gives another reason.
     assert cluster("lead", "transfer", "acceptors").exit_code == 2
 
 

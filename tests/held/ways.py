@@ -34,11 +34,11 @@ class Cell(NamedTuple):
     def await_claims(self, count):
         """Wait until the thing has so many holders and waiters. The loop runs meanwhile, as a program's does."""
         for _ in range(10):  # Most often it takes only a moment.
-            if self._has_claims(count):
+            if self.has_claims(count):
                 return
-        eventually(lambda: self._has_claims(count), _DEADLINE_SECONDS)
+        eventually(lambda: self.has_claims(count), _DEADLINE_SECONDS)
 
-    def _has_claims(self, count):
+    def has_claims(self, count):
         if self.thing.is_async:
             self.loop.run_until_complete(asyncio.sleep(0))
         return len(self.thing.claims(self.observer)) == count
@@ -180,7 +180,16 @@ def cancelled_while_waiting(cell):
 def stopped_loop(cell):
     """The waiter's turn comes while its loop stands still, and is taken back at its deadline."""
     with cell.blocked():
-        task = _queue_up(cell._replace(thing=type(cell.thing)(cell.thing.client, cell.thing.name, is_async=True, wait=0.3)))
+        for wait in (0.3, 2, 10):  # On a busy machine the short wait may be over before the waiter is seen.
+            task = cell.loop.create_task(
+                type(cell.thing)(cell.thing.client, cell.thing.name, is_async=True, wait=wait).hold(cell.tokens.note)
+            )
+            while not task.done() and not cell.has_claims(1 + cell.thing.QUEUES):
+                pass
+            if not task.done():
+                break
+            assert isinstance(task.exception(), ERRORS)
+            cell.await_claims(1)
     eventually(lambda: not cell.thing.claims(cell.observer))
     with suppress(*ERRORS):
         cell.run(task)

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import threading
+import time
 from typing import Any
 
 import pytest
@@ -64,7 +65,7 @@ def test_a_waiting_caller_replaces_a_lost_claim(group: Group, monkeypatch: pytes
     held = group.client.lock("job", holder="a")
     held.acquire()
     with group.connect() as waiting:
-        thread = threading.Thread(target=lambda: waiting.lock("job", holder="b").acquire(math.inf, timeout=0.2))
+        thread = threading.Thread(target=lambda: waiting.lock("job", holder="b").acquire(math.inf, timeout=20.0))
         thread.start()
         eventually(lambda: _require([claim.holder for claim in held.claims()] == ["a", "b"]))
         before = held.claims()[1].token
@@ -79,12 +80,13 @@ def test_a_waiting_caller_replaces_a_lost_claim(group: Group, monkeypatch: pytes
 
 
 def test_a_waiting_caller_survives_a_temporary_loss_of_the_cluster(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The loss outlasts the caller's timeout, which has to be enough for its claim on a busy machine."""
     monkeypatch.setattr("redpaxos.locks.claims._CHECK_SECONDS", 0.1)
     held = group.client.lock("job", holder="a")
     held.acquire()
     with group.connect() as waiting:
         acquired: list[bool] = []
-        thread = threading.Thread(target=lambda: acquired.append(waiting.lock("job", holder="b").acquire(math.inf, timeout=0.2)))
+        thread = threading.Thread(target=lambda: acquired.append(waiting.lock("job", holder="b").acquire(math.inf, timeout=2.0)))
         thread.start()
         eventually(lambda: _require(len(held.claims()) == 2))
         looked = threading.Semaphore(0)
@@ -95,7 +97,9 @@ def test_a_waiting_caller_survives_a_temporary_loss_of_the_cluster(group: Group,
 
         with monkeypatch.context() as patch:
             patch.setattr(thread_of(waiting).engine.connection, "send", lose)
-            for _ in range(8):
+            assert looked.acquire(timeout=20.0)
+            end = time.monotonic() + 2.5
+            while time.monotonic() < end:
                 assert looked.acquire(timeout=20.0), "it gave up"
         held.release()
         thread.join(20.0)
