@@ -13,12 +13,14 @@ from redpaxos.rpc import thread
 from tests.needs import is_there
 from tests.releases import EARLIER, Release
 from tests.servers import RedisServer
+from tests.stores import shrink_journals
 
 # Without bytecode, each of the many processes that tests start would compile redpaxos again.
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # By default Python would spend a tenth of the tests' time on looking for garbage.
 gc.set_threshold(50_000)
+shrink_journals()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

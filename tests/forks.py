@@ -12,8 +12,10 @@ import sys
 import threading
 from multiprocessing.connection import Connection
 
+from tests.stores import shrink_journals
+
 _FORKS = multiprocessing.get_context("forkserver")
-_FORKS.set_forkserver_preload(["redpaxos.cli", "redpaxos.node", "redpaxos.node.monitor", "redpaxos.transport.redis.threaded"])
+_FORKS.set_forkserver_preload(["redpaxos.cli", "redpaxos.node", "redpaxos.node.monitor", "redpaxos.transport.redis.threaded", __name__])
 
 
 class Fork:
@@ -70,6 +72,7 @@ def _run(arguments, output, errors, environment):
     os.environ.clear()
     os.environ.update(environment)
     sys.argv[1:] = arguments
+    shrink_journals()
     from redpaxos.__main__ import main
 
     try:

@@ -5,10 +5,23 @@ from pathlib import Path
 from typing import TypeVar
 
 from redpaxos.actors.storage.base import Storage
+from redpaxos.actors.storage.journaled import JournalStorage
+from redpaxos.node import STORAGES
 from redpaxos.paxos.joining.facts import ADMITTED
 from redpaxos.paxos.storage.records import PeerStore
 
 Kept = TypeVar("Kept", bound=Storage)
+
+
+class _SmallJournalStorage(JournalStorage):
+    @classmethod
+    def open(cls, path, **options):
+        return super().open(path, journal_bytes=512 * 1024, **options)
+
+
+def shrink_journals() -> None:
+    """Give the nodes of this process small journals. Otherwise each of the hundreds that tests start would first write 16 MB of zeros."""
+    STORAGES["journal"] = _SmallJournalStorage
 
 
 def admitted(store: Kept) -> Kept:
