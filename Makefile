@@ -4,16 +4,18 @@ PYTHON ?= python3
 VENV ?= .venv
 BIN := $(VENV)/bin
 COMPOSE := docker compose -f docker/compose.yaml
-# These alone have to cover the protocol; tracing would slow the others down.
+# These alone have to cover the protocol; tracing would slow the others down. They run in the time that the others leave.
 COVERING := tests/unit $(wildcard tests/properties/test_kv_*.py) tests/properties/test_decree_fast_path.py
 # The other tests wait for servers and nodes half of the time, so there are more of them at once than cores.
 WORKERS ?= 4
+# By default the files with the fewest tests would come last, and those take longest.
+BY_FILE := -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 # Bytecode spares each of the hundreds of processes that the tests start a third of a second.
 unexport PYTHONDONTWRITEBYTECODE
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet install
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test check lint equipped oldest site prove mutate bench bench-peers up replace down clean
+.PHONY: help demo test slow check lint equipped oldest site prove mutate bench bench-peers up replace down clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -21,16 +23,20 @@ help: ## Show this list
 demo: $(VENV)/.ready-user ## See three nodes agree, lose one, and go on
 	@$(BIN)/redpaxos demo
 
-# `make test TESTS=tests/unit` runs a part, without the coverage that is asked of the whole.
-test: $(VENV)/.ready-dev ## Before each commit, about 7 minutes: all tests that this machine can run; TESTS=tests/unit runs a part
+# `make test TESTS=tests/unit` runs a part with its slow tests, and without the coverage that is asked of the whole.
+test: $(VENV)/.ready-dev ## Before each commit, under 5 minutes: the tests, but for the slow ones; TESTS=tests/unit runs a part
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
-	@$(BIN)/python -m pytest --quiet -n auto --cov --cov-report=term-missing:skip-covered $(COVERING)
-	@$(BIN)/python -m pytest --quiet -n $(WORKERS) --dist loadfile $(COVERING:%=--ignore=%)
+	@nice $(BIN)/python -m pytest --quiet --cov --cov-report=term-missing:skip-covered $(COVERING) >$(VENV)/covering.txt 2>&1 & \
+		$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'not slow and not prove' $(COVERING:%=--ignore=%); \
+		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
 
-check: lint test oldest site ## Before you submit, 2 minutes more: the tests, the linter, the types and the documentation
+slow: $(VENV)/.ready-dev ## The slow tests, 2 minutes: longer searches, planted mistakes, and the manual's programs
+	@$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'slow and not prove'
+
+check: lint test slow oldest site ## Before you submit, 4 minutes more: also the slow tests, the linter, the types and the documentation
 
 lint: $(VENV)/.ready-dev
 	@$(BIN)/ruff format --check --quiet . || { echo "Not formatted: run $(BIN)/ruff format ."; exit 1; }
@@ -40,11 +46,11 @@ lint: $(VENV)/.ready-dev
 
 # The server in the wheel is Valkey, and most users run Redis. So all tests that talk to a server run again.
 equipped: $(VENV)/.ready-dev ## With Redis, Java, strace and root: what a bare machine skips, and what talks to Redis; a skip fails
-	@$(BIN)/python -m pytest --quiet -n $(WORKERS) --dist loadfile --no-skips -m '(needs or server) and not prove'
+	@$(BIN)/python -m pytest --quiet $(BY_FILE) --no-skips -m '(needs or server) and not prove'
 
 # A program that uses Celery has the redis-py that Celery wants.
 oldest: $(VENV)-oldest/.ready ## Run the transports' tests with the oldest redis-py that is promised
-	@$(VENV)-oldest/bin/python -m pytest --quiet -n $(WORKERS) --dist loadfile tests/transport
+	@$(VENV)-oldest/bin/python -m pytest --quiet $(BY_FILE) tests/transport
 
 site: $(VENV)/.ready-dev ## Build the documentation with its API reference in build/site
 	@$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs . build/site

@@ -57,6 +57,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build("wheel", ROOT, tmp_path_factory.mktemp("build") / "wheel")
 
 
+@pytest.mark.slow
 def test_the_wheel_from_the_source_archive_is_the_same(wheel: Path, tmp_path: Path) -> None:
     """Three archives are built."""
     sdist = build("sdist", ROOT, tmp_path / "sdist")

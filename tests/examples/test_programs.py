@@ -52,6 +52,7 @@ def test_every_program_is_short_and_listed():
     assert sorted(listed) == [path.name for path in PROGRAMS]
 
 
+@pytest.mark.slow
 def test_the_tests_with_fakeredis_pass(tmp_path):
     """It starts pytest, and four clusters."""
     done = run(sys.executable, "-m", "pytest", "-p", "no:cacheprovider", shutil.copy(EXAMPLES / "test_with_fakeredis.py", tmp_path))
@@ -62,6 +63,7 @@ def test_the_tests_with_fakeredis_pass(tmp_path):
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.needs("redis-cli")
+@pytest.mark.slow
 def test_the_learner_of_five_processes_learns_the_proposal_once(redis_server):
     """It starts five nodes."""
     done = run("sh", "five_processes.sh", redis_server.url)

@@ -116,6 +116,7 @@ class _BodySource:
 
 
 @pytest.mark.parametrize("name", PLANTED)
+@pytest.mark.slow
 def test_a_planted_bug_is_found_and_shrunk_to_a_payload_that_shows_it(name: str) -> None:
     """Shrinking feeds a node one smaller payload after the other."""
     with PLANTED[name]():

@@ -97,6 +97,7 @@ def play(client: Client, name: str, nodes: tuple[str, ...]):
         yield True
 
 
+@pytest.mark.slow
 def test_a_history_of_many_clients_under_kills_is_linearizable(cluster: Cluster, chronicle: Chronicle) -> None:
     """There are two elections. `python -m tests.nemesis crowd` does the same for hours."""
     clients = [cluster.client() for _ in range(4)]

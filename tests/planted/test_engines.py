@@ -38,11 +38,13 @@ def test_the_general_engines_found_most_mistakes() -> None:
 
 
 @pytest.mark.parametrize("invariant", BROKEN_BY)
+@pytest.mark.slow
 def test_the_simulator_sees_that_a_mistake_breaks_an_invariant(invariant: str) -> None:
     with planted(BY_NAME[BROKEN_BY[invariant]]):
         assert broken(invariant)
 
 
+@pytest.mark.slow
 def test_a_revision_that_is_given_twice_breaks_fencing() -> None:
     right, wrong = (f"        self._revision = self._latest_revision{less}\n        return result\n" for less in ("", " - 1"))
     with planted(Mistake("a revision is given twice", "paxos/machines/kv/store.py", right, wrong, "tokens only grow", "")):

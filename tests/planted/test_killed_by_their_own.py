@@ -9,7 +9,7 @@ from tests.planted.catalogue.all import EQUIVALENT, MISTAKES, PAIRS
 from tests.planted.planting import Mistake, Pair
 from tests.planted.trials import Trial, trials
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
 @pytest.fixture(scope="module")

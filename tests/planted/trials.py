@@ -79,7 +79,7 @@ def _complaint_on(case: Mistake | Pair, failure_of: Callable[..., str]) -> str:
     if isinstance(case, Mistake):
         failure = failure_of(case.test, case)
         if not failure:
-            return f"{case.test} overlooks it, or `make test` has no such test"
+            return f"{case.test} overlooks it, or CI runs no such test"
         return "" if case.told in failure else f"{case.test} does not say {case.told!r}: {failure}"
     for alone in (case.first, case.second):
         if failure_of(case.test, alone):

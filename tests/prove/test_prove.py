@@ -66,6 +66,7 @@ def test_what_an_engine_finds_is_printed_with_the_commands_that_repeat_it(
     assert " ".join(command.removeprefix("  repeat it with: ") for command in commands).startswith(repeat)
 
 
+@pytest.mark.slow
 def test_a_long_test_that_passed_is_not_run_again_and_one_that_failed_is(tmp_path):
     """Takes seconds because it starts pytest twice."""
     (tmp_path / "test_two.py").write_text(

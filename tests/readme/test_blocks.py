@@ -20,9 +20,10 @@ RECORDED = ("README.md", "docs/command-line.md", "docs/json-channels.md", "docs/
 MARKS_WITH_ARGUMENT = ("not run", "checked by", "answered by", "file", "ladder")
 
 
-def needs_of(page):
+def marks_of(page):
     """Return the marks of a page's blocks. They build on each other, so all need what one needs."""
-    return [pytest.mark.needs("redis-cli")] if any(block.is_run and "$ redis-cli" in block.text for block in blocks(page)) else []
+    needs = [pytest.mark.needs("redis-cli")] if any(block.is_run and "$ redis-cli" in block.text for block in blocks(page)) else []
+    return needs if page == "README.md" else [*needs, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +41,7 @@ def story(tmp_path_factory):
 
 @pytest.mark.server
 @pytest.mark.processes
-@pytest.mark.parametrize("block", [pytest.param(block, marks=needs_of(block.page)) for block in BLOCKS if block.is_run], ids=str)
+@pytest.mark.parametrize("block", [pytest.param(block, marks=marks_of(block.page)) for block in BLOCKS if block.is_run], ids=str)
 def test_each_block_prints_what_its_page_says(story, block):
     """The first block of a page waits while all of them run against real nodes."""
     expected, printed = story(block.page)[0][block]
@@ -50,6 +51,7 @@ def test_each_block_prints_what_its_page_says(story, block):
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.needs("redis-cli")
+@pytest.mark.slow
 def test_one_order_explains_what_all_clients_were_told(story):
     """It runs the pages if no other test has."""
     chronicles = [story(page)[1] for page in RECORDED]
@@ -57,6 +59,7 @@ def test_one_order_explains_what_all_clients_were_told(story):
     assert [line for chronicle in chronicles for line in chronicle.contradictions()] == []
 
 
+@pytest.mark.slow
 def test_the_tests_on_the_pages_pass(tmp_path):
     """One of them simulates some dozens of clusters."""
     tests = [block for block in BLOCKS if block.mark == "test"]

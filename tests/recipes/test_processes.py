@@ -7,6 +7,7 @@ from tests.recipes.processes import HELD, TROUBLES, play
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
+@pytest.mark.slow
 def test_no_late_write_of_a_stopped_killed_or_cut_off_process_gets_through(tmp_path):
     """Each trouble lasts twice the time to live."""
     counts = play(tmp_path, 1, len(TROUBLES))

@@ -23,6 +23,7 @@ written, token, decided, proposed, {item.key: item.value.decode() for item in cl
 """
 
 
+@pytest.mark.slow
 def test_nodes_and_clients_of_both_releases_are_one_cluster(
     redis_server: RedisServer, tmp_path: Path, releases: dict[int, Release]
 ) -> None:

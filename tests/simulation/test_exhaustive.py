@@ -81,6 +81,7 @@ def test_no_schedule_makes_a_learner_learn_an_undecided_value() -> None:
     assert result.states > 30_000
 
 
+@pytest.mark.slow
 def test_no_schedule_of_a_log_with_any_leader_breaks_a_promise() -> None:
     """Visits every state of the case."""
     result = search(LOG_OF_TWO, states=2_000)

@@ -25,7 +25,9 @@ def deletes_a_prefix(plan: Plan) -> bool:
     return sum(request.value == encode(Delete("k", prefix=True)) for client in plan.clients for request in client.requests) >= 3
 
 
-@pytest.mark.parametrize("run_count", [4, pytest.param(300, marks=[pytest.mark.prove, pytest.mark.timeout(0)])])
+@pytest.mark.parametrize(
+    "run_count", [pytest.param(4, marks=pytest.mark.slow), pytest.param(300, marks=[pytest.mark.prove, pytest.mark.timeout(0)])]
+)
 def test_leftovers_break_no_invariant(run_count: int) -> None:
     """Each run is a whole cluster with faults, and takes some tenths of a second."""
     with overridden(SLOW_FREEING), patch.object(KeyValue, "free_leftovers", autospec=True, side_effect=KeyValue.free_leftovers) as free:

@@ -9,7 +9,7 @@ from redpaxos.simulation import run as run_plan
 from tests.simulation.library import run
 
 
-@pytest.mark.parametrize("first", range(0, 12, 4))
+@pytest.mark.parametrize("first", [0, *(pytest.param(first, marks=pytest.mark.slow) for first in (4, 8))])
 def test_answers_under_every_fault_are_linearizable(first: int) -> None:
     assert [result.report() for seed in range(first, first + 4) if (result := run(seed)).violation is not None] == []
 

@@ -63,6 +63,7 @@ def test_a_large_history_is_judged(count: int, keys: int, clients: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
 def test_one_stale_read_among_10_000_operations_is_found_and_explained_by_a_few(seed: int) -> None:
     """Finding the few operations takes many checks of a long history."""
     operations = history_of(10_000, 3, 10, seed)

@@ -14,6 +14,8 @@ from redpaxos.simulation.linearizability.models.key_value import KeyState
 from redpaxos.simulation.linearizability.shrinking import look_nearby
 from tests.simulation.histories_at_random import OBJECTS, has_order, random_history, real_history
 
+pytestmark = pytest.mark.slow
+
 # Each test draws this many histories for each of eight objects.
 EXAMPLES = settings(max_examples=1000 if os.environ.get("REDPAXOS_HYPOTHESIS") == "thorough" else 30, deadline=None)
 

@@ -30,6 +30,7 @@ PARTS = 4
 
 
 @pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.slow
 def test_every_graph_of_three_nodes(part: int) -> None:
     graphs = list(all_graphs(3))[part::PARTS]
     assert len(graphs) == 64 // PARTS

@@ -20,6 +20,7 @@ NAMES = ("n1", "n2", "n3")
 PUT = encode(Put("k", b"x" * 300))
 
 
+@pytest.mark.slow
 def test_members_are_replaced_in_any_cluster_and_nothing_is_lost() -> None:
     """Simulates whole clusters, each with changes of members."""
     fired: Counter[str] = Counter()

@@ -32,6 +32,7 @@ def first_violation(draw: Draw, seeds: Iterable[int], *mistakes: str) -> Violati
         return next((result.violation for result in runs(draw, seeds) if result.violation is not None), None)
 
 
+@pytest.mark.slow
 def test_an_old_log_does_no_harm_and_is_detected() -> None:
     """Simulates whole clusters, one for each seed."""
     fired: Counter[str] = Counter()

@@ -127,6 +127,7 @@ def test_only_clusters_with_real_stores_find_mistakes_in_stores(name: str) -> No
     assert run(plan=failing.plan).violation is None
 
 
+@pytest.mark.slow
 def test_a_run_with_real_stores_is_the_same_again() -> None:
     """Simulates each run twice, on real files."""
     for plan in islice(real_plans(), 2):

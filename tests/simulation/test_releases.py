@@ -2,6 +2,8 @@
 
 from random import Random
 
+import pytest
+
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting
@@ -15,6 +17,7 @@ def upgrades(seeds):
     return (run(plan=upgrading(draw_any(Random(seed), seed), Random(seed))) for seed in seeds)
 
 
+@pytest.mark.slow
 def test_some_upgrades_end_and_some_stay_half_finished():
     """Simulates some twenty clusters, because most runs end before their upgrade does."""
     results = list(upgrades(range(21)))

@@ -11,6 +11,7 @@ from tests.planted.planting import planted
 from tests.simulation.truncated_logs import truncated
 
 
+@pytest.mark.slow
 def test_replicas_agree_after_truncation_and_lost_snapshots() -> None:
     """Simulates whole clusters, one for each seed."""
     fired: Counter[str] = Counter()

@@ -18,7 +18,7 @@ from redpaxos.simulation.scenarios.fault_kinds import CONSEQUENCES, FAULTS
 from redpaxos.simulation.scenarios.plan import ROUNDS, WALK, ClientPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
 
-SCHEDULES = {WALK: 50, ROUNDS: 20}
+SCHEDULES = [(WALK, 10), (ROUNDS, 4), pytest.param(WALK, 50, marks=pytest.mark.slow), pytest.param(ROUNDS, 20, marks=pytest.mark.slow)]
 """How many seeds to run with each scheduler; `make prove` runs a million."""
 
 FINGERPRINT = """
@@ -41,12 +41,12 @@ def summary_of(scheduler: str, run_count: int) -> Totals:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("scheduler", SCHEDULES)
-def test_no_invariant_breaks_and_the_core_progresses(scheduler: str) -> None:
-    """Dozens of clusters are simulated."""
-    summary = summary_of(scheduler, SCHEDULES[scheduler])
+@pytest.mark.parametrize(("scheduler", "run_count"), SCHEDULES)
+def test_no_invariant_breaks_and_the_core_progresses(scheduler: str, run_count: int) -> None:
+    """Simulates whole clusters, one for each seed."""
+    summary = summary_of(scheduler, run_count)
     assert summary.violations == {}
-    assert summary.run_count == SCHEDULES[scheduler]
+    assert summary.run_count == run_count
     assert summary.chosen_count > 4 * summary.run_count
     assert set(summary.fired) <= set(FAULTS) | set(CONSEQUENCES)
 
@@ -59,6 +59,7 @@ def test_every_kind_of_fault_takes_effect_and_every_outcome_occurs() -> None:
     assert {"DONE", "NOT_DONE", "UNKNOWN", "UNDECIDED", "REJECTED"} <= set(summary.outcomes)
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_whatever_the_hash_seed() -> None:
     """Each hash seed needs an interpreter of its own."""
     prints = {
@@ -132,6 +133,7 @@ def test_a_healthy_cluster_answers_at_once_with_one_order() -> None:
     assert result.recovery_seconds < 0.5
 
 
+@pytest.mark.slow
 def test_a_stopped_campaign_in_one_process_finds_the_same_as_a_whole_one_in_two(tmp_path: Path) -> None:
     """Forty clusters are simulated."""
     whole, halted = Campaign(0, 20), Campaign(0, 20)

@@ -1,6 +1,6 @@
 """The code and the model are the same protocol: what nodes said in simulated runs, and in a real one, is a behaviour of the model.
 
-And the model can refuse: a trace that was tampered with, or that comes from actors with a mistake, is none. `make test` tries one simulated
+And the model can refuse: a trace that was tampered with, or that comes from actors with a mistake, is none. `make slow` tries one simulated
 run and what it is with each kind of tampering.
 """
 
@@ -145,6 +145,7 @@ TAMPERING = (
 )
 
 
+@pytest.mark.slow
 def test_a_trace_that_was_tampered_with_is_refused() -> None:
     """Takes seconds because TLC reads the whole model."""
     events = next(

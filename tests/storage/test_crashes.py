@@ -17,7 +17,7 @@ pytestmark = pytest.mark.needs("strace")
 SEED = 1
 
 
-@pytest.mark.parametrize("run", ["journal", "converted"])
+@pytest.mark.parametrize("run", ["journal", pytest.param("converted", marks=pytest.mark.slow)])
 def test_after_any_call_of_a_run_the_power_may_fail(quick_path: Path, run: str) -> None:
     """This takes some seconds, because it starts four processes under strace and opens 200 stores."""
     report = enumerate_points(record(quick_path, run, SEED), run, SEED, quick_path / "store", stride=13)
@@ -25,16 +25,20 @@ def test_after_any_call_of_a_run_the_power_may_fail(quick_path: Path, run: str) 
     assert report.point_count >= 80
 
 
-@pytest.mark.parametrize("run", ["small-journal", "small-sqlite"])
-def test_damage_is_refused_or_harmless_and_never_believed(quick_path: Path, run: str) -> None:
+@pytest.mark.parametrize(
+    ("run", "stride"),
+    [("small-journal", 2999), *(pytest.param(run, 211, marks=pytest.mark.slow) for run in ("small-journal", "small-sqlite"))],
+)
+def test_damage_is_refused_or_harmless_and_never_believed(quick_path: Path, run: str, stride: int) -> None:
     """This takes some seconds, because it opens hundreds of stores."""
     for moment in moments(record(quick_path, run, SEED), run):
-        report = do_damage(moment, damages(moment.files, stride=211), run, SEED, quick_path / "store")
+        report = do_damage(moment, damages(moment.files, stride=stride), run, SEED, quick_path / "store")
         assert report.believed == ()
         assert report.refused_count > 30
         assert report.harmless_count > 10
 
 
+@pytest.mark.slow
 def test_damage_is_believed_where_the_checksum_of_a_frame_is_not_checked(quick_path: Path) -> None:
     """Opens one damaged store after the other, until one is believed."""
     run = "small-journal"
@@ -45,6 +49,7 @@ def test_damage_is_believed_where_the_checksum_of_a_frame_is_not_checked(quick_p
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
+@pytest.mark.slow
 def test_a_mistake_is_found_at_a_crash_point(quick_path: Path, mistake: str) -> None:
     """Stores crash at one call after the other, until the mistake shows."""
     run = "killed-once"
