@@ -20,11 +20,13 @@ from redpaxos.actors.outgoing.framing import in_frames
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.batch import in_pages
 from redpaxos.paxos.consensus.acceptor import merge_accepted
-from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, Announcement, Send
+from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, Announcement, Send
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
 from redpaxos.paxos.joining.lineage import Lineage
 from redpaxos.paxos.joining.peers import Peers
 from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.lineage import CheckMarks, Marks, MarksChecked
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.wire import Accept, Accepted, Echo, Nack, ProbeReply, Promise, VotesPage
 from redpaxos.paxos.storage.records import LAZY, Record, may_wait
@@ -45,6 +47,8 @@ _ANSWERS = frozenset((Promise, Accepted, Nack, Echo, ProbeReply, VotesPage, Lead
 """What an acceptor answers. It goes to the proposer or learner of a node alone, and does not wake the acceptor beside it."""
 _HANDED_OVER = frozenset((Accept, ConfirmLeader))
 """What a leader asks of acceptors for each request. All else is rare, and has to reach also those that do not know it as a member."""
+_MARKS = frozenset((Marks, CheckMarks, MarksChecked))
+"""What a node's other actor also gets directly. Otherwise a vote would overtake these, and be held for a round trip through Redis."""
 
 
 class _Route(Struct, frozen=True, gc=False, cache_hash=True):
@@ -78,6 +82,7 @@ class Outbox:
         self._route_of = lru_cache(_ROUTE_COUNT)(partial(_find_route, wiring.channels, node))
         # The channels whose frames the node's other actor gets from this one directly.
         self.inner_channels = [wiring.channels.outgoing(target, node) for target in (OTHER_ACCEPTORS, node + LEARNER_SUFFIX)]
+        self._beside = _Route(self.inner_channels[store == ACCEPTOR_STORE], node)
         self._is_member = node in wiring.context.quorum.members
         self._fingerprint = wiring.context.quorum.fingerprint
         self._releases, self._cluster_id = wiring.context.releases, wiring.context.cluster_id
@@ -133,8 +138,13 @@ class Outbox:
     def send_lineage(self) -> None:
         """Send each message of the lineage in a frame of its own, without a number, because receivers never hold these."""
         sends, self.lineage_sends = self.lineage_sends, []
+        # An actor that has handed over no frame has none that could overtake these.
+        hand_over = self._wiring.hand_over if self._sequence_counter.last(self._beside.channel) else None
         for send in sends:
-            self._publish((self._frame(self._route_of(send.target, type(send.message), False), (Letter(LOG, send.message),), 0),))
+            letters = (Letter(LOG, send.message),)
+            self._publish((self._frame(self._route_of(send.target, type(send.message), False), letters, 0),))
+            if hand_over is not None and type(send.message) in _MARKS and send.target in (EVERYONE, self._beside.target):
+                hand_over(*self._frame(self._beside, letters, 0))
 
     def send_last(self, group: str, send: Send) -> None:
         """Send one message of an actor that has failed, and nothing else of its cycle. The message must depend on no write."""

@@ -14,6 +14,7 @@ from redpaxos.actors.wiring import WAKE
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskChosen, ChosenPage, Decided, Heartbeat, Prepare, Promise, Submit
 from redpaxos.paxos.settings import Settings
@@ -90,6 +91,16 @@ def test_only_the_vote_for_the_own_node_is_handed_over_and_only_after_its_sync()
     stage.play("n2", Accept(OTHER, 1, b"w", 0))
     assert (stage.acts[0], stage.storage.syncs[-1]) == ("write", True)
     assert ways_of(stage, Accepted) == [("publish", CHANNELS.outgoing("n2/desk", "n1")), ("hand over", CHANNELS.outgoing("n1/desk", "n1"))]
+
+
+def test_an_acceptor_that_hands_over_its_votes_hands_over_its_marks_too():
+    stage = beside_another(AcceptorActor)
+    stage.put_frame(*own_accept(stage, 0))
+    stage.drain()
+    for _, expire in list(stage.wiring.timers.waiting):
+        expire()
+    stage.drain()
+    assert ways_of(stage, Marks) == [("publish", CHANNELS.outgoing("everyone", "n1")), ("hand over", CHANNELS.outgoing("n1/desk", "n1"))]
 
 
 def test_a_frame_that_was_handed_over_does_not_show_that_the_node_may_publish():
