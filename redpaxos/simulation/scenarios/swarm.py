@@ -13,7 +13,7 @@ from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, BURSTS, ERROR, FULL, LINKS
 from redpaxos.simulation.scenarios.limits import draw_limits
-from redpaxos.simulation.scenarios.plan import LEADER, Fault, LinkPlan, NodePlan, Plan
+from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, LinkPlan, NodePlan, Plan
 from redpaxos.simulation.scenarios.targeted.contention import with_contention
 from redpaxos.simulation.scenarios.targeted.copies import with_copies
 from redpaxos.simulation.scenarios.targeted.disks import lose_disk_of_voter, roll_back_proposer, with_real_stores
@@ -99,7 +99,7 @@ def draw_any(chance: Random, seed: int) -> Plan:
         # asks several times for missing slots, because the nodes that it asks first are down or do not know them.
         calm_seconds=5.0
         + 4 * (settings.election_timeout_seconds + settings.election_jitter_seconds)
-        + 8 * settings.ask_seconds * max(node.clock_rate for node in nodes),
+        + CATCH_UP_ASKS * settings.ask_seconds * max(node.clock_rate for node in nodes),
         limits=draw_limits(chance),
         secret=b"secret" if chance.random() < 0.2 else b"",
     )

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.settings import Settings
-from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
+from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.workloads import draw_store_clients
 
 
@@ -63,7 +63,10 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
     names = tuple(node.name for node in nodes)
     slow = tuple(replace(node, clock_rate=chance.choice((1.0, 1.0, 4.0))) for node in nodes)
     alone = [Fault(number * 0.15, chance.choice(("isolated", "one way", "split")), (LEADER, *names), 0.12, 1.0) for number in (1, 2, 3, 4)]
-    return replace(duel, nodes=slow, faults=tuple(alone), links=LinkPlan(delay_seconds=0.001, spread_seconds=0.004, reorders=True))
+    links = LinkPlan(delay_seconds=0.001, spread_seconds=0.004, reorders=True)
+    # These clocks stay slow in the calm, which was measured for clocks that are about right.
+    longer_seconds = CATCH_UP_ASKS * settings.ask_seconds * (max(node.clock_rate for node in slow) - 1.0)
+    return replace(duel, nodes=slow, faults=tuple(alone), links=links, calm_seconds=duel.calm_seconds + longer_seconds)
 
 
 def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
