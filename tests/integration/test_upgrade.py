@@ -16,7 +16,7 @@ from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.integration.load import Load, working
 from tests.releases import EARLIER, OldClient, OldClientError, Release
 
-pytestmark = [pytest.mark.server, pytest.mark.processes]
+pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
 # What an old client begins before the upgrade, and still has after the turn.
 BEGIN = """

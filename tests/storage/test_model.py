@@ -116,7 +116,7 @@ class Sqlite(Comparison):
 
 
 TestJournal = Journal.TestCase
-TestSqlite = Sqlite.TestCase
+TestSqlite = pytest.mark.slow(Sqlite.TestCase)
 at_any_pace = settings(stateful_step_count=25, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 # The same examples each time, so that a run can be repeated.
 TestJournal.settings = TestSqlite.settings = settings(at_any_pace, max_examples=20, derandomize=True, database=None)
