@@ -16,7 +16,6 @@ from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.simulation.runs.simulation import plan_of
-from redpaxos.simulation.scenarios.fault_kinds import EMPTIED
 from redpaxos.simulation.scenarios.plan import CLUSTER, NodePlan, Plan
 from tests.parts import Ended
 from tests.recipes.invariants import RECIPES, Interrupt
@@ -38,9 +37,7 @@ class RecipeSimulation(ClientSimulation):
         self.ttl = 0.6 + 30 * plan.calm_delay_seconds
         # The users have troubles beyond those of the cluster, since little may be decided before the calm.
         self.troubled_until = plan.chaos_seconds + 4 * self.ttl
-        # The users have to finish, which they cannot once their cluster is gone.
-        faults = tuple(fault for fault in plan.faults if fault.kind != EMPTIED)
-        super().__init__(replace(plan, faults=faults, calm_seconds=plan.calm_seconds + 30 * self.ttl))
+        super().__init__(replace(plan, calm_seconds=plan.calm_seconds + 30 * self.ttl))
         self.chance = self.world.stream("recipe")
         self.recipe = RECIPES[recipe](self)
         self.users: list[User] = []

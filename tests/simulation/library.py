@@ -19,6 +19,7 @@ from redpaxos.paxos.messages.wire import Call, Submit
 from redpaxos.paxos.values import Operations
 from redpaxos.simulation.clients.client import report_failure
 from redpaxos.simulation.runs.simulation import LINEARIZABILITY, Result, Simulation, plan_of
+from redpaxos.simulation.scenarios.fault_kinds import EMPTIED
 from redpaxos.simulation.scenarios.plan import CLUSTER, Plan
 from redpaxos.simulation.world.network import Endpoint
 from tests.histories import LOG, Chronicle, label_of
@@ -41,7 +42,9 @@ class ClientSimulation(Simulation):
         settings = replace(
             plan.settings, value_bytes=max(plan.settings.value_bytes, 1024), waiting_bytes=max(plan.settings.waiting_bytes, 10_000)
         )
-        super().__init__(replace(plan, clients=(), settings=settings))
+        # The users have to finish, which they cannot once their cluster is gone.
+        faults = tuple(fault for fault in plan.faults if fault.kind != EMPTIED)
+        super().__init__(replace(plan, clients=(), settings=settings, faults=faults))
         self.threads = VirtualThreads(self.world, partial(report_failure, self.invariants, "a user"))
         self._inspect_before, self.network.inspect = self.network.inspect, self._inspect
         # The operations that were sent, since a repeated one counts once.
