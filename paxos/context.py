@@ -21,7 +21,7 @@ STANDARD_MACHINES: tuple[tuple[str, Callable[[], Machine]], ...] = ((KEY_VALUE, 
 NUMBER_BITS = 29
 """One incarnation numbers fewer than 2**29 requests. With 32 bits of the incarnation, each number fits a message."""
 
-_RIVAL_TIMEOUTS = 10
+RIVAL_TIMEOUTS = 10
 """A cluster counts as stopped when it has been silent for so many election timeouts. One without a leader still holds elections."""
 
 
@@ -63,7 +63,7 @@ class NodeContext(Struct, frozen=True):
     @property
     def rivals(self) -> dict[str, str]:
         """Return the nodes of other clusters of this name that were heard lately, each with its cluster's id if it has one."""
-        return self.cluster_id.rivals(self.time.milliseconds - round(_RIVAL_TIMEOUTS * 1000 * self.settings.election_timeout_seconds))
+        return self.cluster_id.rivals(self.time.milliseconds - round(RIVAL_TIMEOUTS * 1000 * self.settings.election_timeout_seconds))
 
     def asked(self, number: int) -> bool:
         """Return whether this incarnation may have sent a request with this number."""

@@ -12,6 +12,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from redpaxos.paxos.context import RIVAL_TIMEOUTS
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import CLONED, COPIES, EMPTIED, FOUNDER, MEMORY_REVERTED, REVERTED, STOPPED_COPY
@@ -68,7 +69,10 @@ def emptying(plan: Plan, chance: Random) -> Plan:
     again = [tuple(replace(one, at=last, id=one.id and f"{one.id}-again", timeout=0.3) for one in each.requests[:2]) for each in clients]
     clients = tuple(replace(client, requests=(first, *client.requests, *more)) for client, more in zip(clients, again, strict=True))
     fault = Fault(chance.uniform(_TURN_SECONDS, plan.chaos_seconds), EMPTIED, (), chance.choice((0.0, 0.1)), chance.choice((0.0, 1.0)))
-    return _with_faults(replace(plan, clients=clients, chaos_seconds=last + 0.6), fault)
+    # After a frame of the former cluster, a founder waits until that has been silent, and then for its next request to be registered.
+    wait_seconds = RIVAL_TIMEOUTS * plan.settings.election_timeout_seconds + 2 * plan.settings.backoff_cap_seconds
+    longer_seconds = wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
+    return _with_faults(replace(plan, clients=clients, chaos_seconds=last + 0.6, calm_seconds=plan.calm_seconds + longer_seconds), fault)
 
 
 def revert_voter(plan: Plan, chance: Random) -> Plan:
