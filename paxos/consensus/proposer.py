@@ -181,6 +181,8 @@ class Proposer:
         self.phase: Idle | Preparing | Leading = Idle()
         # No ballot of this node has a higher round, in any incarnation, nor one of a former member of its name.
         self.round_used = max(store_reader.round_used(group), context.membership.used_round(context.node))
+        # The rounds up to this one belong to such a former member.
+        self._former_round = context.membership.used_round(context.node)
         # The next campaign goes above this ballot.
         self.refused_by = ZERO
         # Refusals in a row, which determine the back-off.
@@ -325,6 +327,9 @@ class Proposer:
             # An earlier incarnation asked for this vote, and the store does not remember it.
             raise OldCopyError(f"{self.group}: this node used {vote.ballot.shown} for slot {vote.slot} and does not remember it")
         conflicting_vote = phase.conflicting_vote(message.votes)
+        if conflicting_vote is not None and not self._is_decree:
+            # The promise counts as lost, so the quorum consists of acceptors that agree with each other.
+            return self._resolve_conflict(phase, conflicting_vote)
         phase.keep(message.votes)
         phase.note_votes_known_to(source, message.end_slot)
         if self._is_decree:
@@ -360,13 +365,14 @@ class Proposer:
         return Effects(send=sends) + proposing(proposed, self.next_slot, ()) if sends or proposed else NOTHING
 
     def _resolve_conflict(self, phase: Preparing, vote: Vote) -> Effects:
-        """Handle votes for two values at one ballot. A quorum of acceptors that agree has still seen every value that may be chosen."""
-        found = f"{self.group}: votes for two values in slot {vote.slot} at {vote.ballot.shown}"
-        if vote.ballot.node == self._node:
-            raise OldCopyError(found)
-        if not self._is_decree:
-            raise InvariantViolation(found)
-        phase.ignore_conflicting_minority()
+        """Handle votes for two values at one ballot. A quorum of acceptors that agree has still seen every value that may be chosen.
+
+        A leader whose machine is reverted with its memory proposes again in its slots, and an acceptor that was cut off cannot tell.
+        """
+        if vote.ballot.node == self._node and max(vote.ballot.round, FIRST_ROUND + 1) > self._former_round:
+            raise OldCopyError(f"{self.group}: votes for two values in slot {vote.slot} at {vote.ballot.shown}")
+        if self._is_decree:
+            phase.ignore_conflicting_minority()
         return sending_local(ConflictingVotes(vote.ballot))
 
     def _elected(self, won: Preparing) -> Effects:

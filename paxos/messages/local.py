@@ -202,7 +202,7 @@ class Undecided(LocalMessage, frozen=True):
 
 
 class ConflictingVotes(LocalMessage, frozen=True):
-    """The proposer of a decree reports that acceptors voted for two values at one ballot. The ballot's owner forgot that it had used it."""
+    """The proposer reports that acceptors voted for two values at one ballot. The ballot's owner forgot that it had used it."""
 
     ballot: Ballot
 

@@ -393,6 +393,9 @@ class Invariants:
             return
         slot = group.slot(number)
         values = slot.values.setdefault(ballot, set())
+        if values and self.lives.is_behind(self.lives.askers.get((group.name, ballot), "")):
+            # A reverted leader cannot know what it has proposed, nor can an acceptor that was cut off. Its value must not be chosen.
+            return
         values.add(value)
         if len(values) > 1 and not self._may_repeat(group.name, ballot):
             self.fail("one value a ballot", f"{group.name} slot {number} has two values at {render(ballot)}")

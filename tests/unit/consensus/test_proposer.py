@@ -1,6 +1,7 @@
 """The log's proposer. "Paxos Made Simple", sections 2.2 and 3: it gets one value chosen in each slot, whatever others propose."""
 
 import pytest
+from msgspec.structs import replace
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
@@ -9,7 +10,19 @@ from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.errors import InvariantViolation, OldCopyError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Expired, Propose, Proposed, StartCampaign, StepDown, Withdraw, Withdrawn
+from redpaxos.paxos.messages.local import (
+    Chosen,
+    ConflictingVotes,
+    Deposed,
+    Elected,
+    Expired,
+    Propose,
+    Proposed,
+    StartCampaign,
+    StepDown,
+    Withdraw,
+    Withdrawn,
+)
 from redpaxos.paxos.messages.wire import Accept, Nack, Prepare, Promise, Vote
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, RoundUsed
@@ -425,13 +438,22 @@ def test_a_chosen_value_that_this_leader_did_not_propose_stops_the_node() -> Non
         proposer.handle("p1", Chosen(0, FIRST, batch(RED)))
 
 
-def test_votes_for_two_values_at_one_ballot_of_the_log_stop_the_node() -> None:
-    """PMS 2.2: if a proposal number had two values, no node could know which one was chosen."""
+def test_a_promise_with_a_second_value_at_one_ballot_of_the_log_does_not_count() -> None:
+    """A reverted leader has used its ballot again. The acceptors that agree are a quorum, and no healthy node stops."""
     proposer = campaigning()
-    ballot = Ballot(1, "p0")
-    proposer.handle("a1", promise(Vote(3, ballot, batch(RED))))
-    with pytest.raises(InvariantViolation, match=r"votes for two values in slot 3 at 1\.p0"):
-        proposer.handle("a2", promise(Vote(3, ballot, batch(BLUE))))
+    proposer.handle("a1", promise(Vote(0, OLD, batch(RED))))
+    assert proposer.handle("a2", promise(Vote(0, OLD, batch(BLUE)))) == sending_local(ConflictingVotes(OLD))
+    assert accepts(proposer.flush()) == []
+    assert [accept.value for accept in accepts(proposer.handle("a3", promise()))] == [batch(RED)]
+
+
+def test_a_node_that_has_taken_the_seat_of_the_reverted_leader_goes_on() -> None:
+    members = replace(context().membership, number=1, former=("p1",))
+    proposer = Proposer(LOG, replace(context(), membership=members), empty_store())
+    proposer.handle("p1", StartCampaign(ZERO))
+    proposer.handle("a1", promise(Vote(0, FIRST, batch(RED)), ballot=proposer.phase.ballot))
+    effects = proposer.handle("a2", promise(Vote(0, FIRST, batch(BLUE)), ballot=proposer.phase.ballot))
+    assert effects == sending_local(ConflictingVotes(FIRST))
 
 
 @pytest.mark.parametrize(
