@@ -280,7 +280,8 @@ class RoleActor(pykka.ThreadingActor):
         except MembershipChangedError as error:
             self._wiring.host.restart_with(error.membership)
         except EnvelopeRejectedError as error:
-            self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)
+            if error.kind:
+                self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)
             if not error.is_transient:
                 self._peers.note_refused(channel, str(error))
             if error.answer is not None:

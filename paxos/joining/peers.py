@@ -69,7 +69,8 @@ class TwinRunsError(PeerStoreMismatchError):
 class EnvelopeRejectedError(PaxosError):
     """An envelope that the roles must not see. It is counted by `kind` and `sender`, and `answer` is sent if there is one.
 
-    If `is_transient`, the cause may pass by itself, for example because the sender is about to restart.
+    If `is_transient`, the cause may pass by itself, for example because the sender is about to restart. Without a `kind` it is part of
+    an ordinary start, and is not counted.
     """
 
     def __init__(self, kind: str, sender: str, reason: str, answer: Send | None = None, *, is_transient: bool = False) -> None:
@@ -221,7 +222,8 @@ class Peers:
         reason = f"{envelope.source} has the cluster id {theirs or 'none'}, and this node {mine or 'none'}"
         # A missing id is no lasting fault, because each node hears the id a moment after it is decided.
         is_transient = not (theirs and mine) or theirs == mine
-        return EnvelopeRejectedError("other cluster id", sender or envelope.source, reason, answer, is_transient=is_transient)
+        kind = "" if is_transient and theirs and not sender else "other cluster id"
+        return EnvelopeRejectedError(kind, sender or envelope.source, reason, answer, is_transient=is_transient)
 
     def note_refused(self, channel: str, reason: str) -> None:
         """Note why a frame on this channel was refused, so that `status --check` can tell its sender."""

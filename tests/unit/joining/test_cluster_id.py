@@ -13,7 +13,7 @@ from redpaxos.paxos.groups import FOUNDING, LOG
 from redpaxos.paxos.joining.admission import LISTEN, REGISTER_STORE, Admission
 from redpaxos.paxos.joining.changes import objection
 from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.joining.peers import Peers, PeerStoreMismatchError
+from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers, PeerStoreMismatchError
 from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.local import Deposed, Expired, IdDrawn, Propose, StartCampaign, Upgraded
@@ -172,6 +172,14 @@ def test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster(recor
     assert answer(peers, "a2", message, store=store, cluster_id=THEIRS, release=4) is None
     assert check(peers, "a2", Marks(()), cluster_id=THEIRS, release=4) == ()
     assert (node.cluster_id.known, node.releases.cluster, node.rivals, f"a2/{store}" in peers.known) == ("", 1, {"a2": THEIRS}, False)
+
+
+@pytest.mark.parametrize(("known", "kind"), [("", ""), (OURS, "other cluster id")])
+def test_an_id_that_comes_before_its_proof_is_not_counted_as_another_history(known, kind):
+    peers, _ = peers_with(known=known)
+    with pytest.raises(EnvelopeRejectedError) as raised:
+        check(peers, "a2", LEADS, store="log", cluster_id=THEIRS, release=4)
+    assert raised.value.kind == kind
 
 
 def test_a_founder_takes_no_id_from_a_proposer_that_it_remembers():
