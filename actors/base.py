@@ -280,12 +280,15 @@ class RoleActor(pykka.ThreadingActor):
         except MembershipChangedError as error:
             self._wiring.host.restart_with(error.membership)
         except EnvelopeRejectedError as error:
-            if error.kind:
-                self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)
-            if not error.is_transient:
-                self._peers.note_refused(channel, str(error))
-            if error.answer is not None:
-                self._post(LOG, error.answer)
+            self._reject(channel, error)
+
+    def _reject(self, channel: str, error: EnvelopeRejectedError) -> None:
+        if error.kind:
+            self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)
+        if not error.is_transient:
+            self._peers.note_refused(channel, str(error))
+        if error.answer is not None:
+            self._post(LOG, error.answer)
 
     def _refuse_malformed(self, channel: str, payload: bytes, error: MalformedError) -> None:
         self._rejections.refuse(error.kind, channel, f"{error}, on {channel}")
