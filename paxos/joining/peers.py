@@ -222,8 +222,9 @@ class Peers:
         reason = f"{envelope.source} has the cluster id {theirs or 'none'}, and this node {mine or 'none'}"
         # A missing id is no lasting fault, because each node hears the id a moment after it is decided.
         is_transient = not (theirs and mine) or theirs == mine
-        kind = "" if is_transient and theirs and not sender else "other cluster id"
-        return EnvelopeRejectedError(kind, sender or envelope.source, reason, answer, is_transient=is_transient)
+        if is_transient and theirs and not sender:
+            return EnvelopeRejectedError("", envelope.source, reason, answer, is_transient=True)
+        return EnvelopeRejectedError("other cluster id", sender or envelope.source, reason, answer, is_transient=is_transient)
 
     def note_refused(self, channel: str, reason: str) -> None:
         """Note why a frame on this channel was refused, so that `status --check` can tell its sender."""
