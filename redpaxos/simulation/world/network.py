@@ -19,6 +19,7 @@ from redpaxos.simulation.world.servers import Connections, Outage
 from redpaxos.simulation.world.trace import kind_of
 from redpaxos.simulation.world.world import World
 from redpaxos.transport.base import Deliver, TransportClosedError, TransportDownError, TransportError
+from redpaxos.transport.paths import Paths
 
 Inspect = Callable[["Endpoint", str, bytes], object]
 """Called for every published payload; returns what the trace shows of it."""
@@ -289,11 +290,15 @@ class Network:
                 world.fired["message of the dead"] += 1
             elif target.is_closed:
                 self._deliver_to_next_incarnation(packet, target.name)
-            elif not target.connections or target.connections.paths.is_new(packet.server, packet.channel, packet.payload, world.now):
+            elif not target.connections or self._is_new(target.connections.paths, packet, deliver):
                 world.note(f"{packet.source.name} -> {target.name}", packet.traced)
                 deliver(packet.channel, packet.payload)
 
         world.at(due, arrive)
+
+    def _is_new(self, paths: Paths, packet: Packet, deliver: Deliver) -> bool:
+        """Return False for a copy over another server. A node's actors share `paths` here, and one must not use up the other's copies."""
+        return paths.is_new(packet.server, packet.channel, b"%d:%b" % (id(deliver), packet.payload), self.world.now)
 
     def _deliver_to_next_incarnation(self, packet: Packet, name: str) -> None:
         """Deliver to the present endpoint of that name, if it is subscribed. It may look like a message of a slow sender."""
