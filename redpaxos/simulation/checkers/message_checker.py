@@ -1,6 +1,6 @@
 """Compare every payload that is published in a simulated run with the facts."""
 
-from collections import Counter
+from collections import defaultdict
 from typing import assert_never
 
 import msgspec
@@ -69,7 +69,7 @@ class MessageChecker:
         # The highest ballot of any heartbeat so far; its node leads the log.
         self.leader = ZERO
         # How often each incarnation of a learner has asked for a slot of the log, since it last asked the acceptors.
-        self._ask_counts: Counter[tuple[str, int, int]] = Counter()
+        self._asking_frames: defaultdict[tuple[str, int, int], set[int]] = defaultdict(set)
         self._chosen_channel = channels.json_channel(CHOSEN)
         self._internal = channels.outgoing(ACCEPTORS, "").partition(ACCEPTORS)[0]
 
@@ -182,8 +182,10 @@ class MessageChecker:
     def _check_turns(self, envelope: Envelope, message: AskChosen | AskVotes) -> None:
         """Check that a learner turns to the acceptors if other nodes do not send it a slot."""
         asked = envelope.store_id, envelope.incarnation, message.first_slot
-        self._ask_counts[asked] = self._ask_counts[asked] + 1 if isinstance(message, AskChosen) else 0
-        if self._ask_counts[asked] > _MOST_ASKS:
+        # Frames count, not messages: what waited for the end of a search for a twin leaves at once, sorted by receiver.
+        frames = self._asking_frames[asked] | {envelope.sequence} if isinstance(message, AskChosen) else set()
+        self._asking_frames[asked] = frames
+        if len(frames) > _MOST_ASKS:
             self._invariants.fail("progress", f"{envelope.source} keeps asking for slot {message.first_slot}, and never the acceptors")
 
     def _check_results(self, who: str, channel: str, message: Results) -> None:
