@@ -152,6 +152,14 @@ MISTAKES = (
         "votes for two values",
     ),
     Mistake(
+        "a promise with a second value at one ballot of the log counts",
+        PROPOSER,
+        "if conflicting_vote is not None and not self._is_decree:",
+        "if False:",
+        "PMS 2.2: one value a proposal number",
+        UNIT + "test_a_promise_with_a_second_value_at_one_ballot_of_the_log_does_not_count",
+    ),
+    Mistake(
         "a proposer starts again at round 0",
         PROPOSER,
         "max(store_reader.round_used(group), ",
