@@ -36,7 +36,7 @@ LISTEN = "listen"
 ACCEPTOR_STORE = "acceptor"
 _LISTEN_HEARTBEATS, _LONGEST_LISTEN_SECONDS = 1.2, 1.0
 _MAX_PROBES = 100
-# What an acceptor's store may send before it is admitted, besides a StoreRegistered without `is_founded`.
+# An acceptor that is not admitted yet sends only these messages, and a StoreRegistered without `is_founded`.
 _UNADMITTED = (RegisterStore, StoreMismatch, AskReport, Report, Members, AskState, AskSnapshot, *get_args(LineageMessage))
 # What a proposer's store sends only after a quorum has promised it a ballot.
 _LEADING = (Decided, Heartbeat)

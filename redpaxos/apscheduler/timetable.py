@@ -75,7 +75,7 @@ class Due(NamedTuple):
 
     time: str
     id: str
-    created: int  # The revision that created the key. Each change of the job creates it anew.
+    created: int  # The revision that created the key. A scheduler that changes the job creates the key anew.
 
 
 class Move(Struct, frozen=True):
