@@ -2,10 +2,11 @@
 
 import re
 import shutil
-from importlib.metadata import version as installed_version
+
+import redpaxos
 
 project = "redpaxos"
-release = installed_version(project)
+release = redpaxos.__version__
 root_doc = "README"
 include_patterns = ["*.md", "docs/*.md"]
 exclude_patterns = [".*", "build", "mutants", "proof"]

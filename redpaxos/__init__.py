@@ -32,6 +32,7 @@ Inside
     config         reads options and secrets, from the environment and the configuration file
     invalid        says in plain words why a value has the wrong type
     text           text that users chose: reads it from files, and escapes it for terminals
+    version        the version of the package, which is `redpaxos.__version__`
     cli/           the command line
 
 Parts that lie at the top of the repository
@@ -60,6 +61,7 @@ from redpaxos.errors import (
     TrimmedError,
     UndecidedError,
 )
+from redpaxos.version import __version__ as __version__
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

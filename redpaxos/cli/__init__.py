@@ -35,6 +35,7 @@ from redpaxos.cli.commands.show import trace
 from redpaxos.cli.commands.sim import sim
 from redpaxos.cli.commands.status import status
 from redpaxos.cli.exit_codes import OneLineGroup, open_closed_streams
+from redpaxos.version import __version__
 
 _EPILOG = """
 \b
@@ -62,7 +63,7 @@ The command line overrides the environment, and the environment overrides the fi
     epilog=_EPILOG,
     context_settings={"help_option_names": ["-h", "--help"], "auto_envvar_prefix": "REDPAXOS", "max_content_width": 100},
 )
-@click.version_option(package_name="redpaxos", message="%(prog)s %(version)s")
+@click.version_option(__version__, message="%(prog)s %(version)s")
 def cli() -> None:
     """Paxos for the Redis you already run.
 
