@@ -10,6 +10,7 @@ from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.groups import FOUNDING, is_decree
 from redpaxos.paxos.joining.changes import learned_members
 from redpaxos.paxos.messages import local
+from redpaxos.paxos.storage.cluster_id import founding_value
 from redpaxos.paxos.values import Command
 
 _RESTART_CAUSES = (local.StateTransferred, local.NeedsSnapshot, local.Restored)
@@ -61,7 +62,8 @@ class NodeEvents:
             elif isinstance(message, local.MembersDecided):
                 self._has_learned_members = True
             elif isinstance(message, local.IdDrawn):
-                self._wiring.mailbox.put_local(LocalDelivery(FOUNDING, local.Propose((Command(message.cluster_id, b"null"),))))
+                founding = Command(message.cluster_id, founding_value(message.release))
+                self._wiring.mailbox.put_local(LocalDelivery(FOUNDING, local.Propose((founding,))))
             elif isinstance(message, local.ConflictingVotes):
                 self._rejections.refuse("contradicted", message.ballot.node, f"{group!r}: {message}")
             elif type(message) in _TRANSITIONS and not is_decree(group):

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from tests.integration.cluster import Cluster
 
-EARLIER = (1, 2, 3)
+EARLIER = (1, 2, 3, 4)
 
 # Runs each line of its input, and answers with the value of the last expression or with the error.
 _INTERPRETER = """
@@ -46,8 +46,9 @@ with redpaxos.connect(url, cluster=cluster) as client:
 
 
 def wheel_of(number: int) -> Path:
-    """Return the wheel of an earlier release."""
-    return Path(__file__).parent / f"release_{number}" / f"redpaxos-0.{number}.0-py3-none-any.whl"
+    """Return the wheel of an earlier release. Its name may not tell the release, because that of release 4 calls itself 0.3.0."""
+    (wheel,) = (Path(__file__).parent / f"release_{number}").glob("*.whl")
+    return wheel
 
 
 class OldClientError(Exception):

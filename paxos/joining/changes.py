@@ -10,8 +10,9 @@ from redpaxos.paxos.effects import Effects, sending_local
 from redpaxos.paxos.groups import FOUNDING, members_group, members_number
 from redpaxos.paxos.membership import Membership, decode_members, successor
 from redpaxos.paxos.messages.local import Executed, MembersDecided
-from redpaxos.paxos.storage.cluster_id import ID_RELEASE
+from redpaxos.paxos.storage.cluster_id import founded_release
 from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.releases import require_known
 from redpaxos.paxos.values import Command
 
 
@@ -34,9 +35,11 @@ class FoundingWatch:
         self._context = context
 
     def handle(self, source: str, message: Executed) -> Effects:
-        """Keep the id, and the release that it belongs to."""
-        cluster_id, context = message.entries[0].id, self._context
-        return Effects(persist=context.cluster_id.adopt(cluster_id) + context.releases.turn_to(ID_RELEASE))
+        """Keep the id, and the release that was decided with it."""
+        entry, context = message.entries[0], self._context
+        release = founded_release(entry.value)
+        require_known(release)
+        return Effects(persist=context.cluster_id.adopt(entry.id) + context.releases.turn_to(release))
 
 
 def learned_members(node: str, members: Membership, store_reader: StoreReader) -> Membership:

@@ -280,9 +280,10 @@ class MembersDecided(LocalMessage, frozen=True):
 
 
 class IdDrawn(LocalMessage, frozen=True):
-    """The leader asks its actor to have this id decided for the cluster, unless one is."""
+    """The leader asks its actor to have this id decided for the cluster, unless one is. That turns the cluster to this release."""
 
     cluster_id: str
+    release: int
 
 
 class PauseProposing(LocalMessage, frozen=True):

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.errors import ConfigurationError, MachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
+from redpaxos.paxos.errors import MachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, Loader
@@ -26,7 +26,7 @@ from redpaxos.paxos.machines.port import LeftoverMachine, Machine, SessionMachin
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_COUNT, SESSION_COUNT, Session, Sessions, executed, raised_in, refused
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.releases import require_known
 from redpaxos.paxos.storage.snapshot import split_into_parts
 from redpaxos.paxos.values import Batch, CloseSession, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations, Tick, Upgrade
 
@@ -98,8 +98,7 @@ def _restore(name: str, machine: Machine, pieces: Iterable[_Piece]) -> None:
 
 def _turn(machines: Mapping[str, Machine], release: int) -> int:
     """Tell the machines the cluster's release, and return it. ConfigurationError if this node is older."""
-    if release > RELEASE:
-        raise ConfigurationError(f"the cluster runs as release {release}, and this node is of release {RELEASE}: upgrade it")
+    require_known(release)
     for machine in machines.values():
         if isinstance(machine, UpgradableMachine):
             machine.turn_to(release)

@@ -6,11 +6,13 @@ on, replicas execute commands as the new release does. A node of an older releas
 
 A member that is about to be removed or replaced need not answer: that change may need the later release, and the member may be lost.
 
-A cluster that runs as ID_RELEASE needs an id. The leader draws one, and has it decided in a group of its own. That decision also turns a
-cluster whose log is empty, because programs may expect their first value in slot 0.
+A cluster that runs as ID_RELEASE needs an id. The leader draws one, and has it decided in a group of its own. That decision names a
+release, and so turns a cluster whose log is empty: programs may expect their first value in slot 0. A cluster that has an id and an empty
+log turns after its first write, or when a client needs the release.
 
-The first leader of a new cluster lets commands wait for the id, so that none runs as release 1. It draws as soon as all members offer the
-release. After an election time-out, as many members as may begin a cluster are enough. An older node that it hears ends that.
+The first leader of a new cluster lets commands wait for the id, so that none runs as release 1. It draws as soon as all members offer
+ID_RELEASE, and names the lowest offer. After an election time-out, as many members as may begin a cluster are enough. A node older than
+ID_RELEASE that it hears ends that.
 """
 
 from collections.abc import Callable
@@ -96,7 +98,8 @@ class ClusterUpgrade:
                 assert_never(message)
 
     def _draw_if_due(self) -> Effects:
-        return self._draw() if not self._cluster_id.known and self._releases.cluster >= ID_RELEASE else NOTHING
+        present = self._releases.cluster
+        return self._draw(present) if not self._cluster_id.known and present >= ID_RELEASE else NOTHING
 
     def _elected(self, message: Elected) -> Effects:
         """Found the cluster if this node is elected by the first members, and has an empty log that no older release has made."""
@@ -117,14 +120,14 @@ class ClusterUpgrade:
         if not self._cluster_id.is_awaited:
             return NOTHING
         pause, self._pause_seconds = self._pause_seconds, min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
-        return Effects(timers=(StartTimer(FOUND, pause),)) + (self._draw() if is_enough else NOTHING)
+        return Effects(timers=(StartTimer(FOUND, pause),)) + (self._draw(self._lowest_offer()) if is_enough else NOTHING)
 
-    def _draw(self) -> Effects:
+    def _draw(self, release: int) -> Effects:
         """Draw an id, once: the proposer of its decree goes on until one is decided."""
         if self._has_drawn or self._cluster_id.given:
             return NOTHING
         self._has_drawn = True
-        return sending_local(IdDrawn(draw_cluster_id(self._identity.store_id, self._identity.incarnation)))
+        return sending_local(IdDrawn(draw_cluster_id(self._identity.store_id, self._identity.incarnation), release))
 
     def _lowest_offer(self) -> int:
         return min([self._own_offer, *self._releases.offered.values()])
@@ -135,8 +138,9 @@ class ClusterUpgrade:
         offered, present = self._releases.offered, self._releases.cluster
         members_offer = all(offered.get(member, 0) > present for member in self._members - self._leaving)
         needs_slot = self._is_awaited or self._next_slot() > 0
-        may_draw = min([self._own_offer, *(offered.get(member, 0) for member in self._members)]) >= ID_RELEASE
-        if self._has_drawn or not (self._heartbeat_count or (members_offer and (needs_slot or may_draw))):
+        may_draw = present < ID_RELEASE <= min([self._own_offer, *(offered.get(member, 0) for member in self._members)])
+        is_deciding_id = self._has_drawn and not self._cluster_id.known
+        if is_deciding_id or not (self._heartbeat_count or (members_offer and (needs_slot or may_draw))):
             return NOTHING
         count, self._heartbeat_count = self._heartbeat_count, (self._heartbeat_count + 1) % _ROUND_HEARTBEATS
         if count == 0:
@@ -148,6 +152,6 @@ class ClusterUpgrade:
         self._leaving, lowest = frozenset(), self._lowest_offer()
         if not members_offer or lowest <= present:
             return NOTHING
-        if lowest >= ID_RELEASE and self._next_slot() == 0:
-            return self._draw()
+        if present < ID_RELEASE <= lowest and self._next_slot() == 0:
+            return self._draw(lowest)
         return sending_local(Propose((Upgrade(lowest),))) if needs_slot else NOTHING

@@ -27,6 +27,16 @@ def draw_cluster_id(store_id: str, incarnation: int) -> str:
     return blake2b(f"{store_id} {incarnation}".encode(), digest_size=8).hexdigest()
 
 
+def founding_value(release: int) -> bytes:
+    """Return the value that is decided with the id. It names the release to which that decision turns the cluster."""
+    return b"%d" % release
+
+
+def founded_release(value: bytes) -> int:
+    """Return the release that the value of the id's decree names. Release 4 names none, and writes `null`."""
+    return int(value) if value.isdigit() else ID_RELEASE
+
+
 def is_cluster_id(text: object) -> bool:
     """Return whether this has the form of an id."""
     return isinstance(text, str) and _FORM.fullmatch(text) is not None

@@ -8,14 +8,16 @@ formats follow from the release, so a node can name the release that wrote what 
     2         11             13, 14                           6
     3         12             15, 16                           7
     4         13             17, 18                           8
+    5         14             19, 20                           9
 """
 
 from collections.abc import Iterable
 
 from redpaxos.paxos.ballot import FORGOTTEN
+from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.storage.records import Horizon, Marked, PeerStore, Promised, Purged, Record, Removed
 
-RELEASE = 4
+RELEASE = 5
 """The release of this code."""
 
 LINEAGE_RELEASE = 4
@@ -23,6 +25,9 @@ LINEAGE_RELEASE = 4
 
 HAND_OVER_RELEASE = 4
 """From this release on, a leader's own acceptor gets proposals and answers them in its process (actors/outgoing/outbox.py)."""
+
+LANE_RELEASE = 5
+"""From this release on, a leader may send a lone proposal to a quorum alone, on the channel NAME/others."""
 
 KNOWN_RELEASES = range(1, RELEASE + 1)
 _NAME = "/release/"
@@ -46,6 +51,12 @@ def release_of_store(format_number: int) -> int:
 def snapshot_format(release: int) -> bytes:
     """Return the key of a snapshot's digest."""
     return b"%d" % (4 + release)
+
+
+def require_known(release: int) -> None:
+    """Raise ConfigurationError if the cluster turns to a release that this code does not have."""
+    if release > RELEASE:
+        raise ConfigurationError(f"the cluster runs as release {release}, and this node is of release {RELEASE}: upgrade it")
 
 
 def recorded_release(names: Iterable[str]) -> int:

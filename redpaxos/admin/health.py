@@ -140,7 +140,7 @@ class Health:
             held = "has a higher highest_release" if report.highest_release <= self.release else ""
             needs[report.node] = "is upgraded" if report.release <= self.release else held
         conditions = " and ".join(f"{node} {need}" for node, need in sorted(needs.items()) if need)
-        soon = "in a moment" if self.end_slot or later >= ID_RELEASE else "after its first write"
+        soon = "in a moment" if self.end_slot or self.release < ID_RELEASE <= later else "after its first write"
         return f"{line}, and turns to {later} {f'when {conditions}' if conditions else soon}"
 
     # ---- its nodes ---------------------------------------------------------------------------------------------------------------

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.decrees import DecreesForgotten, ForgetDecrees
 from redpaxos.paxos.messages.wire import AskReport, Prepare
+from redpaxos.paxos.storage.releases import RELEASE
 from tests.actors.stage import CHANNELS, CODEC, Stage
 
 PREPARE = Prepare(Ballot(1, "n2"), 0)
@@ -20,8 +21,8 @@ def answer(stage, source, message, **spoken):
 
 def turned():
     stage = Stage()
-    assert answer(stage, "n2", PREPARE, offer=2) == (1, 4)
-    assert answer(stage, "n2", PREPARE, release=2, offer=2) == (2, 4)
+    assert answer(stage, "n2", PREPARE, offer=2) == (1, RELEASE)
+    assert answer(stage, "n2", PREPARE, release=2, offer=2) == (2, RELEASE)
     return stage
 
 
@@ -32,7 +33,7 @@ def test_an_actor_notes_what_each_node_offers():
 
 
 def test_an_actor_that_has_turned_still_reads_release_1_and_does_not_turn_back_after_a_restart():
-    assert answer(Stage(storage=turned().storage), "n2", PREPARE) == (2, 4)
+    assert answer(Stage(storage=turned().storage), "n2", PREPARE) == (2, RELEASE)
 
 
 def test_each_client_is_answered_as_it_spoke_and_offered_the_release_of_the_cluster():

@@ -59,7 +59,7 @@ def use(old):
 
 @pytest.fixture(scope="module", params=[*(pytest.param(number, marks=pytest.mark.prove) for number in EARLIER[:-1]), EARLIER[-1]])
 def upgraded(request, redis_server, tmp_path_factory, releases):
-    """Replace each node under load, and set one back in between. Seven programs of earlier releases start, which takes seconds."""
+    """Replace each node under load, and set one back in between. Eight programs of earlier releases start, which takes seconds."""
     former = releases[request.param]
 
     def restart(node, release=None):

@@ -12,6 +12,7 @@ from redpaxos.cli import cli
 from redpaxos.node.monitor import Monitor
 from redpaxos.node.server import MonitorServer
 from redpaxos.paxos.machines.kv.messages import Restore
+from redpaxos.paxos.storage.releases import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import ask
 
@@ -122,7 +123,7 @@ def test_a_member_whose_disk_stalls_is_named_although_its_proposer_answers(clust
 def test_a_restore_that_is_not_finished_is_no_health(cluster):
     with cluster.client() as client:
         client.kv.delete("nothing", timeout=20)
-        eventually(lambda: "runs as release 4" in run(cluster, "status")[1])
+        eventually(lambda: f"runs as release {RELEASE}" in run(cluster, "status")[1])
         client.kv.submit(Restore("backup", 0, revision=10**9), timeout=20).result()
         for command in ("status", "health"):
             code, said = run(cluster, command)

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting
@@ -23,7 +24,7 @@ def test_some_upgrades_end_and_some_stay_half_finished():
     results = list(upgrades(range(21)))
     assert [result.report() for result in results if result.violation] == []
     releases = {result.log.reference.release for result in results}
-    assert (min(releases), max(releases)) == (1, 4)
+    assert (min(releases), max(releases)) == (1, RELEASE)
 
 
 def test_a_cluster_that_turns_before_every_member_can_is_found():

@@ -127,8 +127,8 @@ def test_the_format_of_a_later_version_is_refused(open_store: OpenStore, tmp_pat
     open_store().close()
     with (tmp_path / "acceptor.sqlite3").open("r+b") as file:
         file.seek(63)
-        file.write(b"\x13")
-    with pytest.raises(StoreMismatchError, match="has format 19: release 5 of redpaxos wrote it, and this is release 4"):
+        file.write(b"\x15")
+    with pytest.raises(StoreMismatchError, match="has format 21: release 6 of redpaxos wrote it, and this is release 5"):
         open_store()
 
 

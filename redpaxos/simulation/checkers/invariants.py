@@ -45,7 +45,9 @@ from redpaxos.paxos.messages.wire import Call, Result, ResultKind
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.sessions import raised_in
+from redpaxos.paxos.storage.cluster_id import founded_release
 from redpaxos.paxos.storage.records import Learned, Marked, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Command, Entry, Operations
 from redpaxos.simulation.checkers.facts import AcceptorFacts, Execution, Group, Slot, shown
 from redpaxos.simulation.checkers.lives import Lives
@@ -180,6 +182,14 @@ class Invariants:
     def cluster_ids(self) -> list[str]:
         """Return the cluster's id, or nothing before it has one."""
         return self.given_ids or [entry.id for entry in self.group(FOUNDING).entries]
+
+    @property
+    def release(self) -> int:
+        """Return the release to which the cluster has turned, by its log or by its id."""
+        if self.given_ids:
+            return RELEASE
+        founded = [founded_release(entry.value) for entry in self.group(FOUNDING).entries]
+        return max([self.group(LOG).reference.release, *founded])
 
     def group(self, name: str) -> Group:
         """Return the facts of this group."""

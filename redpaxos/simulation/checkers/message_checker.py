@@ -35,7 +35,6 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
     WireMessage,
 )
-from redpaxos.paxos.storage.cluster_id import ID_RELEASE
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import Entry
 from redpaxos.simulation.checkers.facts import shown
@@ -117,7 +116,7 @@ class MessageChecker:
         decided = self._invariants.cluster_ids
         if envelope.cluster_id not in ("", *decided):
             self._invariants.fail("releases", f"{envelope.source} has the cluster id {envelope.cluster_id}, decided is {decided}")
-        release = max(self._invariants.group(LOG).reference.release, ID_RELEASE if decided else 1)
+        release = self._invariants.release
         # A client of another cluster is refused as the release that it speaks.
         if envelope.release > release and OtherCluster not in kinds:
             self._invariants.fail("releases", f"{envelope.source} speaks as release {envelope.release}, the log names {release}")

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from redpaxos.paxos.membership import first_members
-from redpaxos.paxos.storage.releases import recorded_release
+from redpaxos.paxos.storage.releases import LINEAGE_RELEASE, RELEASE, recorded_release
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.scenarios.fault_kinds import CLONED, EMPTIED, FOUNDER, LOG_REVERTED, MEMORY_REVERTED, STOPPED_COPY
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
@@ -16,7 +16,6 @@ from redpaxos.simulation.world.cluster import SimulatedCluster
 from redpaxos.simulation.world.disks import Disk
 from redpaxos.simulation.world.node import SimulatedNode
 
-_RELEASE = 4
 _LOOK_SECONDS = 0.05
 _EMPTY_SECONDS = 0.2
 
@@ -67,7 +66,7 @@ class Copies:
         if self._world.now >= self._calm_at:
             return
         stores = [store for node in self._nodes.values() if node.is_up for store in node.stores.values()]
-        if stores and all(recorded_release(store.peer_stores()) >= _RELEASE for store in stores):
+        if stores and all(recorded_release(store.peer_stores()) >= LINEAGE_RELEASE for store in stores):
             self._world.fired[fault.kind] += 1
             self._world.note("nemesis", f"{fault.kind} {' '.join(fault.targets)}")
             act()
@@ -92,7 +91,7 @@ class Copies:
 
     def _start_founder(self, fault: Fault) -> None:
         """Start a node on empty disks that is its own only member. Whatever it decided would break the invariants."""
-        founder = SimulatedNode(NodePlan("founder", release=_RELEASE), self._cluster)
+        founder = SimulatedNode(NodePlan("founder", release=RELEASE), self._cluster)
         founder.become_member(first_members((founder.name,)))
         self._world.at(min(self._world.now + fault.seconds, self._calm_at), founder.crash)
 

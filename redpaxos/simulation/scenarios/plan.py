@@ -146,7 +146,7 @@ class Plan(Struct, frozen=True):
     has_real_stores: bool = False
     # Whether every quorum has a member that had the time to record the later life of each copy. Then no violation is excused.
     has_witnesses: bool = False
-    # Whether the cluster has its id before the run begins, and so has turned to release 4. Its acceptors have to be admitted.
+    # Whether the cluster has its id before the run begins, and has turned to this release. Its acceptors have to be admitted.
     is_founded: bool = False
 
 

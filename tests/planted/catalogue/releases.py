@@ -1,5 +1,6 @@
 """Mistakes in turning to a release, and in what release 2 may forget."""
 
+from redpaxos.paxos.storage.releases import RELEASE
 from tests.planted.planting import Mistake
 
 UPGRADE = "tests/unit/replica/test_upgrade.py::"
@@ -11,7 +12,7 @@ MISTAKES = (
         "a node offers a release that it lacks",
         "paxos/joining/peers.py",
         "= envelope.offer",
-        "= 4",
+        f"= {RELEASE}",
         "a cluster turns when every member has the release",
         "tests/actors/test_releases.py::test_an_actor_notes_what_each_node_offers",
     ),

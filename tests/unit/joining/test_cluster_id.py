@@ -20,8 +20,9 @@ from redpaxos.paxos.messages.local import Deposed, Expired, IdDrawn, Propose, St
 from redpaxos.paxos.messages.membership import Members, OtherCluster, RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, FindLeader, Heartbeat, Promise
 from redpaxos.paxos.replica.upgrade import FOUND
-from redpaxos.paxos.storage.cluster_id import ClusterId, checked_cluster_id, draw_cluster_id, recorded_cluster_id
+from redpaxos.paxos.storage.cluster_id import ClusterId, checked_cluster_id, draw_cluster_id, founding_value, recorded_cluster_id
 from redpaxos.paxos.storage.records import PeerStore, Voted
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
 from tests.unit.joining.test_peers import LATER, VOTE, answer, check
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
@@ -29,6 +30,7 @@ from tests.unit.replica.test_upgrade import ASKS, Leader
 
 OURS, THEIRS = "0123456789abcdef", "fedcba9876543210"
 NEW = dict.fromkeys(MEMBERS, 4)
+LATEST = dict.fromkeys(MEMBERS, RELEASE)
 
 
 def draws(effects):
@@ -98,15 +100,44 @@ def test_an_older_cluster_draws_its_id_after_the_turn_unless_it_has_or_was_given
         assert len(draws(each.beats(50, NEW))) == count
 
 
+@pytest.mark.parametrize("boot_count", [1, 2], ids=["new cluster", "older cluster"])
+@pytest.mark.parametrize(("offers", "release"), [(LATEST, RELEASE), (LATEST | {"a3": 4}, 4), (LATEST | {"learner": 4}, 4)])
+def test_the_id_of_a_cluster_with_an_empty_log_names_the_lowest_offer(boot_count, offers, release):
+    leader = Leader(next_slot=0, boot_count=boot_count, offers=offers)
+    assert [drawn.release for drawn in draws(leader.at_election + leader.beats(50, offers))] == [release]
+
+
+def test_an_id_that_is_drawn_after_the_turn_turns_the_cluster_no_further():
+    leader = Leader(offers=LATEST)
+    leader.role.handle("p1", Upgraded(4, 5))
+    assert [drawn.release for drawn in draws(leader.beats(50, LATEST))] == [4]
+
+
+def test_the_leader_that_founded_a_cluster_turns_it_later_but_leaves_slot_0_to_clients():
+    leader = Leader(next_slot=0, boot_count=1, offers=NEW)
+    leader.context.cluster_id.adopt(OURS)
+    leader.context.releases.turn_to(4)
+    assert leader.beats(50, LATEST) == NOTHING
+    leader.role.handle("client-1", FindLeader(RELEASE))
+    assert leader.beats(4, LATEST) == ASKS + sending_local(Propose((Upgrade(RELEASE),)))
+
+
 def test_each_opening_of_each_store_draws_another_id():
     assert len({checked_cluster_id(draw_cluster_id(store, opening)) for store in "ab" for opening in (1, 2)}) == 4
 
 
-def test_a_learner_keeps_the_decided_id_and_turns():
+@pytest.mark.parametrize(("value", "release"), [(b"null", 4), (founding_value(4), 4), (founding_value(5), 5)])
+def test_a_learner_keeps_the_decided_id_and_turns_to_the_release_that_it_names(value, release):
     node, store = context(), empty_store()
-    decided = Decided(FIRST, 0, batch(Command(OURS, b"null")))
+    decided = Decided(FIRST, 0, batch(Command(OURS, value)))
     keep(store, assemble_learner(node, FOUNDING, store).handle("p1", decided))
-    assert (recorded_cluster_id(store.peer_stores()), node.cluster_id.known, node.releases.cluster) == (OURS, OURS, 4)
+    assert (recorded_cluster_id(store.peer_stores()), node.cluster_id.known, node.releases.cluster) == (OURS, OURS, release)
+
+
+def test_a_learner_stops_at_the_id_of_a_later_release():
+    decided = Decided(FIRST, 0, batch(Command(OURS, founding_value(RELEASE + 1))))
+    with pytest.raises(ConfigurationError, match=f"runs as release {RELEASE + 1}, and this node is of release {RELEASE}"):
+        assemble_learner(context(), FOUNDING, empty_store()).handle("p1", decided)
 
 
 def test_no_client_proposes_an_id():

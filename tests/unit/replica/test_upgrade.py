@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.wire import AskReport, Decided, FindLeader
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.releases import recorded_release, release_of_store, store_format
+from redpaxos.paxos.storage.releases import KNOWN_RELEASES, recorded_release, release_of_store, store_format
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotWriter, check_snapshot, origin_of
 from redpaxos.paxos.values import Batch, Upgrade
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
@@ -101,8 +101,8 @@ def test_a_member_that_should_have_left_long_ago_keeps_the_cluster_back():
 
 def test_a_setting_keeps_the_cluster_back():
     assert Leader(highest_release=1).beats(50, ALL_NEW) == NOTHING
-    with pytest.raises(ConfigurationError, match="at most 4"):
-        Settings(highest_release=5).checked()
+    with pytest.raises(ConfigurationError, match="at most 5"):
+        Settings(highest_release=6).checked()
 
 
 def test_the_release_is_written_with_its_slot_and_hidden_from_readers_of_slots():
@@ -130,20 +130,20 @@ def test_machines_are_told_once_and_again_when_they_are_restored():
     restored.restore(executor.snapshot(0))
     assert executor.machines["new"].told == restored.machines["new"].told == (2,)
     assert restored.release == 2
-    with pytest.raises(ConfigurationError, match="runs as release 5, and this node is of release 4"):
-        executor.execute(1, Batch(FIRST, (Upgrade(5),)))
+    with pytest.raises(ConfigurationError, match="runs as release 6, and this node is of release 5"):
+        executor.execute(1, Batch(FIRST, (Upgrade(6),)))
 
 
 def test_a_copy_of_a_snapshot_keeps_its_format():
     digests = set()
-    for release in (1, 2, 3):
+    for release in KNOWN_RELEASES:
         copy = SnapshotCopier(4, "other").take(SnapshotWriter(4, iter(()), origin_of("store", ()), release).next_part())
         assert check_snapshot([copy], 4, origin_of("other", ())).slot == 4
         digests.add(copy.digest)
-    assert len(digests) == 3
+    assert len(digests) == 5
 
 
 def test_a_stores_format_names_its_release():
-    formats = [store_format(release, has_journal=has_journal) for release in (1, 2, 3) for has_journal in (False, True)]
-    assert formats == [11, 12, 13, 14, 15, 16]
-    assert [*map(release_of_store, formats)] == [1, 1, 2, 2, 3, 3]
+    formats = [store_format(release, has_journal=has_journal) for release in KNOWN_RELEASES for has_journal in (False, True)]
+    assert formats == [11, 12, 13, 14, 15, 16, 17, 18, 19, 20]
+    assert [*map(release_of_store, formats)] == [1, 1, 2, 2, 3, 3, 4, 4, 5, 5]

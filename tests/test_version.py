@@ -1,0 +1,43 @@
+"""One number: the package's version names the release on the wire, and everything that shows a version shows that one."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import redpaxos
+from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
+from redpaxos.paxos.storage.releases import RELEASE, snapshot_format, store_format, wire_version
+from tests.releases import EARLIER
+
+ROOT = Path(__file__).resolve().parent.parent
+
+
+def printed(*arguments):
+    return subprocess.run([sys.executable, "-m", *arguments], cwd=ROOT, capture_output=True, text=True, check=True).stdout.strip()
+
+
+def test_the_version_names_the_release_on_the_wire():
+    release = re.fullmatch(r"0\.(\d+)\.\d+(\.dev\d+)?", redpaxos.__version__)[1]
+    assert wire_version(int(release)) == LATEST_WIRE_VERSION
+
+
+def test_the_command_line_and_the_build_have_that_version():
+    assert printed("redpaxos", "--version") == f"redpaxos {redpaxos.__version__}"
+    assert printed("hatchling", "version") == redpaxos.__version__
+
+
+def test_the_changelog_begins_with_that_version_and_says_whether_it_is_released():
+    version, is_unfinished, _ = redpaxos.__version__.partition(".dev")
+    heading = re.search(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1]
+    assert heading == f"Release {RELEASE} ({version})" + (", not released yet" if is_unfinished else "")
+
+
+def test_the_manual_has_the_formats_of_this_release():
+    stores = [store_format(RELEASE, has_journal=has_journal) for has_journal in (False, True)]
+    row = " | ".join(map(str, (RELEASE, LATEST_WIRE_VERSION, *stores, int(snapshot_format(RELEASE)))))
+    assert f"| {row} |" in (ROOT / "docs" / "upgrading.md").read_text()
+
+
+def test_every_earlier_release_is_kept_for_the_tests():
+    assert tuple(range(1, RELEASE)) == EARLIER
