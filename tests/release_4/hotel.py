@@ -1,0 +1,18 @@
+"""The replicated class whose state and commands are in the stores of release 4."""
+
+from redpaxos.machine import read
+
+OPTIONS = ("--machines", "hotel=tests.release_4.hotel:Hotel")
+
+
+class Hotel:
+    guests: dict[int, str] = {}  # noqa: RUF012 - each replica gets a copy.
+
+    def check_in(self, room: int, guest: str) -> None:
+        if room in self.guests:
+            raise ValueError(f"room {room} is taken")
+        self.guests[room] = guest
+
+    @read
+    def guest_list(self) -> dict[int, str]:
+        return self.guests

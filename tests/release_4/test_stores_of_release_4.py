@@ -1,0 +1,48 @@
+"""Stores of formats 17 and 18 open whole, and a backup of them is restored. n3 was stopped, and the others were killed."""
+
+from pathlib import Path
+
+import pytest
+
+from redpaxos.paxos.storage.releases import RELEASE
+from tests.cli.test_member import run
+from tests.integration.cluster import Cluster, eventually
+from tests.release_4.hotel import OPTIONS, Hotel
+from tests.stores import unpack
+
+pytestmark = [pytest.mark.server, pytest.mark.processes]
+
+
+def require_whole(client):
+    found = {item.key: int(item.value) for item in client.kv.items("key/", timeout=20)}
+    assert found == {f"key/{number}": number for number in range(100)}
+    assert client.decide("kept", 9, timeout=20).value == 1
+    assert client.queue("mails").get(timeout=20).value == b"to ann"
+    assert client.counter("seats").value() == 7
+    assert client.machine("hotel").proxy(Hotel).guest_list() == {room: f"guest {room}" for room in range(0, 100, 5)}
+
+
+@pytest.mark.parametrize("storage", ["journal", "sqlite"])
+def test_a_store_of_release_4_opens_whole_and_turns_under_its_id(redis_server, tmp_path, monkeypatch, storage):
+    """Starts three nodes. The turn waits for the last one."""
+    unpack(Path(__file__).with_name(f"{storage}.tar.xz"), tmp_path)
+    monkeypatch.setenv("REDPAXOS_STORAGE", storage)
+    with Cluster(redis_server, tmp_path, name="kept") as cluster, cluster.client() as client:
+        cluster.start("n1", "n3", options=OPTIONS)
+        require_whole(client)
+        assert [entry.value for entry in client.log()] == list(range(1, 21))
+        assert client.propose(3, id="order-3", timeout=20).revision == 3
+        assert {report["cluster_release"] for report in client.status(timeout=0.3)} == {4}
+        cluster.start("n2", options=OPTIONS)
+        turned = [(RELEASE, (tmp_path / "cluster-id").read_text())] * 6
+        eventually(lambda: [(report["cluster_release"], report["cluster_id"]) for report in client.status()] == turned)
+
+
+def test_a_backup_of_release_4_is_restored_whole(redis_server, tmp_path):
+    """Starts a node."""
+    unpack(Path(__file__).with_name("sqlite.tar.xz"), tmp_path)
+    with Cluster(redis_server, tmp_path / "new", ["n1"], name="restored") as cluster, cluster.client() as client:
+        cluster.start(options=OPTIONS)
+        code, said = run(cluster, f"restore {tmp_path / 'kept.backup'} --timeout 20")
+        assert code == 0, said
+        require_whole(client)
