@@ -2,5 +2,6 @@
 
 mailbox           where messages wait for an actor, and the actor for messages, timers and its transport
 sequence_numbers  which frames came twice, and which were lost
+known_senders     lets a sender's next frame pass by one comparison
 rejections        counts rejected messages, and logs each kind once a sender
 """

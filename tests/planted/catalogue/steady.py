@@ -49,10 +49,10 @@ MISTAKES = (
     ),
     Mistake(
         "a channel that has passed the checks once passes them for ever",
-        "paxos/joining/peers.py",
-        " and self._passed[channel] == _header(envelope)",
+        "actors/incoming/known_senders.py",
+        " or _header_of(envelope) != sender.header",
         "",
         "PMS 2.5: a forgotten promise breaks Paxos",
-        "tests/unit/joining/test_peers.py::test_a_sender_whose_frames_have_passed_is_checked_again_when_its_header_changes",
+        "tests/actors/test_known_senders.py::test_a_frame_with_another_header_gets_all_checks",
     ),
 )

@@ -2,6 +2,7 @@
 
 import pytest
 
+from redpaxos.actors.incoming.known_senders import KnownSenders
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
@@ -178,7 +179,7 @@ def peers_with(*, known="", given="", store="acceptor", beside="", records=(), *
     node, storage = context("a1", **more), MemoryStorage("demo", "a1", "store-of-a1", 2)
     storage.write(records, sync=True)
     node.cluster_id.given, node.cluster_id.acceptor_store_id = given, beside
-    peers = Peers(node, storage, store, lambda channel: 5)
+    peers = Peers(node, storage, store, lambda channel: 5, KnownSenders())
     node.cluster_id.known = known
     return peers, node
 

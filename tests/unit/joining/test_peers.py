@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.actors.incoming.known_senders import KnownSenders
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import Send
@@ -29,7 +30,7 @@ def peers_of_a1(*, is_admitted=True, **more):
     store = MemoryStorage("demo", "a1", "store-of-a1", 2)
     store.identity = replace(store.identity, nonce=7)
     store.write([PeerStore(ADMITTED, "store-of-a1")] * is_admitted, sync=True)
-    return Peers(context("a1", **more), store, "acceptor", lambda channel: 5)
+    return Peers(context("a1", **more), store, "acceptor", lambda channel: 5, KnownSenders())
 
 
 def check(peers, source, *messages, **fields):
