@@ -29,6 +29,7 @@ Words that all folders use
 How a node holds its roles
     context        what all roles of a node share
     role_group     the roles of one actor for one group
+    lane           the leader's short path for one operation at a time
     assembly       which roles make an acceptor, a learner and a proposer
     json_channels  proposals and announcements as JSON, for redis-cli and any language
 """

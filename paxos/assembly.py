@@ -98,7 +98,18 @@ def assemble_proposer(
     # The order matters in flush(): the operation handler gives work to the proposer, and the query handler reads what that has proposed.
     return RoleGroup(
         context.node,
-        [*learning, operation_handler, broadcaster, proposer, election, JsonAnnouncer(group), command_handler, *serving, *others],
+        [
+            *learning,
+            operation_handler,
+            broadcaster,
+            proposer,
+            proposer.partners,
+            election,
+            JsonAnnouncer(group),
+            command_handler,
+            *serving,
+            *others,
+        ],
     )
 
 

@@ -22,6 +22,9 @@ EVERYONE = "everyone"
 BROADCAST_TARGETS = frozenset((ACCEPTORS, PROPOSERS, LEARNERS, EVERYONE))
 """Each reaches every actor that has such a role. Any other target is the name of one node or client."""
 
+PARTNER_SUFFIX = "/others"
+"""After a member's name, this makes the target on which its acceptor gets a leader's lone proposals (consensus/partners.py)."""
+
 CLIENT_PREFIX = "client-"
 """Clients' names begin with this, and no node's name does. An ACL for such a name makes its user a client, whatever it sends."""
 

@@ -5,6 +5,8 @@ glob characters of Redis.
 """
 
 import re
+from collections.abc import Callable
+from operator import methodcaller
 
 HEARTBEAT_PREFIX = "redpaxos:heartbeat:"
 """Begins the channels of the transports' own heartbeats, which are never delivered, not even to a prefix that covers them."""
@@ -17,9 +19,8 @@ def is_prefix(name: str) -> bool:
     return name.endswith("*")
 
 
-def encode_name(name: str) -> bytes:
-    """Return a channel's name as the server sees it, with the undecodable bytes that decode_name() kept."""
-    return name.encode("utf-8", "surrogateescape")
+encode_name: Callable[[str], bytes] = methodcaller("encode", "utf-8", "surrogateescape")
+"""Return a channel's name as the server sees it, with the undecodable bytes that decode_name() kept."""
 
 
 def decode_name(channel: bytes) -> str:

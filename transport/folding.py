@@ -19,7 +19,7 @@ _LISTENER_COUNT = 100_000  # Anyone may publish under any name.
 
 # The names of actors/channels.py. No part has a colon, so a name that an ACL allows for one sender is never a folded channel.
 _CLUSTER = rb"redpaxos:\{[\w.-]{1,80}\}:"
-# The target `acceptors/others` is not folded, because its subscribers name each sender, and need no pattern.
+# A target that ends in `/others` is not folded, because its subscribers name each sender, and need no pattern.
 _TARGET = rb"[\w.-]{1,80}(?:/desk)?:from:"
 _FOLDED = re.compile(rb"(%b)%b" % (_CLUSTER, _TARGET))
 _PUBLISH = re.compile(rb"\*3\r\n\$7\r\nPUBLISH\r\n\$\d+\r\n(%b%b)([^\r\n]+)\r\n\$(\d+)\r\n" % (_CLUSTER, _TARGET))

@@ -59,9 +59,7 @@ class DecisionBroadcaster:
         """Note a decision, or send the ones that wait."""
         match message:
             case Chosen():
-                if message.ballot == self._ballot and not (message.numbering and message.numbering.is_trimmed):
-                    self._unsent.append(Decided(message.ballot, message.slot, message.value))
-                    self._unsent_bytes += len(message.value)
+                self.note_chosen(message)
                 return NOTHING
             case Executed():
                 if message.entries or message.digest:
@@ -81,6 +79,12 @@ class DecisionBroadcaster:
                 return self._expired(message)
             case _:
                 assert_never(message)
+
+    def note_chosen(self, chosen: Chosen) -> None:
+        """Keep a decision for the other learners, if it was made at this node's ballot."""
+        if chosen.ballot == self._ballot and not (chosen.numbering and chosen.numbering.is_trimmed):
+            self._unsent.append(Decided(chosen.ballot, chosen.slot, chosen.value))
+            self._unsent_bytes += len(chosen.value)
 
     def flush(self) -> Effects:
         """Send the decisions that wait, or start the timer that will."""

@@ -41,8 +41,7 @@ class ElectionResponder:
         """Echo a leader, or answer a candidate."""
         match message:
             case Accept():
-                if message.ballot.node == source and message.ballot >= self.highest:
-                    self._leader_timeout.hear_leader()
+                self.note_proposal(source, message)
                 return NOTHING
             case Heartbeat():
                 return self._heartbeat(source, message)
@@ -54,6 +53,11 @@ class ElectionResponder:
                 return self._resign(source, message)
             case _:
                 assert_never(message)
+
+    def note_proposal(self, source: str, accept: Accept) -> None:
+        """Note that the leader is alive if it has sent this proposal."""
+        if accept.ballot.node == source and accept.ballot >= self.highest:
+            self._leader_timeout.hear_leader()
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
         self._chosen_through = max(self._chosen_through, message.chosen_through)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from redpaxos.actors.channels import OTHER_ACCEPTORS, Channels, check_name
 from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, LEARNERS
+from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, LEARNERS, PARTNER_SUFFIX
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter, Secret
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
@@ -58,7 +58,7 @@ class EventDecoder:
             return []  # Clients have no store, and no message of Paxos is without a number.
         if not self._duplicates.is_fresh(f"{channel} {envelope.store_id}", envelope.incarnation, envelope.sequence):
             return []
-        self._note_node(envelope.source, ACCEPTORS if envelope.store == "acceptor" or target == OTHER_ACCEPTORS else LEARNERS)
+        self._note_node(envelope.source, ACCEPTORS if envelope.store == "acceptor" or _is_handed_over(target) else LEARNERS)
         heard = (self._event(time, envelope.source, target.partition("/")[0], letter) for letter in envelope.letters)
         return [each for event in heard if event is not None for each in (*self._infer(event, envelope, target), event)]
 
@@ -106,7 +106,7 @@ class EventDecoder:
             _remember(self._unheard, (group, ballot, None), answer(event.time, "promise"))
         elif event.kind in ("accept", "heartbeat"):
             yield from self._take_unheard(event, None)
-            if target == OTHER_ACCEPTORS:
+            if _is_handed_over(target):
                 _remember(self._unheard, (group, ballot, event.slot), answer(event.time, "accepted", last_slot=event.slot))
         elif event.kind == "chosen":
             yield from self._take_unheard(event, event.slot)
@@ -116,6 +116,11 @@ class EventDecoder:
         has_acceptor = event.source in self.audiences[ACCEPTORS]
         if answer is not None and has_acceptor and self._promised.get((event.group, event.source), ZERO) <= event.ballot:
             yield replace(answer, time=event.time)
+
+
+def _is_handed_over(target: str) -> bool:
+    """Return whether the sender's own acceptor has got the frame's messages too, without the transport."""
+    return target == OTHER_ACCEPTORS or target.endswith(PARTNER_SUFFIX)
 
 
 def _target(channel: str, source: str) -> str:

@@ -9,7 +9,7 @@ import threading
 import time
 
 from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PARTNER_SUFFIX
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import ProtocolEvent
@@ -59,6 +59,9 @@ class Listener:
                 self._followed.add(node)
                 self._follow(node, node + LEARNER_SUFFIX)
                 self._transport.subscribe(self._channels.outgoing(OTHER_ACCEPTORS, node), self._deliver)
+                for other in self._followed - {node}:
+                    self._transport.subscribe(self._channels.outgoing(other + PARTNER_SUFFIX, node), self._deliver)
+                    self._transport.subscribe(self._channels.outgoing(node + PARTNER_SUFFIX, other), self._deliver)
         return events
 
     def _follow(self, *targets: str) -> None:

@@ -134,6 +134,9 @@ class Socket:
         self.mailbox.begin(self.timers.run_due)
         self.waiting, self.polled_for = [], []
 
+    def offer_lone_payloads(self, deliver, offer):
+        pass
+
     def wake_on(self, descriptor):
         pass
 

@@ -157,6 +157,9 @@ class Waiting:
     def wake_on(self, descriptor):
         pass
 
+    def offer_lone_payloads(self, deliver, offer):
+        pass
+
     def poll(self, longest_seconds):
         visitor = threading.Thread(target=self._meanwhile)
         visitor.start()

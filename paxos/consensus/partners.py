@@ -1,0 +1,123 @@
+"""The leader's partners: the acceptors that get a proposal while no other is in flight.
+
+A quorum of votes is enough, so the other acceptors need not sync that proposal. They learn the value when it is chosen.
+To Paxos this is a lost message.
+
+Now and then a proposal goes to all acceptors, and the first quorum that votes for it becomes the partners. If a partner
+is silent, the proposal goes to all after a moment, and so do the next ones for a while.
+"""
+
+from itertools import repeat
+from typing import assert_never, get_args
+
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import ACCEPTORS, NOTHING, PARTNER_SUFFIX, CancelTimer, Effects, Send, StartTimer, Timer, sending
+from redpaxos.paxos.messages.local import Deposed, Expired
+from redpaxos.paxos.messages.wire import Accept, Accepted
+from redpaxos.paxos.storage.releases import LANE_RELEASE
+
+PartnersMessage = Accepted | Expired | Deposed
+
+SILENT_PARTNER = "silent partner"
+"""The name of the timer that runs while a proposal waits for the partners."""
+
+ALL_EVERY_SLOTS = 32
+"""One slot in so many goes to all acceptors, and at least one in each `heartbeat_seconds`.
+
+So an old copy of any member's store soon lacks a vote, and each member soon syncs what it has recorded of the others.
+"""
+
+_PATIENCE_SECONDS = 0.01
+_DISTRUST_MILLISECONDS = 1000
+# A larger value may outlast the patience on its way, and would then be sent twice.
+_VALUE_BYTES = 4096
+
+_START_TIMER = (StartTimer(SILENT_PARTNER, _PATIENCE_SECONDS),)
+_CANCEL_TIMER = (CancelTimer(SILENT_PARTNER),)
+
+
+class Partners:
+    """Chooses the acceptors for each lone proposal of the log's leader."""
+
+    handles = get_args(PartnersMessage)
+
+    def __init__(self, context: NodeContext) -> None:
+        self._context = context
+        self._quorum = context.quorum
+        self._time = context.time
+        # The last lone proposal until a quorum has voted for it, and its voters in the order of their votes.
+        self._accept: Accept | None = None
+        self._voters: list[str] = []
+        # The target of each partner. It is empty while the last lone proposal has gone to all, and has no quorum yet.
+        self._targets: tuple[str, ...] = ()
+        # When the partners have to be chosen again, and until when none are chosen because one was silent.
+        self._chosen_until = 0
+        self._distrusted_until = 0
+
+    def propose(self, accept: Accept) -> Effects:
+        """Send a proposal that is alone in flight: to the partners, or to all acceptors to choose partners."""
+        self._accept = accept
+        self._voters = []
+        has_partners = bool(self._targets) and self._time.milliseconds < self._chosen_until
+        if has_partners and accept.slot % ALL_EVERY_SLOTS and len(accept.value) <= _VALUE_BYTES:
+            return Effects(send=tuple(map(Send, self._targets, repeat(accept))), timers=_START_TIMER)
+        self._targets = ()
+        self._chosen_until = self._time.milliseconds + round(1000 * self._context.settings.heartbeat_seconds)
+        return sending(ACCEPTORS, accept)
+
+    def handle(self, source: str, message: PartnersMessage) -> Effects:
+        """Count a vote for the lone proposal, or give up on a silent partner."""
+        match message:
+            case Accepted():
+                return self._count(source, message)
+            case Expired():
+                return self._ask_all() if message.timer == SILENT_PARTNER else NOTHING
+            case Deposed():
+                self._accept = None
+                self._targets = ()
+                return NOTHING
+            case _:
+                assert_never(message)
+
+    def note_quorum(self, voters: list[str]) -> tuple[Timer, ...]:
+        """Note that these acceptors, the first to vote, are a quorum for the lone proposal. Return the timer to cancel."""
+        self._accept = None
+        if self._targets:
+            return _CANCEL_TIMER
+        self._targets = self._targets_of(voters)
+        return ()
+
+    def _count(self, acceptor: str, vote: Accepted) -> Effects:
+        accept = self._accept
+        if accept is None or vote.ballot != accept.ballot or not vote.first_slot <= accept.slot <= vote.last_slot:
+            return NOTHING
+        if acceptor not in self._quorum.members or acceptor in self._voters:
+            return NOTHING
+        self._voters.append(acceptor)
+        timers = self.note_quorum(self._voters) if self._quorum.accepted(self._voters) else ()
+        return Effects(timers=timers) if timers else NOTHING
+
+    def _targets_of(self, voters: list[str]) -> tuple[str, ...]:
+        """Return the targets of these voters and of the own acceptor, or none if proposals have to go to all."""
+        context = self._context
+        if not context.settings.quorum_first or self._time.milliseconds < self._distrusted_until:
+            return ()
+        # An acceptor listens for each member on the partner's channel, from that release on.
+        if context.releases.cluster < LANE_RELEASE or context.node not in self._quorum.members:
+            return ()
+        # The own acceptor gets every proposal, because only its vote shows that the leader's machine was reverted
+        # (paxos/joining/lineage.py). It comes last, so that the others sync while it does.
+        partners = [*(voter for voter in voters if voter != context.node), context.node]
+        if len(partners) == len(self._quorum.members):
+            return ()
+        return tuple(partner + PARTNER_SUFFIX for partner in partners)
+
+    def _ask_all(self) -> Effects:
+        """Send the proposal to all acceptors, because the partners have not all voted in time."""
+        accept = self._accept
+        if accept is None or not self._targets:
+            return NOTHING
+        self._accept = None
+        self._targets = ()
+        self._distrusted_until = self._time.milliseconds + _DISTRUST_MILLISECONDS
+        return sending(ACCEPTORS, accept)
