@@ -12,7 +12,6 @@ import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import count, groupby, repeat
-from typing import cast
 
 import msgspec
 from msgspec import Struct
@@ -309,7 +308,7 @@ class Executor:
                 self.raised_slot = self.end_slot
                 results += map(executed, repeat(run.session), count(run.number), bodies)
             else:
-                results.append(Result(run.session, run.number, ResultKind.DONE, cast("tuple[bytes, ...]", tuple(bodies))))
+                results.append(Result(run.session, run.number, ResultKind.DONE, tuple(bodies)))  # type: ignore[arg-type]  # None of them is Raised.
             if len(bodies) == len(run.bodies) or self.sessions.find(run.session) is None:
                 break
             run = run.part(len(bodies), len(run.bodies))

@@ -1,0 +1,124 @@
+"""What a lone put costs on a real server and a real journal: bytecode instructions, calls of Python functions, and syncs."""
+
+import sys
+import threading
+from collections import Counter, defaultdict
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from statistics import median_low
+
+import pytest
+
+from redpaxos.actors import acceptor
+from redpaxos.actors.storage.journal import Journal
+from redpaxos.client import Client
+from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.paxos.consensus import partners
+from redpaxos.paxos.effects import StartTimer
+from redpaxos.paxos.settings import Settings
+from redpaxos.transport.open import open_transport
+from tests.transport.inbox import wait_until
+
+pytestmark = pytest.mark.server
+
+NAMES = ("n3", "n2", "n1")
+LEADER = "ProposerActor-n1"
+FOLLOWERS = ("AcceptorActor-n2", "AcceptorActor-n3")
+# Timers are rare, so that a busy machine counts no more than an idle one.
+SETTINGS = Settings(heartbeat_seconds=30.0, election_timeout_seconds=60.0, retry_seconds=10.0, tell_seconds=30.0, audit_seconds=60.0)
+PUT_COUNT = 100
+
+
+@dataclass
+class Cost:
+    """What one thread did for one put."""
+
+    by_function: Counter = field(default_factory=Counter)
+    call_count: int = 0
+    sync_count: int = 0
+
+    @property
+    def instruction_count(self):
+        return sum(self.by_function.copy().values())
+
+
+class Meter:
+    """Counts what the threads of the actors do."""
+
+    def __init__(self):
+        self._costs = None
+
+    def note_call(self, frame, *_):
+        thread = threading.current_thread().name
+        if self._costs is None or "Actor-" not in thread:
+            return None
+        cost = self._costs[thread]
+        cost.call_count += 1
+        cost.sync_count += frame.f_code is Journal.sync.__code__
+        function = frame.f_code.co_qualname
+
+        def note_instruction(_, event, __):
+            self._costs[thread].by_function[function] += event == "opcode"
+            return note_instruction
+
+        frame.f_trace = note_instruction
+        frame.f_trace_lines = False
+        frame.f_trace_opcodes = True
+        return note_instruction
+
+    def put(self, client):
+        """Return the cost of one put for each thread, once they all rest again."""
+        self._costs = costs = defaultdict(Cost)
+        client.kv.put("key", b"value", timeout=60)
+        totals = [-1, 0]
+        while totals[-1] != totals[-2]:
+            threading.Event().wait(0.002)
+            totals.append(sum(cost.instruction_count for cost in list(costs.values())))
+        return costs
+
+
+@pytest.fixture(scope="module")
+def puts(redis_server, tmp_path_factory):
+    """Return the costs of each of many lone puts."""
+    meter = Meter()
+    with ExitStack() as stack:
+        # Counting makes a node so slow that it would take its disk for slow, and its partner for silent.
+        patch = stack.enter_context(pytest.MonkeyPatch.context())
+        patch.setattr(acceptor, "_VISIT_MILLISECONDS", 60_000)
+        patch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
+        threading.settrace(meter.note_call)
+        stack.callback(threading.settrace, None)
+        for name in NAMES:
+            config = NodeConfig(name, "budgets", NAMES, settings=SETTINGS, priority=int(name == "n1"))
+            node = Node(config, open_transport(redis_server.url), disk_stores(tmp_path_factory.mktemp(name), config))
+            node.start()
+            stack.callback(node.stop)
+            wait_until(lambda node=node: node.is_ready, f"{name} is ready")
+        client = stack.enter_context(Client(open_transport(redis_server.url), "budgets"))
+        # A store's mark is compared most quickly once its trail is full.
+        for _ in range(20):
+            client.kv.put("key", b"value", timeout=60)
+        return [meter.put(client) for _ in range(PUT_COUNT)]
+
+
+def assert_within(costs, *, instruction_count, call_count):
+    """Assert that the median put keeps the budget. A much lower count would mean that the wrong thread was counted."""
+    median = median_low(cost.instruction_count for cost in costs)
+    functions = next(cost.by_function for cost in costs if cost.instruction_count == median).most_common()
+    # Each version of Python has other instructions.
+    if sys.version_info < (3, 12):
+        assert instruction_count / 2 < median <= instruction_count, functions
+    assert call_count / 2 < median_low(cost.call_count for cost in costs) <= call_count, functions
+
+
+def test_the_leaders_thread_keeps_its_budget(puts):
+    assert_within([put[LEADER] for put in puts], instruction_count=5600, call_count=145)
+
+
+def test_a_voting_follower_keeps_its_budget(puts):
+    voters = [put[thread] for put in puts for thread in FOLLOWERS if put[thread].sync_count]
+    assert_within(voters, instruction_count=1650, call_count=43)
+
+
+def test_the_cluster_syncs_about_twice_for_a_put(puts):
+    assert 2.0 <= sum(cost.sync_count for put in puts for cost in put.values()) / PUT_COUNT <= 2.1
