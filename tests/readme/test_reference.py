@@ -49,7 +49,7 @@ def test_every_setting_is_listed_with_its_default():
     for names, defaults, _ in table(CONFIGURATION, "| setting"):
         for name, default in zip(quoted(names), defaults.split(", "), strict=True):
             number, _, unit = default.partition(" ")
-            listed[name] = float(number) * _UNITS[unit]
+            listed[name] = True if default == "true" else float(number) * _UNITS[unit]
     assert listed == {name: getattr(Settings(), name) for name in Settings.__struct_fields__}
 
 
