@@ -21,6 +21,7 @@ from benchmarks.peers.running import run_plan
 from benchmarks.peers.tables import picture, tables
 from benchmarks.report import print_run, write_json
 from benchmarks.server_faults import FAULTS, run_server_faults
+from benchmarks.systems.checkout import find_checkout
 
 _RESULTS = Path(__file__).parent / "results"
 
@@ -53,11 +54,16 @@ def main(context: click.Context, *, quick: bool, json_path: Path | None, data_di
 
 @main.command()
 @click.argument("names", metavar=f"[{'|'.join(PLANS)}]...", type=click.Choice(list(PLANS)), nargs=-1)
-@click.option("--before", type=click.Path(path_type=Path, exists=True), help="An older checkout, for `main` and `cpu` to compare with.")
+@click.option(
+    "--before",
+    type=click.Path(path_type=Path, exists=True),
+    help="An older checkout, or the Python of its environment, for `main`, `steady` and `cpu` to compare with.",
+)
 @click.option("--quick", is_flag=True, help="One short round: does it work?")
-@click.option("--rounds", type=click.IntRange(min=1), help="How many, instead of the table's own 3 or 5.")
+@click.option("--rounds", type=click.IntRange(min=1), help="How many, instead of the table's own.")
 @click.option("--seconds", type=click.FloatRange(min=0.1), help="For each case and round, instead of the table's own.")
 @click.option("--only", type=click.Choice(["put", "read", "decree", "lock", "counter", "queue"]), help="Only the rows of this load.")
+@click.option("--delay", type=float, metavar="MS", help="Only the rows of `hosts` with this delay: 0, 0.25 or 1.")
 @click.option(
     "--json", "json_path", type=click.Path(path_type=Path), help="Where to write the JSON.  [default: benchmarks/results/peers.json]"
 )
@@ -72,23 +78,25 @@ def peers(
     rounds: int | None,
     seconds: float | None,
     only: str | None,
+    delay: float | None,
     json_path: Path | None,
     data_dir: Path | None,
 ) -> None:
     """Compare with etcd and others, and print these tables of docs/performance.md, or all; benchmarks/peers/install.sh installs the peers.
 
     \b
-    main   one caller, 1,000 outstanding, the counter and the queue
-    hosts  a delay on every link, and values of 64 KiB; needs root
-    loads  many loads beside four peers; draws speed.svg
-    locks  more about locks
-    cpu    one caller, with the CPU time of each process; half a minute
+    main    one caller, 1,000 outstanding, the counter and the queue
+    steady  one caller with and without quorum_first, and many beside --before; 25 short rounds, with quartiles
+    hosts   a delay on every link, or on all but the leader's, and values of 64 KiB; needs root
+    loads   many loads beside four peers; draws speed.svg
+    locks   more about locks
+    cpu     one caller, with the CPU time of each process; half a minute
     """
-    if before is not None and not (before / "benchmarks" / "load").is_dir():
-        raise click.BadParameter(f"{before} is no checkout of redpaxos", param_hint="--before")
-    plans = {name: plan for name in names or PLANS if (plan := PLANS[name].only(only)).stages}
-    if not plans:
-        raise click.BadParameter(f"these tables have no row of {only}", param_hint="--only")
+    try:
+        older = find_checkout(before) if before else None
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--before") from error
+    plans = _choose_plans(names, only, delay)
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
     if "hosts" in plans:
         try:
@@ -108,7 +116,7 @@ def peers(
         conditions = gather(disk) | {"rounds": f"{plan.round_count} of {plan.seconds} s a case"}
         begin = time.monotonic()
         with console.status("starting") as status:
-            found = comparisons[name] = run_plan(plan, status.update, data_dir, before)
+            found = comparisons[name] = run_plan(plan, status.update, data_dir, older)
         found.conditions |= conditions
         console.print("\n".join(f"{what:>26}  {value}" for what, value in found.conditions.items()))
         click.echo("".join(f"\n{table}\n" for table in tables(name, found)))
@@ -116,6 +124,17 @@ def peers(
         if name == "loads" and not only:
             path.with_name("speed.svg").write_text(picture(found.lines), encoding="utf-8")
         console.print(f"{time.monotonic() - begin:.0f} s; round by round in {path}")
+
+
+def _choose_plans(names: tuple[str, ...], load: str | None, delay_milliseconds: float | None) -> dict[str, Plan]:
+    """Return the tables with these names, or all, cut down to the rows of this load and this delay."""
+    plans = {name: PLANS[name].only(load) for name in names or PLANS}
+    if delay_milliseconds is not None:
+        plans = {name: plan.delayed_by(delay_milliseconds / 1000) for name, plan in plans.items()}
+    plans = {name: plan for name, plan in plans.items() if plan.stages}
+    if not plans:
+        raise click.UsageError("these tables have no row that --only and --delay let through")
+    return plans
 
 
 @main.command()

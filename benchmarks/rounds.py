@@ -44,7 +44,11 @@ def run_rounds(
     by_name = {system.name: system for system in systems}
     found: list[list[Measured]] = [[] for _ in cases]
     for number in range(round_count):
-        for case, rounds in zip(cases, found, strict=True):
+        turns = list(zip(cases, found, strict=True))
+        # A system goes on working for a moment after its load, so no case may always follow the same one.
+        if number % 2:
+            turns.reverse()
+        for case, rounds in turns:
             if case.system not in by_name:
                 continue
             note(f"round {number + 1} of {round_count}: {case.system}, {describe(case)}")

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from msgspec import Struct, structs
 
 from benchmarks.measuring import Job
-from benchmarks.peers.roster import BEFORE, ETCD, OURS, PYSYNCOBJ, REDIS, REDLOCK, SIGNED, ZOOKEEPER
+from benchmarks.peers.roster import BEFORE, ETCD, NEAR, OURS, PYSYNCOBJ, REDIS, REDLOCK, SIGNED, TO_ALL, ZOOKEEPER
 from benchmarks.rounds import Case
 
 
@@ -40,6 +40,10 @@ class Plan(Struct, frozen=True):
         stages = [structs.replace(stage, rows=[row for row in stage.rows if load in (None, row.case.job.load)]) for stage in self.stages]
         return structs.replace(self, stages=[stage for stage in stages if stage.rows])
 
+    def delayed_by(self, seconds: float) -> "Plan":
+        """Return the plan with the stages of this delay alone."""
+        return structs.replace(self, stages=[stage for stage in self.stages if stage.delay_seconds == seconds])
+
 
 def _job(load: str, outstanding: int, style: str = "each", value_bytes: int = 64) -> Job:
     """The plan gives the seconds."""
@@ -52,12 +56,17 @@ def _beside(label: str, job: Job, *peers: str, ours: str = OURS) -> Row:
     return Row(label, Case(ours, job), {peer: Case(peer, job if peer == BEFORE else theirs) for peer in peers})
 
 
-def _lone(*others: str, where: str = "") -> list[Row]:
+def _lone(*others: str, where: str = "", ours: str = OURS) -> list[Row]:
     return [
-        _beside(f"{where}lone put", _job("put", 1), ETCD, *others),
-        _beside(f"{where}lone put through `Client`", _job("put", 1, "client"), ETCD, *others),
-        _beside(f"{where}free lock", _job("lock", 1, "client"), REDLOCK, *others),
+        _beside(f"{where}lone put", _job("put", 1), ETCD, *others, ours=ours),
+        _beside(f"{where}lone put through `Client`", _job("put", 1, "client"), ETCD, *others, ours=ours),
+        _beside(f"{where}free lock", _job("lock", 1, "client"), REDLOCK, *others, ours=ours),
     ]
+
+
+def _paired(rows: Sequence[Row], variants: Sequence[Row]) -> list[Row]:
+    """Put each row before its variant, so that both are measured close to the peer that they share."""
+    return [row for pair in zip(rows, variants, strict=True) for row in pair]
 
 
 def _clients(load: str, count: int) -> Case:
@@ -70,9 +79,16 @@ _CONTENDED = [
     Row("counter, 50 clients", _clients("counter", 50), {"their puts": _clients("put", 50)}),
     Row("queue, 50 clients", _clients("queue", 50), {"1 client": _clients("queue", 1)}),
 ]
+_BESIDE_REDIS = _lone(where="leader beside Redis, 0.25 ms on the other links: ", ours=NEAR)
 _LINKS = [
     Stage(_lone(where="loopback: "), tcp=True),
-    *(Stage(_lone(where=f"{delay:g} ms: "), tcp=True, delay_seconds=delay / 1000) for delay in (0, 0.25, 1)),
+    Stage(_lone(where="0 ms: "), tcp=True, delay_seconds=0.0),
+    Stage(_paired(_lone(where="0.25 ms: "), _BESIDE_REDIS), tcp=True, delay_seconds=0.00025),
+    Stage(_lone(where="1 ms: "), tcp=True, delay_seconds=0.001),
+]
+_STEADY = [
+    Stage(_paired(_lone(), _lone(where="`quorum_first = false`: ", ours=TO_ALL))),
+    Stage([_beside(f"{count:,} puts outstanding", _job("put", count), BEFORE) for count in (10, 100, 1000)]),
 ]
 _LARGE = [_beside(f"64 KiB: {count} outstanding", _job("put", count, value_bytes=65536), ETCD) for count in (1, 10)]
 _LOADS = [
@@ -91,6 +107,7 @@ _LOCKS = [
 
 PLANS = {
     "main": Plan([Stage(_lone()), Stage([_beside("1,000 puts outstanding", _job("put", 1000), ETCD, BEFORE)]), Stage(_CONTENDED)], 5, 1.5),
+    "steady": Plan(_STEADY, 25, 0.2),
     "hosts": Plan([*_LINKS, Stage(_LARGE)], 5, 1.0),
     "loads": Plan([Stage(_LOADS)], 3, 0.8),
     "locks": Plan([Stage(_LOCKS)], 3, 1.5),

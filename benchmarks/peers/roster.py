@@ -8,6 +8,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from benchmarks.systems.base import Route, System, direct
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout
 from benchmarks.systems.etcd import LOAD_PROGRAM, EtcdCluster
 from benchmarks.systems.pysyncobj_cluster import PySyncObjCluster
 from benchmarks.systems.redis_always import RedisAlways
@@ -16,6 +17,8 @@ from benchmarks.systems.redpaxos_cluster import RedpaxosCluster
 from benchmarks.systems.zookeeper import JAR, ZooKeeperCluster
 
 OURS, SIGNED, BEFORE = "redpaxos", "redpaxos, signed", "the older checkout"
+TO_ALL = "redpaxos, quorum_first = false"
+NEAR = "redpaxos, leader beside Redis"
 ETCD, ZOOKEEPER, REDIS, REDLOCK = "etcd", "ZooKeeper", "one Redis", "Redlock"
 PYSYNCOBJ = ("PySyncObj, at once", "PySyncObj, batches")
 PEERS = (ETCD, ZOOKEEPER, *PYSYNCOBJ, REDIS, REDLOCK)
@@ -26,7 +29,7 @@ class Setting(Struct, frozen=True):
 
     directory: Path
     # An older checkout of this repository.
-    before: Path | None = None
+    before: Checkout | None = None
     # With a route, all links are TCP and follow it. Only redpaxos, etcd and Redlock take one.
     route: Route | None = None
 
@@ -52,8 +55,10 @@ class Entry(Struct, frozen=True):
 
 ROSTER = {
     OURS: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, route=at.route)),
+    TO_ALL: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, settings={"quorum_first": False})),
+    NEAR: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, route=at.route, is_leader_near=True)),
     SIGNED: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, secret=b"the same on every node and client")),
-    BEFORE: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, checkout=at.before), is_older=True),
+    BEFORE: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, checkout=at.before or THIS_CHECKOUT), is_older=True),
     ETCD: Entry(lambda at: EtcdCluster(at.directory, at.route or direct), programs=("etcd",), files=(LOAD_PROGRAM,)),
     ZOOKEEPER: Entry(lambda at: ZooKeeperCluster(at.directory), programs=("java",), modules=("kazoo",), files=(JAR,)),
     PYSYNCOBJ[0]: Entry(lambda at: PySyncObjCluster(at.directory, "at once"), modules=("pysyncobj",)),

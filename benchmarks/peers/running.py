@@ -12,6 +12,7 @@ from benchmarks.peers.plan import Plan, Row, Stage
 from benchmarks.peers.roster import PEERS, ROSTER, Setting
 from benchmarks.rounds import Case, Result, opened, run_rounds
 from benchmarks.systems.base import direct
+from benchmarks.systems.checkout import Checkout
 
 
 class Line(Struct, frozen=True):
@@ -31,7 +32,7 @@ class Comparison(Struct):
     conditions: dict[str, str] = {}
 
 
-def run_plan(plan: Plan, note: Callable[[str], None], data_directory: Path | None, before: Path | None) -> Comparison:
+def run_plan(plan: Plan, note: Callable[[str], None], data_directory: Path | None, before: Checkout | None) -> Comparison:
     """Start, measure and end each stage's systems. `before` is an older checkout to compare with."""
     found = Comparison()
     for stage in plan.stages:

@@ -5,7 +5,7 @@ A ratio is taken within each round, because what disturbs the machine disturbs n
 
 import math
 from collections.abc import Sequence
-from statistics import median
+from statistics import median, quantiles
 
 from benchmarks.links import Link
 from benchmarks.peers.roster import ETCD, OURS, PYSYNCOBJ, REDIS, ZOOKEEPER
@@ -13,6 +13,9 @@ from benchmarks.peers.running import Comparison, Line
 from benchmarks.plots import bars
 from benchmarks.report import markdown, milliseconds
 from benchmarks.rounds import Result
+
+# From so many rounds on, a table shows quartiles: the lowest and the highest of many rounds are outliers.
+_MANY_ROUNDS = 10
 
 
 def tables(name: str, found: Comparison) -> list[str]:
@@ -38,15 +41,23 @@ def picture(lines: Sequence[Line]) -> str:
 
 
 def _with_ranges(lines: Sequence[Line]) -> str:
+    has_many_rounds = all(len(line.ours.rounds) >= _MANY_ROUNDS for line in lines)
     rows = []
     for line in lines:
         for name, theirs in line.yardsticks.items():
             each = ratios(line.ours, theirs)
-            figures = [f"{figure:.2f}" for figure in (median(each), min(each), max(each))]
+            low, high = _quartiles(each) if has_many_rounds else (min(each), max(each))
+            figures = [f"{figure:.2f}" for figure in (median(each), low, high)]
             rows.append([line.label, *_speed(line.ours), name, f"{theirs.summary.per_second:,.0f}", *figures])
         if not line.yardsticks:
             rows.append([line.label, *_speed(line.ours), *[""] * 5])
-    return markdown(["load", "a second", "p50, ms", "p99, ms", "compared with", "its rate", "ratio", "lowest", "highest"], rows)
+    bounds = ["lower quartile", "upper quartile"] if has_many_rounds else ["lowest", "highest"]
+    return markdown(["load", "a second", "p50, ms", "p99, ms", "compared with", "its rate", "ratio", *bounds], rows)
+
+
+def _quartiles(values: Sequence[float]) -> tuple[float, float]:
+    lower, _, upper = quantiles(values, n=4, method="inclusive")
+    return lower, upper
 
 
 def _by_peer(lines: Sequence[Line]) -> str:

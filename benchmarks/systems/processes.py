@@ -4,7 +4,6 @@ import contextlib
 import os
 import selectors
 import subprocess
-import sys
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -12,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from benchmarks.measuring import Job, Sample
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout
 from redpaxos.cli.demo.redis_server import die_with, end_child
 from tests.servers import free_port
 
@@ -114,9 +114,9 @@ class LoadProcess:
         return line
 
 
-def python_load(log: Path, *arguments: str, prefix: Sequence[str] = ()) -> LoadProcess:
+def python_load(log: Path, *arguments: str, checkout: Checkout = THIS_CHECKOUT) -> LoadProcess:
     """A load of this package."""
-    return LoadProcess([*prefix, sys.executable, "-m", "benchmarks.load", *arguments], log)
+    return LoadProcess([*checkout.prefix, checkout.python, "-m", "benchmarks.load", *arguments], log)
 
 
 def free_ports(count: int) -> list[int]:

@@ -1,30 +1,39 @@
 """redpaxos as its users run it: Redis, three nodes as processes, durable acceptors on a real disk."""
 
+import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from benchmarks.measuring import Job
-from benchmarks.systems.base import Route
+from benchmarks.systems.base import Route, direct
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, describe_python
 from benchmarks.systems.processes import LoadProcess, python_load
 from benchmarks.systems.redis_always import url_of
+from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import Cluster
+from tests.integration.cluster import Cluster, eventually
 from tests.servers import RedisServer
 
 CLUSTER = "bench"
 _READY_SECONDS = 20.0
+_NEAR_NODE = "n1"
 
 
 class RedpaxosCluster:
-    """Three times `redpaxos node run`, over a Unix socket or, with a route, over TCP. Nodes and loads run the code of `checkout`."""
+    """Three times `redpaxos node run`, over a Unix socket or, with a route, over TCP. Nodes and loads run the code of `checkout`.
+
+    With `is_leader_near`, the leader reaches Redis directly, and only the other nodes and the loads follow the route.
+    """
 
     def __init__(
         self,
         directory: Path,
         *,
         route: Route | None = None,
-        checkout: Path | None = None,
+        is_leader_near: bool = False,
+        checkout: Checkout = THIS_CHECKOUT,
+        settings: Mapping[str, float] | None = None,
         client_count: int = 3,
         secret: bytes = b"",
         server_count: int = 1,
@@ -32,30 +41,58 @@ class RedpaxosCluster:
     ) -> None:
         self.name = name or f"redpaxos, {'Unix socket' if route is None else 'TCP'}{', signed' if secret else ''}"
         self._secret = secret
-        self._directory = directory
+        self._directory = directory.absolute()
+        self._is_leader_near = is_leader_near
+        self._checkout = checkout
+        self._settings = settings
         self._client_count = client_count
         self._servers = [RedisServer() for _ in range(server_count)]
         self.url = " ".join(url_of(server, route) for server in self._servers)
-        # `python -m` looks in its working directory first.
-        self._prefix = ("env", f"--chdir={checkout}") if checkout else ()
-        self._nodes = Cluster(self._servers[0], directory, name=CLUSTER, url=self.url, inside=lambda node: self._prefix, forks=False)
+        self._nodes = Cluster(
+            self._servers[0], self._directory, name=CLUSTER, url=self.url, inside=lambda node: checkout.prefix, forks=False
+        )
+        self._nodes.python = checkout.python
+        self._release = 0
         self._loads: list[LoadProcess] = []
 
     def open(self) -> None:
         """Server, nodes, a first command, loads."""
         self._directory.mkdir(parents=True)
-        secret_file = self._directory / "secret"
-        secret_file.write_bytes(self._secret)
         for server in self._servers:
             server.start()
-        self._nodes.start(options=("--secret-file", str(secret_file)) if self._secret else ())
+        self._start_nodes()
         with Client(open_transport(self.url), CLUSTER, secret=self._secret) as client:
             client.propose("first", timeout=_READY_SECONDS)
             client.kv.put("read", b"v" * Job("read", 1, 1.0).value_bytes)
+            if self._is_leader_near:
+                eventually(lambda: client.transfer_lead(_NEAR_NODE))
+            eventually(lambda: self._is_settled(Health(client.status())))
+            self._release = Health(client.status()).release
+        arguments = ("socket", self.url, CLUSTER, self._secret.hex())
         for _ in range(self._client_count):
-            self._loads.append(
-                python_load(self._directory / "load.log", "socket", self.url, CLUSTER, self._secret.hex(), prefix=self._prefix)
-            )
+            self._loads.append(python_load(self._directory / "load.log", *arguments, checkout=self._checkout))
+
+    def _start_nodes(self) -> None:
+        secret_file = self._directory / "secret"
+        secret_file.write_bytes(self._secret)
+        options = ["--secret-file", str(secret_file)] if self._secret else []
+        if self._settings:
+            settings_file = self._directory / "settings.toml"
+            lines = [f"{name} = {json.dumps(value)}" for name, value in self._settings.items()]
+            settings_file.write_text("\n".join(["[settings]", *lines]))
+            options += ["--config", str(settings_file)]
+        for node in self._nodes.members:
+            if self._is_leader_near and node == _NEAR_NODE:
+                self._nodes.url = " ".join(url_of(server, direct) for server in self._servers)
+                self._nodes.start(node, options=[*options, "--priority", "2"])
+            else:
+                self._nodes.url = self.url
+                self._nodes.start(node, options=options)
+
+    def _is_settled(self, health: Health) -> bool:
+        """Return whether every node votes and runs as its own release. Until then the nodes do not use all that they have."""
+        settled = [report for report in health.reports if report.admitted and report.cluster_release == report.release]
+        return len(settled) == len(self._nodes.members)
 
     def close(self) -> None:
         """Loads, nodes, server."""
@@ -74,10 +111,15 @@ class RedpaxosCluster:
         return self._loads
 
     def about(self) -> Mapping[str, str]:
-        """Which server, and what is durable."""
+        """Which server, what is durable, and which code ran on which Python."""
         info = self._servers[0].cli("INFO", "server")
         version = info.get("valkey_version") or info.get("redis_version")
-        return {"server": f"{info.get('server_name', 'redis')} {version}", "storage": "journal, fdatasync"}
+        return {
+            "server": f"{info.get('server_name', 'redis')} {version}",
+            "storage": "journal, fdatasync",
+            "release": f"release {self._release}",
+            "python": describe_python(self._checkout.python),
+        }
 
 
 class InProcessCluster:

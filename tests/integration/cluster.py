@@ -53,6 +53,8 @@ class Cluster:
         self.url = url or server.unix_url
         # A prefix for a node's command, to start it in another place.
         self.inside = inside
+        # Runs the nodes that are no forks.
+        self.python = sys.executable
         # Makes the cluster's clients.
         self.connect = connect
         # A fork starts sooner, but its start and its memory are not those that users see.
@@ -83,7 +85,7 @@ class Cluster:
             command = ["node", "run", node, "--cluster", self.name, "--members", ",".join(self.members), "--redis", self.url]
             command += ["--roles", roles, "--data-dir", str(self.data_directory(node)), *self._options, *options]
             prefix = [*self.inside(node), *(release.prefix if release else ())]
-            program = [*prefix, sys.executable, "-m", "redpaxos", *command]
+            program = [*prefix, self.python, "-m", "redpaxos", *command]
             start = partial(Fork, command) if self._forks and not prefix else partial(start_child, program)
             with self.log(node).open("ab") as log:
                 self._processes[node] = start(log.fileno())
