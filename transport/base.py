@@ -84,6 +84,9 @@ class ServerStats:
     address: str  # Without credentials.
     problem: str  # Why there is no connection; empty if there is one.
     sent: int  # Payloads published there in the last second or so.
+    # The shortest round trip of a heartbeat: of the last few, and of this connection. None while there were too few.
+    round_trip_seconds: float | None = None
+    best_round_trip_seconds: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

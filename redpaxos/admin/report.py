@@ -29,6 +29,9 @@ class Server(Struct, frozen=True):
     address: str
     state: str
     problem: str
+    # The shortest round trip of a heartbeat: of the last few, and since the node connected.
+    round_trip_seconds: float | None = None
+    best_round_trip_seconds: float | None = None
 
 
 class Syncs(Struct, frozen=True):
@@ -96,7 +99,9 @@ class Report(Struct, frozen=True):
     leader: str | None = None  # Empty while the proposer knows no leader.
     round: int = 0
     waiting: int | None = None
+    priority: int | None = None
     # Its host.
+    machine: str = ""
     time: float | None = None
     up_seconds: float = math.inf
     syncs: dict[str, Syncs] = {}  # By actor, the acceptor first.
@@ -163,11 +168,26 @@ def _report(answers: dict[str, RawReport]) -> Report:
 def _servers(of_actors: list[list[dict[str, Any]]]) -> list[Server]:
     sent: Counter[str] = Counter()
     problems: dict[str, str] = {}
-    for server in (server for servers in of_actors for server in servers):
+    views = [server for servers in of_actors for server in servers]
+    for server in views:
         sent[server["address"]] += server.get("sent", 0)
         problems[server["address"]] = problems.get(server["address"]) or server.get("problem", "")
     states = {address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby" for address, count in sent.items()}
-    return [Server(address, "unreachable" if problem else states[address], problem) for address, problem in problems.items()]
+    found = []
+    for address, problem in problems.items():
+        if problem:
+            found.append(Server(address, "unreachable", problem))
+            continue
+        recent = _shortest(views, address, "round_trip_seconds")
+        best = _shortest(views, address, "best_round_trip_seconds")
+        found.append(Server(address, states[address], "", recent, best))
+    return found
+
+
+def _shortest(views: list[dict[str, Any]], address: str, key: str) -> float | None:
+    """Return the shortest time that an actor has measured to a server, since the other actors were only busier."""
+    times = [view.get(key) for view in views if view["address"] == address]
+    return min((seconds for seconds in times if seconds is not None), default=None)
 
 
 # How the values of a node's actors make one. For any other key they agree, or the proposer's counts.

@@ -33,6 +33,8 @@ class NodeMetrics(Collector):
         yield _family("redis_up", "Whether this node reaches the server.", reached, "server")
         carrying = {server.address: server.state == "carries" for server in report.servers}
         yield _family("redis_carrying", "Whether the server carries its messages.", carrying, "server")
+        trips = {server.address: server.round_trip_seconds for server in report.servers if server.round_trip_seconds is not None}
+        yield _family("redis_round_trip_seconds", "The shortest round trip of the last heartbeats.", trips, "server")
         kinds = {trouble.kind for trouble in self._monitor.troubles(health)}
         yield _family("warning", "Whether the node has this early warning.", {kind: kind in kinds for kind in TROUBLE_KINDS}, "kind")
 
@@ -61,7 +63,7 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, st
     yield "redis_reconnects_total", report.reconnects, "Connections to Redis that were made again."
 
 
-def _family(name: str, text: str, values: Mapping[str, int], *label: str) -> Metric:
+def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> Metric:
     """Return a metric with a value for each value of its label, if it has one. A name that ends in _total is a counter."""
     family = (CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily)(f"redpaxos_{name}", text, labels=label)
     for key, value in sorted(values.items()):

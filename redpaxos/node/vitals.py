@@ -3,6 +3,7 @@
 import contextlib
 import math
 import mmap
+import platform
 import shutil
 import time
 from pathlib import Path
@@ -22,6 +23,7 @@ class Vitals:
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
+        self._machine = _machine_id()
         self._began = time.monotonic()
         # How often the actor has connected again, and when a report first had that number.
         self._reconnect_count = 0
@@ -34,6 +36,7 @@ class Vitals:
         is_recent = time.monotonic() - self._reconnected_at < _RECENT_SECONDS
         found: dict[str, Any] = {"time": time.time(), "reconnects": self._reconnect_count, "reconnected_lately": is_recent}
         found |= {"up_seconds": time.monotonic() - self._began, "servers": to_builtins(stats.servers if stats else ())}
+        found["machine"] = self._machine
         if stats is not None and is_recent:
             found["loss"] = stats.loss
         with contextlib.suppress(OSError):
@@ -46,3 +49,11 @@ class Vitals:
                 sizes = {file.name.removeprefix(path.name): file.stat().st_size for file in path.parent.glob(f"{path.name}*")}
                 found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}
         return found
+
+
+def _machine_id() -> str:
+    """Return a text that all nodes of this machine share; on Linux also those in containers, which have their own host names."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return platform.node()

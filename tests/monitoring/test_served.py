@@ -51,6 +51,11 @@ def test_metrics_follow_the_cluster(served):
     eventually(lambda: sum(metrics(cluster, node)["redpaxos_is_leader"] for node in MEMBERS) == 1)
 
 
+def test_the_metrics_have_the_round_trip_to_redis(served):
+    cluster, _ = served
+    assert 0 < metrics(cluster, "n1")["redpaxos_redis_round_trip_seconds"] < 1
+
+
 def test_the_manual_has_each_metric_and_event_and_alerts_and_dashboard_use_only_these(served):
     cluster, _ = served
     names = set(re.findall(r"# TYPE redpaxos_(\w+)", ask(cluster, "n1", "/metrics")[1]))

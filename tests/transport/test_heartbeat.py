@@ -1,6 +1,15 @@
 """Test heartbeats and back-off with given times and random numbers."""
 
-from redpaxos.transport.redis.heartbeat import BEAT_SECONDS, LOST_ECHO_SECONDS, SILENCE_SECONDS, Backoff, HeartbeatTracker
+from redpaxos.transport.redis.heartbeat import (
+    BEAT_SECONDS,
+    ENOUGH_BEAT_COUNT,
+    LOST_ECHO_SECONDS,
+    RECENT_BEAT_COUNT,
+    SILENCE_SECONDS,
+    Backoff,
+    HeartbeatTracker,
+    RoundTrips,
+)
 
 
 def test_a_contact_begins_by_waiting_for_a_sign_of_life() -> None:
@@ -35,6 +44,40 @@ def test_an_echo_gives_no_reason_to_give_up() -> None:
     heartbeat = HeartbeatTracker(now=0.0)
     heartbeat.heard()
     assert not heartbeat.is_lost(1000.0, idle=True)
+
+
+def timed(*seconds: float) -> RoundTrips:
+    """Return the round trips of one heartbeat a second, whose echoes take so long."""
+    trips = RoundTrips()
+    for sent_at, each in enumerate(seconds):
+        trips.sending(sent_at)
+        trips.heard(sent_at + each)
+    return trips
+
+
+def test_the_round_trip_is_the_shortest_of_the_last_heartbeats() -> None:
+    assert timed().recent_seconds is None
+    assert timed(0.5, 0.125, 0.25).recent_seconds == 0.125
+
+
+def test_a_lasting_delay_raises_the_recent_round_trip_and_not_the_best() -> None:
+    trips = timed(0.125, *[0.5] * RECENT_BEAT_COUNT)
+    assert (trips.recent_seconds, trips.best_seconds) == (0.5, 0.125)
+
+
+def test_a_few_heartbeats_give_no_best_round_trip() -> None:
+    assert timed(*[0.25] * (ENOUGH_BEAT_COUNT - 1)).best_seconds is None
+    assert timed(*[0.25] * ENOUGH_BEAT_COUNT).best_seconds == 0.25
+
+
+def test_an_echo_is_not_taken_for_that_of_a_later_heartbeat() -> None:
+    trips = RoundTrips()
+    trips.sending(0.0)
+    trips.sending(0.0625)
+    trips.heard(0.125)
+    trips.sending(0.15625)
+    trips.heard(0.1875)
+    assert trips.recent_seconds == 0.125
 
 
 def test_the_back_off_doubles_to_its_cap_with_jitter_and_can_be_reset() -> None:

@@ -13,9 +13,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
+from redpaxos.transport.base import ServerStats
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX
 from redpaxos.transport.folding import Folding, is_folded
-from redpaxos.transport.redis.heartbeat import HeartbeatTracker
+from redpaxos.transport.redis.heartbeat import HeartbeatTracker, RoundTrips
 from redpaxos.transport.redis.link import PUBLISH, Link
 from redpaxos.transport.redis.login import explain_reply, is_full, lacks_patterns
 from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, make_subscription, request
@@ -51,13 +52,14 @@ class Contact:
         self._sent_counts = deque([0], maxlen=3)  # The same at the last heartbeats.
         self._heartbeat_channel = heartbeat_channel
         self._heartbeat: HeartbeatTracker | None = None  # None before the first request.
+        self._round_trips = RoundTrips()
         self._unanswered: deque[Subscription] = deque()  # In the order in which the server will answer.
         self._as_patterns: set[Subscription] = set()  # The patterns that were requested before the server's lack of patterns was known.
 
-    @property
-    def recent_count(self) -> int:
-        """How many payloads were published in the last second or so."""
-        return self.sent_count - self._sent_counts[0]
+    def stats(self, address: str) -> ServerStats:
+        """Return the state of the server. Any thread may call this."""
+        recent_count = self.sent_count - self._sent_counts[0]
+        return ServerStats(address, "", recent_count, self._round_trips.recent_seconds, self._round_trips.best_seconds)
 
     def maintain(self, subscriptions: Subscriptions, now: float) -> str:
         """Request new subscriptions, and send or check the heartbeat. Returns why the contact is over, or an empty string."""
@@ -94,12 +96,16 @@ class Contact:
 
     def signal(self, channel: Subscription) -> None:
         """Publish the heartbeat's payload on a channel."""
+        if channel is self._heartbeat_channel:
+            # Before the send, because the server may answer before this thread runs again.
+            self._round_trips.sending(time.monotonic())
         self.link.publishing.send(PUBLISH % (len(channel.key), channel.key, len(self.beat), self.beat))
 
     def note_echo(self) -> None:
         """Note that a heartbeat has come back."""
         if self._heartbeat:
             self._heartbeat.heard()
+        self._round_trips.heard(time.monotonic())
         self.echo_count += 1
 
     def note_answer(self, subscriptions: Subscriptions, reply: Any) -> None:

@@ -2,6 +2,7 @@
 
 A frozen server and a half-open connection look like silence. So a transport publishes a heartbeat to itself through the server.
 Its echo proves that both directions work. A frozen server is noticed within BEAT_SECONDS + SILENCE_SECONDS and two round trips.
+The echo also tells how far away the server is.
 """
 
 import math
@@ -18,6 +19,10 @@ LOST_ECHO_SECONDS = 5.0
 """How long an echo may be missing while other messages arrive: reading still works, but perhaps not writing."""
 PAUSE_SECONDS, SILENCE_AFTER_PAUSE_SECONDS = 2.0, 0.3
 """After the process has stood still, an echo gets less time: a gateway may have dropped the connection, and a caller waits already."""
+RECENT_BEAT_COUNT = 20
+"""The round trip is the shortest of so many heartbeats."""
+ENOUGH_BEAT_COUNT = 6
+"""Of fewer heartbeats, even the shortest round trip may be that of a busy moment."""
 
 
 class HeartbeatTracker:
@@ -61,6 +66,43 @@ class HeartbeatTracker:
             return math.inf
         silent_at = max(self._unanswered_since, self._active_at) + self._silence_seconds
         return min(silent_at, self._unanswered_since + LOST_ECHO_SECONDS) + self._distance_seconds
+
+
+class RoundTrips:
+    """Time the heartbeats of one contact. A busy thread sees an echo late and never early, so the shortest time counts."""
+
+    def __init__(self) -> None:
+        self._sent_at = -math.inf
+        self._timed_since: float | None = None  # When the heartbeat was sent whose echo comes next; None if unknown.
+        self._recent: tuple[float, ...] = ()  # Replaced, never changed, because any thread may read it.
+        self._best = math.inf
+
+    @property
+    def recent_seconds(self) -> float | None:
+        """The shortest of the last round trips; None before the first."""
+        return min(self._recent, default=None)
+
+    @property
+    def best_seconds(self) -> float | None:
+        """The shortest of all round trips, which no lasting load raises; None until there were enough."""
+        return self._best if len(self._recent) >= ENOUGH_BEAT_COUNT else None
+
+    def sending(self, now: float) -> None:
+        """Note that a heartbeat is about to be published."""
+        # Echoes are all alike, so that of an earlier heartbeat could be taken for this one's.
+        follows_closely = now < self._sent_at + BEAT_SECONDS / 2
+        if self._timed_since is None and not follows_closely:
+            self._timed_since = now
+        self._sent_at = now
+
+    def heard(self, now: float) -> None:
+        """Note that an echo arrived."""
+        if self._timed_since is None:
+            return
+        seconds = now - self._timed_since
+        self._timed_since = None
+        self._best = min(self._best, seconds)
+        self._recent = (*self._recent, seconds)[-RECENT_BEAT_COUNT:]
 
 
 class Backoff:

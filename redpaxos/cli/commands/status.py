@@ -47,12 +47,14 @@ def status(*, node: str, check: bool, watch: bool, node_name: str | None, cluste
 
 
 def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
+    from redpaxos.admin.distance import priority_advice
     from redpaxos.admin.health import Health
     from redpaxos.admin.members.waiting import waiting_stores
 
     with cluster.connect() as client:
         health = Health(client.status(timeout=timeout))
         waiting = waiting_stores(client, _WAITING_SECONDS) if health.missing() else {}
+    advice = priority_advice(health)
     if as_json:
         print_json(
             {
@@ -62,6 +64,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
                 "missing": health.missing(waiting),
                 "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
                 "warnings": [trouble._asdict() for trouble in health.troubles()],
+                "advice": advice,
                 "release": health.release if health.reports else None,
                 "nodes": [report.as_json() for report in health.reports],
             }
@@ -74,6 +77,8 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         print_line(health.release_line())
         for line in health.absences(waiting):
             print_line((line, "yellow"))
+        if advice:
+            print_line(f"advice: {advice}")
         print_line((health.line, "green" if health.well else "red"))
     if not health.well and (as_json or not health.reports):
         say(f"cluster {cluster.name}: {health.line}")
@@ -118,6 +123,7 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
 
 def _print_table(health: "Health", names: list[str]) -> None:
     """Print one line for each of these nodes, and then their details. Lines are never wrapped, so that programs can read them."""
+    from redpaxos.admin.distance import round_trip_lines
     from redpaxos.admin.overview import node_row
 
     rows = [node_row(health, name, _COLUMNS, blank="-") for name in names]
@@ -138,3 +144,5 @@ def _print_table(health: "Health", names: list[str]) -> None:
             for server in report.servers:
                 line = f"{report.node} redis {server.address}: {server.state}"
                 print_line((f"{line}: {server.problem}", "yellow") if server.problem else line)
+    for line in round_trip_lines(health.reports):
+        print_line(line)

@@ -1,0 +1,76 @@
+"""Show how far each node is from Redis, and advise a leader that is nearer.
+
+A write crosses the leader's link to Redis four times, and a follower's only twice. So the nearest node should lead.
+"""
+
+import math
+
+from redpaxos.admin.health import Health
+from redpaxos.admin.report import Report, Server
+
+# A follower is much nearer if the leader's round trip is so many times as long, and also longer by so much.
+_NEARER_FACTOR = 2.0
+_NEARER_SECONDS = 0.0003
+
+
+def round_trip_lines(reports: list[Report]) -> list[str]:
+    """Return a line with the round trip of each node that tells it; with several servers, a line for each server."""
+    has_several = any(len(report.servers) > 1 for report in reports)
+    cells: dict[str, list[str]] = {}
+    for report in reports:
+        for server in report.servers:
+            if server.round_trip_seconds is not None:
+                name = server.address if has_several else "Redis"
+                cells.setdefault(name, []).append(f"{report.node} {_milliseconds(server.round_trip_seconds)}")
+    return [f"round trip to {name}: {', '.join(nodes)}" for name, nodes in cells.items()]
+
+
+def priority_advice(health: Health) -> str:
+    """Say which follower should lead because it is much nearer to Redis than the leader; empty if none is."""
+    if not health.well:
+        return ""
+    leader = health.nodes[health.leader]
+    candidates = [report for report in health.reports if _could_replace(report, leader, health)]
+    if not candidates:
+        return ""
+    nearest = min(candidates, key=_at_most_seconds)
+    near = _at_most_seconds(nearest)
+    far = _at_least_seconds(leader)
+    if far < near * _NEARER_FACTOR or far < near + _NEARER_SECONDS:
+        return ""
+    times = f"{_milliseconds(near)} against {_milliseconds(far)}"
+    finding = f"{nearest.node} is nearer to Redis than the leader {leader.node} ({times})"
+    return f"{finding}: give {nearest.node} the highest --priority"
+
+
+def _could_replace(follower: Report, leader: Report, health: Health) -> bool:
+    """Return whether a higher priority would let this node lead, from another place than the leader's."""
+    if not follower.priority or health.why_not_ready(follower.node):
+        return False
+    takes_over_unasked = follower.priority > (leader.priority or 0)
+    return not takes_over_unasked and not _share_a_link(follower, leader)
+
+
+def _share_a_link(one: Report, other: Report) -> bool:
+    """Return whether two nodes reach the same addresses from the same machine. Then only their load can differ."""
+    addresses = {server.address for server in one.servers}
+    return one.machine == other.machine and addresses == {server.address for server in other.servers}
+
+
+def _at_least_seconds(leader: Report) -> float:
+    """Return the leader's round trip, or 0 if it is unknown. The best one counts, because a leader is busier than a follower."""
+    return min((server.best_round_trip_seconds or 0.0 for server in _carrying(leader)), default=0.0)
+
+
+def _at_most_seconds(follower: Report) -> float:
+    """Return a follower's round trip, or infinity if it is unknown."""
+    return max((server.round_trip_seconds or math.inf for server in _carrying(follower)), default=math.inf)
+
+
+def _carrying(report: Report) -> list[Server]:
+    """Return the servers that a node's messages pass. To be near one that stands by shortens no write."""
+    return [server for server in report.servers if server.state == "carries"]
+
+
+def _milliseconds(seconds: float) -> str:
+    return f"{seconds * 1000:.2f} ms"
