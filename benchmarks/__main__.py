@@ -118,7 +118,7 @@ def peers(
         with console.status("starting") as status:
             found = comparisons[name] = run_plan(plan, status.update, data_dir, older)
         found.conditions |= conditions
-        console.print("\n".join(f"{what:>26}  {value}" for what, value in found.conditions.items()))
+        console.print("\n".join(f"{what:>30}  {value}" for what, value in found.conditions.items()))
         click.echo("".join(f"\n{table}\n" for table in tables(name, found)))
         write_json(comparisons, path)
         if name == "loads" and not only:

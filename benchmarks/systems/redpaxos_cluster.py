@@ -7,10 +7,11 @@ from pathlib import Path
 from benchmarks.measuring import Job
 from benchmarks.systems.base import Route, direct
 from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, describe_python
-from benchmarks.systems.processes import LoadProcess, python_load
+from benchmarks.systems.processes import LoadProcess, ProcessError, python_load
 from benchmarks.systems.redis_always import url_of
 from redpaxos.admin.health import Health
 from redpaxos.client import Client
+from redpaxos.errors import NotDoneError
 from redpaxos.transport.open import open_transport
 from tests.integration.cluster import Cluster, eventually
 from tests.servers import RedisServer
@@ -62,7 +63,10 @@ class RedpaxosCluster:
             server.start()
         self._start_nodes()
         with Client(open_transport(self.url), CLUSTER, secret=self._secret) as client:
-            client.propose("first", timeout=_READY_SECONDS)
+            try:
+                client.propose("first", timeout=_READY_SECONDS)
+            except NotDoneError as error:
+                raise ProcessError(f"{self.name} did not start; the nodes that ended said: {self._nodes.ended()}") from error
             client.kv.put("read", b"v" * Job("read", 1, 1.0).value_bytes)
             if self._is_leader_near:
                 eventually(lambda: client.transfer_lead(_NEAR_NODE))
