@@ -11,7 +11,7 @@ from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.wiring import WAKE, Host, Wiring
-from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.context import STANDARD_MACHINES, Machines, NodeContext
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.facts import ADMITTED
 from redpaxos.paxos.membership import Membership, first_members
@@ -105,6 +105,7 @@ class Stage(Host):
         membership: Membership | None = None,
         *,
         former: Replica | None = None,
+        machines: Machines = STANDARD_MACHINES,
     ) -> None:
         self.journal: list[Act] = storage.journal if storage else []
         self.node = node
@@ -122,7 +123,7 @@ class Stage(Host):
         members = membership or first_members(MEMBERS)
         self._sent_count: dict[tuple[str, str], int] = {}
         self.wiring = Wiring(
-            context=NodeContext(node, members.quorum, settings or Settings(), self.storage.identity.incarnation, membership=members),
+            context=NodeContext(node, members.quorum, settings or Settings(), self.storage.identity.incarnation, machines, membership=members),
             channels=CHANNELS,
             codec=CODEC,
             storage=self.storage,
