@@ -70,7 +70,7 @@ def take_lock(client, _):
     [
         pytest.param(lambda client, _: client.kv.put("key", b"value"), 520, 49, id="put"),
         pytest.param(take_lock, 1185, 54, id="lock"),
-        pytest.param(lambda client, _: client.kv.get("key"), 255, 33, id="linearizable read"),
+        pytest.param(lambda client, _: client.kv.get("key"), 255, 37, id="linearizable read"),
         pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 440, 39, id="decree"),
     ],
 )

@@ -191,7 +191,8 @@ def test_the_error_of_a_visit_comes_before_all_else_and_ends_the_visits():
         raise error
 
     waiting = Waiting(visit)
-    assert waiting.wait_during(lambda: waiting.mailbox.hand_over("c", b"first")) == [FailedVisit(error), ("c", b"meanwhile")]
+    found = waiting.wait_during(lambda: waiting.mailbox.hand_over("c", b"first"))
+    assert found == [FailedVisit(error), ("c", b"meanwhile"), ("c", b"first")]
     assert waiting.mailbox.visit is None
 
 

@@ -4,6 +4,7 @@ from redpaxos.paxos.assembly import assemble_acceptor, assemble_learner, assembl
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.learner import Learner
+from redpaxos.paxos.consensus.partners import Partners
 from redpaxos.paxos.consensus.proposer import Proposer
 from redpaxos.paxos.effects import NOTHING, Effects, sending_local
 from redpaxos.paxos.election.candidate import Candidate
@@ -144,6 +145,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         OperationHandler,
         DecisionBroadcaster,
         Proposer,
+        Partners,
         Candidate,
         JsonAnnouncer,
         CommandHandler,

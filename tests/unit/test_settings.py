@@ -10,6 +10,7 @@ from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.settings import Settings
 
 UNLIMITED_BY_ZERO = ("kept_entry_count", "kept_entry_bytes", "kept_entry_days", "kept_id_days")
+NUMBERS = [name for name in Settings.__struct_fields__ if name != "quorum_first"]
 
 
 def test_the_defaults_work_together() -> None:
@@ -18,11 +19,15 @@ def test_the_defaults_work_together() -> None:
 
 @pytest.mark.parametrize(
     ("name", "value"),
-    [(name, value) for name in Settings.__struct_fields__ for value in (0, -1, math.nan) if value or name not in UNLIMITED_BY_ZERO],
+    [(name, value) for name in NUMBERS for value in (0, -1, math.nan) if value or name not in UNLIMITED_BY_ZERO],
 )
 def test_a_setting_that_is_not_above_zero_is_refused_by_its_name(name: str, value: float) -> None:
     with pytest.raises(ConfigurationError, match=f"{name} must be above 0, found {value}"):
         msgspec.structs.replace(Settings(), **{name: value}).checked()
+
+
+def test_proposals_may_always_go_to_all() -> None:
+    assert not Settings(quorum_first=False).checked().quorum_first
 
 
 def test_an_election_may_start_with_the_second_heartbeat() -> None:
