@@ -5,7 +5,7 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 COMPOSE := docker compose -f docker/compose.yaml
 # These alone have to cover the protocol; tracing would slow the others down. They run in the time that the others leave.
-COVERING := tests/unit $(wildcard tests/properties/test_kv_*.py) tests/properties/test_decree_fast_path.py
+COVERING := tests/unit $(wildcard tests/properties/test_kv_*.py) tests/properties/test_decree_fast_path.py tests/properties/test_lane.py
 # The other tests wait for servers and nodes half of the time, so there are more of them at once than cores.
 WORKERS ?= 4
 # By default the files with the fewest tests would come last, and those take longest.

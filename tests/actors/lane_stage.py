@@ -4,6 +4,7 @@ from collections import Counter
 
 from redpaxos.actors.acceptor import AcceptorActor
 from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX
+from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.proposer import ProposerActor
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.context import STANDARD_MACHINES
@@ -18,7 +19,6 @@ from redpaxos.paxos.messages.wire import Accept, Accepted, Call, Promise
 from redpaxos.paxos.storage.records import Mark
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import OpenSession, Operations
-from redpaxos.actors.incoming.mailbox import LocalDelivery
 from tests.actors.stage import CHANNELS, CODEC, MEMBERS, Stage
 
 CLUSTER_ID = "0123456789abcdef"

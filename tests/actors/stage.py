@@ -123,7 +123,9 @@ class Stage(Host):
         members = membership or first_members(MEMBERS)
         self._sent_count: dict[tuple[str, str], int] = {}
         self.wiring = Wiring(
-            context=NodeContext(node, members.quorum, settings or Settings(), self.storage.identity.incarnation, machines, membership=members),
+            context=NodeContext(
+                node, members.quorum, settings or Settings(), self.storage.identity.incarnation, machines, membership=members
+            ),
             channels=CHANNELS,
             codec=CODEC,
             storage=self.storage,

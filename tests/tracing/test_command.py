@@ -81,6 +81,22 @@ def test_it_shows_a_put_and_the_election_after_a_kill(tmp_path, request, options
     assert release is None or "inferred" not in output.read_text()
 
 
+@pytest.mark.parametrize("options", [(), ("--rename-command", "PSUBSCRIBE", "")], ids=["with patterns", "without patterns"])
+def test_it_shows_a_proposal_to_a_partner(tmp_path, options):
+    pattern = re.compile(r"n\d +-> n\d +accept .*put shop open")
+
+    def is_shown():
+        for _ in range(3):
+            client.kv.put("shop", "open", timeout=20)
+        return bool(pattern.search(output.read_text()))
+
+    with RedisServer(*options) as server, tracing(server) as (_, output, errors), Cluster(server, tmp_path) as cluster:
+        cluster.start()
+        with cluster.client() as client:
+            eventually(is_shown)
+    assert "skipping" not in errors.read_text()
+
+
 def test_it_writes_json_or_a_ladder_ends_after_a_count_and_publishes_nothing_to_the_cluster():
     with RedisServer() as server:
         server.cli("ACL", "SETUSER", "default", "-publish", "(+publish &redpaxos:heartbeat:*)")

@@ -91,6 +91,18 @@ def test_a_leaders_own_promise_and_vote_are_inferred_once_from_its_next_step(wir
     assert wire.lines() == ["n1 -> n1 accepted 1.n1 slot 0 (inferred)", *['n1 -> learners chosen 1.n1 slot 0 "red"'] * 2]
 
 
+def test_each_proposal_to_a_partner_is_shown_and_the_own_vote_is_inferred_once(wire):
+    wire.send("n1", "n2/others", Accept(FIRST, 0, RED, 0), release=5)
+    wire.send("n1", "n4/others", Accept(FIRST, 0, RED, 0), release=5)
+    wire.send("n1", "learners", Decided(FIRST, 0, RED), release=5)
+    assert wire.lines() == [
+        'n1 -> n2 accept 1.n1 slot 0 "red"',
+        'n1 -> n4 accept 1.n1 slot 0 "red"',
+        "n1 -> n1 accepted 1.n1 slot 0 (inferred)",
+        'n1 -> learners chosen 1.n1 slot 0 "red"',
+    ]
+
+
 def test_no_vote_is_inferred_from_an_acceptor_that_has_promised_a_higher_ballot(wire):
     wire.send("n1", "n2/desk", Promise(SECOND, 0, END_SLOT, ()))
     wire.send("n1", OTHER_ACCEPTORS, Accept(FIRST, 0, RED, 0))

@@ -16,6 +16,7 @@ from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.membership import Members, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.wire import Accepted, AskReport, Prepare
+from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import PeerStore
 from tests.unit.node_context import FIRST, MEMBERS, SETTINGS, context
 
@@ -167,3 +168,28 @@ def test_a_frame_like_those_that_have_passed_corrects_what_was_noted_of_its_send
     peers.note_version("demo:everyone:from:a2", 99)
     send()
     assert (peers.refused_members, peers.other_versions) == ({}, {})
+
+
+@pytest.mark.parametrize(
+    ("source", "fields", "passes"),
+    [
+        ("a2", {}, True),
+        ("a1", {"store": "log"}, True),
+        ("client-1", {"store_id": ""}, True),
+        ("client-1", {"store_id": "", "cluster_id": ""}, True),
+        pytest.param("client-1", {"store_id": "", "cluster_id": "another"}, False, id="a client of another cluster"),
+        pytest.param("client-1", {}, False, id="a client with a store"),
+        pytest.param("a1", {}, False, id="maybe a twin"),
+        pytest.param("a3", {}, False, id="a store that is not remembered"),
+        pytest.param("a2", {"cluster_id": ""}, False, id="a node without the id"),
+    ],
+)
+def test_only_a_header_whose_checks_cannot_end_otherwise_passes_again(source, fields, passes):
+    cluster_id = ClusterId()
+    store = MemoryStorage("demo", "a1", "store-of-a1", 2)
+    peers = Peers(replace(context("a1"), cluster_id=cluster_id), store, "acceptor", lambda channel: 5, KnownSenders())
+    peers.known.update(dict.fromkeys(("a2/acceptor", "a1/log", "a1/acceptor", "client-1/acceptor"), "id"))
+    envelope = replace(Envelope("demo", source, "acceptor", "id", 1, 1, (), cluster_id="ours"), **fields)
+    assert not peers.passes_again(envelope)
+    cluster_id.known = "ours"
+    assert peers.passes_again(envelope) == passes

@@ -1,0 +1,193 @@
+"""The lanes in their actors: what they take, what they decline, and what a failure in them does."""
+
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.actors.channels import OTHER_ACCEPTORS
+from redpaxos.actors.incoming.mailbox import FailedVisit, Mailbox
+from redpaxos.actors.storage.base import StorageError
+from redpaxos.actors.wiring import WAKE
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.messages.codec import Letter
+from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Call, Nack, Prepare, Results
+from redpaxos.paxos.storage.records import Voted
+from tests.actors.lane_stage import AS_PARTNER, CLIENT, DESK, OTHER, OWN, LeaderStage, voting_acceptor
+from tests.actors.stage import CODEC
+
+NEXT = Accept(OTHER, 4, b"v", 4)
+
+
+def kinds_sent(stage):
+    return [(act, target, type(message)) for act, target, message in stage.messages()]
+
+
+def expire_last_timer(stage):
+    stage.timers.waiting[-1][1]()
+    stage.run_cycles()
+
+
+# ---- the acceptor ----------------------------------------------------------------------------------------------------------------
+
+
+def test_the_acceptors_lane_syncs_the_vote_and_then_sends_it_with_the_mark_of_that_write():
+    stage = voting_acceptor()
+    assert stage.offer("n2", AS_PARTNER, NEXT)
+    assert (stage.acts, stage.storage.syncs[-1]) == (["write", "publish"], True)
+    ((vote, marked),), ((_, envelope),) = stage.writes, stage.sent
+    assert (vote, stage.said, marked.marks) == (Voted(LOG, 4, OTHER, b"v"), [Accepted(OTHER, 4, 4)], (envelope.mark,))
+
+
+def test_a_failed_write_in_the_lane_sends_nothing_and_fails_the_actor():
+    stage = voting_acceptor()
+    stage.storage.fails = True
+    for _ in range(2):
+        # The acceptor has the vote in memory now, and would repeat it without a write.
+        channel, envelope = stage.next_frame("n2", AS_PARTNER, NEXT)
+        stage.mailbox.offer(channel, CODEC.encode(envelope))
+        stage.storage.fails = False
+    with pytest.raises(StorageError, match="no space"):
+        stage.actor.on_receive(WAKE)
+    assert stage.acts == []
+
+
+def test_a_failed_write_on_the_proposers_thread_gives_no_vote_and_fails_the_acceptor():
+    stage = voting_acceptor()
+    for slot in (4, 5, 6):
+        channel, envelope = stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), slot, b"v", slot))
+        stage.mailbox.hand_over(channel, CODEC.encode(envelope))
+        stage.run_cycles()
+    _, vote = stage.mailbox.vote_beside(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 7, b"v", 7)))
+    assert vote.letters == (Letter(LOG, Accepted(Ballot(2, "n1"), 7, 7)),)
+    stage.forget_acts()
+    stage.storage.fails = True
+    assert stage.mailbox.vote_beside(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 8, b"v", 8))) is None
+    with pytest.raises(StorageError, match="no space"):
+        stage.actor.on_receive(WAKE)
+    assert stage.acts == []
+
+
+def test_the_acceptors_lane_keeps_a_promise():
+    stage = voting_acceptor()
+    stage.offer("n2", "acceptors", Prepare(Ballot(2, "n2"), 4))
+    stage.forget_acts()
+    assert stage.offer("n2", AS_PARTNER, NEXT)
+    assert (stage.writes, stage.said) == ([], [Nack(OTHER, Ballot(2, "n2"))])
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        pytest.param({"letters": (Letter(LOG, Accept(OTHER, 4, b"v", 3)),)}, id="another slot is in flight"),
+        pytest.param({"letters": (Letter(LOG, Accept(OTHER, 32, b"v", 32)),)}, id="slot 32"),
+        pytest.param({"letters": (Letter(LOG, Accept(OTHER, 4, bytes(5000), 4)),)}, id="large"),
+        pytest.param({"letters": (Letter(LOG, Prepare(OTHER, 4)),)}, id="no proposal"),
+        pytest.param({"letters": (Letter(decree_group("colour"), NEXT),)}, id="a decree"),
+        pytest.param({"letters": (Letter(LOG, NEXT),) * 2}, id="two messages"),
+        pytest.param({"letters": ()}, id="no message"),
+        pytest.param({"sequence": 3}, id="repeated"),
+        pytest.param({"sequence": 5}, id="after a gap"),
+        pytest.param({"store_id": "another"}, id="another store"),
+        pytest.param({"cluster": "another"}, id="malformed"),
+        pytest.param({"mark": None}, id="no mark"),
+    ],
+)
+def test_a_frame_that_the_acceptors_lane_declines_changes_nothing(changes):
+    stage = voting_acceptor()
+    channel, envelope = stage.next_frame("n2", AS_PARTNER, NEXT)
+    before = stage.actor.report()
+    assert not stage.mailbox.lane(channel, CODEC.encode(replace(envelope, **changes)))
+    assert (stage.acts, stage.actor.report()) == ([], before)
+    assert stage.offer_payload(channel, CODEC.encode(envelope))
+
+
+def test_no_frame_overtakes_one_that_waits_in_the_mailbox():
+    stage = voting_acceptor()
+    channel, envelope = stage.next_frame("n2", "acceptors", Prepare(Ballot(2, "n2"), 4))
+    stage.mailbox.deliver(channel, CODEC.encode(envelope))
+    assert not stage.offer("n2", AS_PARTNER, NEXT)
+    assert stage.said[-1] == Nack(OTHER, Ballot(2, "n2"))
+
+
+# ---- the leader ------------------------------------------------------------------------------------------------------------------
+
+
+def test_a_lone_put_needs_no_cycle_and_is_answered_after_a_quorum():
+    stage = LeaderStage()
+    stage.wiring.vote_beside = lambda *_: stage.next_frame("n1", DESK, Accepted(OWN, 4, 4))
+    assert stage.put_next()
+    assert kinds_sent(stage) == [("publish", "n2/others", Accept)]
+    stage.forget_acts()
+    assert stage.vote("n2") == [True]
+    assert kinds_sent(stage) == [("publish", CLIENT, Results)]
+
+
+def test_a_vote_that_comes_twice_counts_once():
+    stage = LeaderStage()
+    assert stage.put_next()
+    stage.forget_acts()
+    assert stage.vote("n2", "n2") == [True, True]
+    stage.vote("n2", "n9")
+    assert Results not in map(type, stage.said)
+
+
+def test_a_call_that_the_leaders_lane_declines_is_still_new_to_the_cycle():
+    stage = LeaderStage()
+    assert stage.put_next()
+    stage.forget_acts()
+    channel, envelope = stage.next_frame(CLIENT, DESK, Call((stage.next_operation(),), 1, stage.context.incarnation))
+    assert not stage.mailbox.lane(channel, CODEC.encode(envelope))
+    assert stage.acts == []
+    assert not stage.offer_payload(channel, CODEC.encode(envelope))
+    assert kinds_sent(stage) == [("publish", OTHER_ACCEPTORS, Accept), ("hand over", OTHER_ACCEPTORS, Accept)]
+
+
+def test_a_vote_that_the_lane_has_counted_is_taken_back_when_its_store_is_doubted():
+    stage = LeaderStage()
+    assert stage.put_next()
+    stage.vote("n2")
+    stage.tell(Doubted("n2"))
+    stage.vote("n1")
+    assert Results not in map(type, stage.said)
+
+
+def test_the_proposal_of_the_lane_goes_to_all_when_the_partner_is_silent():
+    stage = LeaderStage()
+    assert stage.put_next()
+    stage.vote("n1")
+    (proposal,) = stage.said
+    stage.forget_acts()
+    expire_last_timer(stage)
+    assert stage.messages() == [("publish", OTHER_ACCEPTORS, proposal), ("hand over", OTHER_ACCEPTORS, proposal)]
+    stage.vote("n3")
+    assert Results in map(type, stage.said)
+
+
+def test_a_proposal_that_cannot_be_published_is_counted_and_sent_again():
+    stage = LeaderStage()
+    stage.transport.is_down = True
+    assert stage.put_next()
+    assert stage.refused["publish failed"] == 1
+    stage.transport.is_down = False
+    expire_last_timer(stage)
+    assert ("publish", OTHER_ACCEPTORS, Accept) in kinds_sent(stage)
+
+
+def test_a_refusal_of_the_own_acceptor_ends_the_lane_and_the_term():
+    stage = LeaderStage()
+    stage.wiring.vote_beside = lambda *_: stage.next_frame("n1", DESK, Nack(OWN, Ballot(2, "n3")))
+    stage.put_next()
+    assert stage.actor.report()["phase"] == "idle"
+
+
+def test_each_put_is_answered_whose_frame_is_near_the_limit_of_the_lane():
+    """The replica puts a large value off, which the lane must never meet."""
+    stage = LeaderStage()
+    are_taken = set()
+    for size in range(3880, 4120, 10):
+        are_taken.add(stage.put_next(bytes(size)))
+        stage.vote("n1", "n2")
+        assert Results in map(type, stage.said)
+        stage.forget_acts()
+    assert are_taken == {True, False}
