@@ -1,0 +1,232 @@
+"""On real servers a lone put takes the lanes and goes to a quorum alone. Where either cannot be used, a put works without."""
+
+import signal
+import time
+from collections import Counter
+from contextlib import ExitStack, closing
+
+import pytest
+
+import redpaxos
+from redpaxos.actors import acceptor
+from redpaxos.actors.channels import OTHER_ACCEPTORS, Channels
+from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.paxos.effects import PARTNER_SUFFIX
+from redpaxos.paxos.joining import admission
+from redpaxos.paxos.lane import LeaderLane
+from redpaxos.paxos.messages.codec import Codec
+from redpaxos.paxos.messages.wire import Accept
+from redpaxos.transport.memory import MemoryHub, MemoryTransport
+from redpaxos.transport.open import open_transport
+from tests.integration.cluster import MEMBERS, eventually
+from tests.servers import RedisServer
+
+pytestmark = pytest.mark.server
+
+# So the leader stays and its timers are rare, however busy the machine is. The last two shorten the start.
+CALM = {"heartbeat_seconds": 5.0, "election_timeout_seconds": 10.0, "election_jitter_seconds": 0.01, "ask_seconds": 0.01}
+NO_PATTERNS = ("--rename-command", "PSUBSCRIBE", "")
+
+
+class Proposals:
+    """Listens to the proposals that n1 sends to its partners, and to all acceptors but its own."""
+
+    def __init__(self, transport, cluster, members, secret=b""):
+        self._codec = Codec(cluster, secret)
+        # The slot and the target of each.
+        self._heard = []
+        for target in (OTHER_ACCEPTORS, *(member + PARTNER_SUFFIX for member in members)):
+            transport.subscribe(Channels(cluster).outgoing(target, "n1"), self._note)
+
+    def _note(self, channel, payload):
+        target = channel.partition(":from:")[0].rpartition(":")[2].partition("/")[0]
+        for letter in self._codec.decode(payload, channel).letters:
+            if type(letter.message) is Accept:
+                self._heard.append((letter.message.slot, target))
+
+    @property
+    def slot_count(self):
+        return len({slot for slot, _ in list(self._heard)})
+
+    @property
+    def partners(self):
+        """Return the partners that have got a proposal, in the order of the proposals."""
+        return [target for _, target in list(self._heard) if target != "acceptors"]
+
+    def count_slots_to(self, partner_count):
+        """Return how many slots went to just so many partners, and never to all."""
+        heard = set(self._heard.copy())
+        to_all = {slot for slot, target in heard if target == "acceptors"}
+        return list(Counter(slot for slot, _ in heard if slot not in to_all).values()).count(partner_count)
+
+
+class Nodes:
+    """A cluster in this process that n1 leads, and how often its lanes have run."""
+
+    def __init__(self, stack, directory, monkeypatch):
+        self._stack = stack
+        self._directory = directory
+        self.name = directory.name
+        self.lane_counts = Counter()
+        self._count_calls(monkeypatch, LeaderLane, "settle", "leader")
+        self._count_calls(monkeypatch, Outbox, "answer_now", "acceptor")
+        # On a busy machine the own acceptor would vote on its own thread, and come too late to be one of the first quorum.
+        monkeypatch.setattr(acceptor, "_VISIT_MILLISECONDS", 60_000)
+        # With rare heartbeats, each founder would listen for another cluster for a second.
+        monkeypatch.setattr(admission, "_LONGEST_LISTEN_SECONDS", 0.01)
+
+    def _count_calls(self, monkeypatch, owner, method, lane):
+        original = getattr(owner, method)
+
+        def counted(*arguments, **options):
+            self.lane_counts[lane] += 1
+            return original(*arguments, **options)
+
+        monkeypatch.setattr(owner, method, counted)
+
+    def start(self, name, members, settings=(), **options):
+        usual = {"cluster": self.name, "members": members, "data_dir": self._directory / name, "priority": int(name == "n1")}
+        node = redpaxos.serve(name, settings=CALM | dict(settings), **usual | options)
+        self._stack.callback(node.stop)
+        return node
+
+    def start_all(self, members=MEMBERS, **options):
+        """Start the members, n1 last. Return a client."""
+        for name in (*sorted(set(members) - {"n1"}), "n1"):
+            node = self.start(name, members, **options)
+        return self._stack.enter_context(node.connect())
+
+    def listen(self, transport, members=MEMBERS, secret=b""):
+        self._stack.callback(transport.close)
+        return Proposals(transport, self.name, members, secret)
+
+
+@pytest.fixture
+def nodes(tmp_path, monkeypatch):
+    with ExitStack() as stack:
+        yield Nodes(stack, tmp_path, monkeypatch)
+
+
+def put_until(client, is_enough):
+    """Put one value after the other until the condition holds, and read the last one back."""
+
+    def put_some():
+        for number in range(10):
+            client.kv.put("key", b"%d" % number, timeout=20)
+        return is_enough()
+
+    eventually(put_some)
+    assert client.kv.get("key", timeout=20).value == b"9"
+
+
+def assert_short_way(nodes, client, proposals, partner_count=1):
+    """Assert that puts take both lanes, and go to so many other members and no more."""
+    put_until(client, lambda: min(nodes.lane_counts["leader"], nodes.lane_counts["acceptor"]) >= 10)
+    if partner_count:
+        put_until(client, lambda: proposals.count_slots_to(partner_count) >= 10)
+    else:
+        assert proposals.partners == []
+
+
+@pytest.mark.parametrize(("member_count", "partner_count"), [(1, 0), (2, 0), (4, 2), (5, 2)])
+def test_puts_take_the_short_way_with_any_number_of_members(nodes, redis_server, member_count, partner_count):
+    members = [f"n{number + 1}" for number in range(member_count)]
+    proposals = nodes.listen(open_transport(redis_server.url), members)
+    assert_short_way(nodes, nodes.start_all(members, redis=redis_server.url), proposals, partner_count)
+
+
+def test_puts_take_the_short_way_over_two_servers_and_go_on_when_one_dies(server, redis_server, nodes):
+    urls = [server.url, redis_server.url]
+    proposals = nodes.listen(open_transport(urls))
+    client = nodes.start_all(redis=urls)
+    assert_short_way(nodes, client, proposals)
+    server.kill()
+    nodes.lane_counts.clear()
+    assert_short_way(nodes, client, proposals)
+
+
+def test_puts_take_the_short_way_with_signed_frames(nodes, redis_server):
+    secret = b"s" * 32
+    proposals = nodes.listen(open_transport(redis_server.url), secret=secret)
+    assert_short_way(nodes, nodes.start_all(redis=redis_server.url, secret=secret), proposals)
+
+
+def test_puts_take_the_short_way_under_the_acl_of_release_4(server, nodes):
+    prefix = f"&redpaxos:{{{nodes.name}.0}}:*:from:"
+    proposals = nodes.listen(open_transport(server.url))
+    for name in reversed(MEMBERS):
+        json_channels = f"&redpaxos:{nodes.name}:chosen &redpaxos:{nodes.name}:rejected"
+        publishing = f"(+publish {prefix}{name} {prefix}client-* {json_channels} &redpaxos:heartbeat:*)"
+        rules = ("resetchannels", "-@all", "+client|reply", publishing, "(+subscribe +psubscribe allchannels)")
+        server.cli("ACL", "SETUSER", name, "on", ">secret", *rules)
+        node = nodes.start(name, MEMBERS, redis=server.url.replace("://", f"://{name}:secret@"))
+    with node.connect() as client:
+        assert_short_way(nodes, client, proposals)
+    assert "redpaxos:" not in repr(server.cli("ACL", "LOG"))
+
+
+def test_puts_take_the_short_way_without_patterns(nodes):
+    with RedisServer(*NO_PATTERNS) as server:
+        proposals = nodes.listen(open_transport(server.url))
+        assert_short_way(nodes, nodes.start_all(redis=server.url), proposals)
+
+
+def test_a_leader_that_is_no_member_takes_its_lane_and_proposes_to_all(nodes, redis_server):
+    members = ("a1", "a2", "a3")
+    proposals = nodes.listen(open_transport(redis_server.url), members)
+    for name in members:
+        nodes.start(name, members, redis=redis_server.url, roles="acceptor")
+    with nodes.start("n1", members, redis=redis_server.url, roles="proposer").connect() as client:
+        assert_short_way(nodes, client, proposals, 0)
+
+
+def test_a_leader_whose_acceptor_runs_apart_publishes_to_it_as_to_a_partner(nodes, redis_server, tmp_path):
+    proposals = nodes.listen(open_transport(redis_server.url))
+    for name in ("n2", "n3"):
+        nodes.start(name, MEMBERS, redis=redis_server.url)
+    nodes.start("n1", MEMBERS, redis=redis_server.url, roles="acceptor", data_dir=tmp_path / "apart")
+    with nodes.start("n1", MEMBERS, redis=redis_server.url, roles="proposer").connect() as client:
+        put_until(client, lambda: "n1" in proposals.partners and nodes.lane_counts["leader"] >= 10)
+
+
+def test_over_a_users_transport_puts_go_to_a_quorum_without_the_lanes(nodes):
+    hub = MemoryHub()
+    proposals = nodes.listen(MemoryTransport(hub))
+    put_until(nodes.start_all(transport=lambda: MemoryTransport(hub)), lambda: proposals.count_slots_to(1) >= 10)
+    assert not nodes.lane_counts
+
+
+@pytest.mark.parametrize("way", ["release 4", "settings", "file"])
+def test_no_frame_is_on_a_partners_channel_before_the_turn_or_with_the_setting_off(nodes, redis_server, tmp_path, way):
+    (file := tmp_path / "redpaxos.toml").write_text("[settings]\nquorum_first = false\n")
+    options = {
+        "release 4": {"settings": {"highest_release": 4}},
+        "settings": {"settings": {"quorum_first": False}},
+        "file": {"config": file},
+    }
+    proposals = nodes.listen(open_transport(redis_server.url))
+    client = nodes.start_all(redis=redis_server.url, **options[way])
+    put_until(client, lambda: proposals.slot_count >= 40)
+    assert_short_way(nodes, client, proposals, 0)
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
+def test_a_silent_partner_causes_no_election_and_no_put_waits_for_the_retry_timer(cluster, how):
+    """The puts go on for longer than the election time-out. One that waited for the retry timer would exceed its time limit."""
+    cluster.configure(retry_seconds=600, heartbeat_seconds=0.2, election_timeout_seconds=1.0, election_jitter_seconds=0.01)
+    # No message of the start may be lost, because none would be repeated.
+    cluster.start("n2", "n3", options=("--priority", "0"))
+    with cluster.client() as client, closing(open_transport(cluster.url)) as transport:
+        eventually(lambda: len(client.status()) == 4)
+        cluster.start("n1")
+        proposals = Proposals(transport, cluster.name, MEMBERS)
+        put_until(client, lambda: proposals.count_slots_to(1) >= 10)
+        partner = proposals.partners[-1]
+        (other,) = {"n2", "n3"} - {partner}
+        said = [cluster.log(node).read_text() for node in ("n1", other)]
+        cluster.signal(partner, how)
+        ends_at = time.monotonic() + 1.2
+        put_until(client, lambda: time.monotonic() > ends_at and proposals.partners[-1] == other)
+        # A node says so when it loses its leader, steps down or is elected.
+        assert [cluster.log(node).read_text() for node in ("n1", other)] == said
