@@ -12,11 +12,11 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, PARTNER_SUFFIX, CancelTimer, Effects, Send, StartTimer, Timer, sending
-from redpaxos.paxos.messages.local import Deposed, Expired
+from redpaxos.paxos.messages.local import Deposed, Doubted, Expired
 from redpaxos.paxos.messages.wire import Accept, Accepted
 from redpaxos.paxos.storage.releases import LANE_RELEASE
 
-PartnersMessage = Accepted | Expired | Deposed
+PartnersMessage = Accepted | Doubted | Expired | Deposed
 
 SILENT_PARTNER = "silent partner"
 """The name of the timer that runs while a proposal waits for the partners."""
@@ -66,10 +66,14 @@ class Partners:
         return sending(ACCEPTORS, accept)
 
     def handle(self, source: str, message: PartnersMessage) -> Effects:
-        """Count a vote for the lone proposal, or give up on a silent partner."""
+        """Count a vote for the lone proposal, take one back, or give up on a silent partner."""
         match message:
             case Accepted():
                 return self._count(source, message)
+            case Doubted():
+                # The learner takes this vote back, so the timer must not end by it.
+                self._voters = [voter for voter in self._voters if voter != message.member]
+                return NOTHING
             case Expired():
                 return self._ask_all() if message.timer == SILENT_PARTNER else NOTHING
             case Deposed():

@@ -191,3 +191,14 @@ def test_each_put_is_answered_whose_frame_is_near_the_limit_of_the_lane():
         assert Results in map(type, stage.said)
         stage.forget_acts()
     assert are_taken == {True, False}
+
+
+def test_a_put_does_not_wait_for_the_retry_timer_after_a_partners_vote_is_taken_back():
+    stage = LeaderStage()
+    assert stage.put_next()
+    stage.vote("n2")
+    stage.tell(Doubted("n2"))
+    stage.vote("n1")
+    stage.forget_acts()
+    expire_last_timer(stage)
+    assert ("publish", OTHER_ACCEPTORS, Accept) in kinds_sent(stage)

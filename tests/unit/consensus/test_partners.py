@@ -129,3 +129,11 @@ def test_a_deposed_leader_repeats_nothing_and_has_no_partners():
     leader.partners.handle("a1", Deposed(Ballot(2, "a2")))
     assert leader.lose_patience() is NOTHING
     assert leader.propose() == TO_ALL
+
+
+def test_the_vote_of_a_doubted_partner_counts_only_when_it_comes_again():
+    leader = Leader("a1", "a2")
+    leader.propose()
+    leader.vote("a2")
+    leader.partners.handle("a1", Doubted("a2"))
+    assert leader.vote("a1", "a2") == [NOTHING, CANCELLED]
