@@ -193,3 +193,12 @@ def test_only_a_header_whose_checks_cannot_end_otherwise_passes_again(source, fi
     assert not peers.passes_again(envelope)
     cluster_id.known = "ours"
     assert peers.passes_again(envelope) == passes
+
+
+def test_known_senders_are_checked_again_when_a_client_speaks_a_lower_release():
+    known = KnownSenders()
+    peers = Peers(context("a1"), MemoryStorage("demo", "a1", "store-of-a1", 2), "acceptor", lambda channel: 5, known)
+    known["a channel"] = None
+    for release, count in ((4, 1), (5, 1), (5, 1), (1, 0)):
+        check(peers, "client-1", AskReport(), release=release)
+        assert len(known) == count
