@@ -212,3 +212,38 @@ def test_a_known_client_is_answered_in_its_release_after_it_has_asked_for_a_repo
     stage.forget_acts()
     stage.vote("n1", "n2")
     assert [envelope.release for channel, envelope in stage.sent if CLIENT in channel] == [stage.context.releases.cluster]
+
+
+# ---- the mailbox -----------------------------------------------------------------------------------------------------------------
+
+
+class Interrupted:
+    """The lock of a waiting actor. Another thread does something just before the first one takes it."""
+
+    def __init__(self, meanwhile):
+        self._meanwhile = [meanwhile]
+
+    def acquire(self, blocking):
+        while self._meanwhile:
+            self._meanwhile.pop()()
+        return True
+
+    def release(self):
+        pass
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_no_thread_enters_an_actor_whose_lane_has_failed_while_that_thread_was_on_its_way(has_ended):
+    def fail(channel, payload):
+        raise StorageError("no space left on device")
+
+    def meanwhile():
+        mailbox.offer("c", b"first")
+        if has_ended:
+            assert type(mailbox.take(10)[0]) is FailedVisit
+            mailbox.end()
+
+    mailbox = Mailbox()
+    mailbox.lane, mailbox.own_lane = fail, lambda *_: "a vote"
+    mailbox._running = Interrupted(meanwhile)  # noqa: SLF001 - no other way stops a thread between two lines.
+    assert mailbox.vote_beside("c", None) is None
