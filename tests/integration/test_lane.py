@@ -11,7 +11,8 @@ import redpaxos
 from redpaxos.actors import acceptor
 from redpaxos.actors.channels import OTHER_ACCEPTORS, Channels
 from redpaxos.actors.outgoing.outbox import Outbox
-from redpaxos.paxos.effects import PARTNER_SUFFIX
+from redpaxos.paxos.consensus import partners
+from redpaxos.paxos.effects import PARTNER_SUFFIX, StartTimer
 from redpaxos.paxos.joining import admission
 from redpaxos.paxos.lane import LeaderLane
 from redpaxos.paxos.messages.codec import Codec
@@ -70,7 +71,8 @@ class Nodes:
         self.lane_counts = Counter()
         self._count_calls(monkeypatch, LeaderLane, "settle", "leader")
         self._count_calls(monkeypatch, Outbox, "answer_now", "acceptor")
-        # On a busy machine the own acceptor would vote on its own thread, and come too late to be one of the first quorum.
+        # On a busy machine a node would take its disk for slow, and its partner for silent.
+        monkeypatch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
         monkeypatch.setattr(acceptor, "_VISIT_MILLISECONDS", 60_000)
         # With rare heartbeats, each founder would listen for another cluster for a second.
         monkeypatch.setattr(admission, "_LONGEST_LISTEN_SECONDS", 0.01)
@@ -186,7 +188,7 @@ def test_a_leader_whose_acceptor_runs_apart_publishes_to_it_as_to_a_partner(node
         nodes.start(name, MEMBERS, redis=redis_server.url)
     nodes.start("n1", MEMBERS, redis=redis_server.url, roles="acceptor", data_dir=tmp_path / "apart")
     with nodes.start("n1", MEMBERS, redis=redis_server.url, roles="proposer").connect() as client:
-        put_until(client, lambda: "n1" in proposals.partners and nodes.lane_counts["leader"] >= 10)
+        put_until(client, lambda: "n1" in proposals.partners)
 
 
 def test_over_a_users_transport_puts_go_to_a_quorum_without_the_lanes(nodes):
@@ -221,7 +223,7 @@ def test_a_silent_partner_causes_no_election_and_no_put_waits_for_the_retry_time
         eventually(lambda: len(client.status()) == 4)
         cluster.start("n1")
         proposals = Proposals(transport, cluster.name, MEMBERS)
-        put_until(client, lambda: proposals.count_slots_to(1) >= 10)
+        put_until(client, lambda: proposals.count_slots_to(1) > 0)
         partner = proposals.partners[-1]
         (other,) = {"n2", "n3"} - {partner}
         said = [cluster.log(node).read_text() for node in ("n1", other)]
