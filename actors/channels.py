@@ -1,7 +1,7 @@
 """Name the channels of a cluster.
 
-An internal channel names its audience and its sender, so that a Redis ACL can let each node publish only in its own name. The part in braces
-keeps the channels on one shard of a Redis Cluster; its number is always 0.
+An internal channel names its audience and its sender, so that a Redis ACL can let each node publish only in its own name.
+The part in braces keeps the channels on one shard of a Redis Cluster; its number is always 0.
 """
 
 import re
