@@ -17,6 +17,7 @@ from tests.transport.tls import tls_proxy, write_certificate
 pytestmark = pytest.mark.server
 
 PATIENT = "?socket_timeout=60"
+UNCOUNTED_SIZE = "min-string-size-avoid-copy-reply"
 NODE = ("--cluster", "demo", "--name", "n1")
 
 
@@ -46,7 +47,8 @@ def test_a_plain_server_gets_a_line_for_each_check(server, redpaxos):
     assert (done.exit_code, name) == (0, f"127.0.0.1:{server.port}")
     found = {line[11:23].strip(): line.split()[0] for line in lines}
     assert found.pop("round trip") in ("ok", "warning")
-    assert found == dict.fromkeys(("TLS", "commands", "channels", "role", "connections", "memory", "buffer"), "ok") | {"login": "warning"}
+    assert found.pop("buffer") == ("warning" if server.cli("CONFIG", "GET", UNCOUNTED_SIZE) else "ok")
+    assert found == dict.fromkeys(("TLS", "commands", "channels", "role", "connections", "memory"), "ok") | {"login": "warning"}
 
 
 def test_it_changes_nothing_and_a_cluster_hears_nothing(server, doctor):
@@ -102,6 +104,23 @@ def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):
 def test_a_limit_is_named(options, check, beginning, doctor):
     with RedisServer(*options) as server:
         assert doctor(server.url, *NODE)[check].startswith(beginning)
+
+
+def cuts_off_a_frozen_subscriber(server):
+    """Return whether 40 large messages that nobody reads exceed the default limit of 32 MiB."""
+    with redis.Redis.from_url(server.unix_url) as client, client.pubsub() as frozen:
+        frozen.subscribe("large")
+        assert frozen.get_message(timeout=60)["type"] == "subscribe"
+        return any(client.publish("large", bytes(1024**2)) == 0 for _ in range(40))
+
+
+def test_the_buffer_is_ok_only_if_it_limits_large_messages_and_the_advice_makes_it_so(server, doctor):
+    finding = doctor(server.url)["buffer"]
+    if not finding.startswith("ok"):
+        assert finding.endswith(f"set {UNCOUNTED_SIZE} to 0")
+        server.cli("CONFIG", "SET", UNCOUNTED_SIZE, 0)
+    assert doctor(server.url)["buffer"] == "ok: a subscriber may be 32 MiB behind"
+    assert cuts_off_a_frozen_subscriber(server)
 
 
 def test_a_replica_fails_and_a_sentinel_leads_to_its_primary(server, doctor):
