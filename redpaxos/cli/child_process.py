@@ -38,6 +38,7 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, *_TYPED_SIGNALS)
 _USER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
+_MFD_CLOEXEC = 1
 # The options of a URL that name a file, if its path is relative. In a URL a slash may be written as %2F.
 _RELATIVE_FILES = re.compile(r"(?<=[?&])(ssl_(?:ca_certs|ca_path|certfile|keyfile)=)(?!/|%2F|&| |$)", re.IGNORECASE)
 # What these files contain may be read only once, or only by this process.
@@ -239,7 +240,8 @@ def _lasting_file(given: str, secret: bytes) -> str:
     path = os.path.abspath(given)
     if sys.platform != "linux" or (os.path.isfile(path) and not path.startswith(_OPEN_FILES)):
         return path
-    file = os.memfd_create("redpaxos-secret")
+    # Some builds of Python, such as those of conda-forge, have no os.memfd_create().
+    file = ctypes.CDLL(None).memfd_create(b"redpaxos-secret", _MFD_CLOEXEC)
     os.write(file, secret)
     return f"/proc/{os.getpid()}/fd/{file}"
 
