@@ -4,6 +4,7 @@ To start Python and import redpaxos takes half a second of computing for each no
 """
 
 import atexit
+import gc
 import multiprocessing
 import os
 import signal
@@ -64,6 +65,8 @@ class Fork:
 
 def _run(arguments, output, errors, environment):
     """Do in the fork what `python -m redpaxos` does."""
+    # A search for garbage among the inherited modules would make the kernel copy all their memory.
+    gc.freeze()
     threading.Thread(target=_end_with_the_tests, daemon=True).start()
     os.setsid()
     for descriptor, standard in ((output, 1), (errors, 2)):

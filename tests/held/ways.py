@@ -216,7 +216,7 @@ def interrupted(cell):
     assert len(lines) > 50
     for line in list(lines)[:: cell.thing.LINE_STEP]:
         token_count = len(cell.tokens)
-        attempt(cell, tracing(lambda frame, line=line: line_of(frame) == line))
+        attempt(cell, tracing(lambda frame, line=line: line_of(frame) == line, only=line[0]))
 
 
 def attempt(cell, interrupting):
@@ -250,8 +250,11 @@ def interruptible(cell):
 
 
 @contextmanager
-def tracing(is_due):
-    """Raise KeyboardInterrupt at the first line of redpaxos whose frame `is_due`. Yield a list that gets the place."""
+def tracing(is_due, only=None):
+    """Raise KeyboardInterrupt at the first line of redpaxos whose frame `is_due`. Yield a list that gets the place.
+
+    `only` names the code object of that line, if it is known. All other functions then run untraced, and so faster.
+    """
     places, former = [], sys.gettrace()
 
     def trace_line(frame, event, argument):
@@ -261,7 +264,11 @@ def tracing(is_due):
             raise KeyboardInterrupt
         return trace_line
 
-    sys.settrace(lambda frame, *_: trace_line if frame.f_code.co_filename.startswith(PRODUCT) else None)
+    def trace_call(frame, event, argument):
+        is_traced = frame.f_code is only if only else frame.f_code.co_filename.startswith(PRODUCT)
+        return trace_line if is_traced else None
+
+    sys.settrace(trace_call)
     try:
         yield places
     finally:
