@@ -12,7 +12,7 @@ from redpaxos.client import shared
 from redpaxos.rpc import thread
 from tests.needs import is_there
 from tests.releases import EARLIER, Release
-from tests.servers import RedisServer
+from tests.servers import UNMARKED, RedisServer
 from tests.stores import shrink_journals
 
 # Without bytecode, each of the many processes that tests start would compile redpaxos again.
@@ -45,6 +45,9 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     missing = [need for marker in item.iter_markers("needs") for need in marker.args if not is_there(need)]
     if missing:
         pytest.skip(f"this machine lacks {', '.join(missing)}")
+    # CI does not run what is marked `prove`.
+    RedisServer.may_start = any(item.get_closest_marker(name) for name in ("server", "prove"))
+    assert RedisServer.may_start or "redis_server" not in item.fixturenames, UNMARKED
 
 
 @pytest.hookimpl(wrapper=True)

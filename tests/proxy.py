@@ -37,6 +37,7 @@ class Proxy:
     def drop(self, *, silently: bool) -> None:
         """End the present connections, as a gateway does with idle ones. `silently` they stay open, and carry nothing."""
         dropped, self._connections = self._connections, []
+        assert dropped, "the proxy has no connection to drop"
         self._forgotten.update(dropped)
         for connection in () if silently else dropped:
             with suppress(OSError):

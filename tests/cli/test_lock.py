@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import termios
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,7 +22,7 @@ from redpaxos.locks import Lock
 from tests.cli.conftest import CLUSTER, Redpaxos, StartNode, lines_of, said
 from tests.forks import Fork
 from tests.integration.cluster import eventually
-from tests.servers import RedisServer
+from tests.servers import RedisServer, freeze
 
 pytestmark = pytest.mark.server
 
@@ -117,7 +118,7 @@ def test_a_command_that_outlived_its_lock_does_not_count_as_done(cluster: Redpax
     command = ("sh", "-c", f"echo up > {begun}; sleep 1.5; echo up > {ended}")
     with supervisor(redis_server, "late", "--ttl", "1", "--timeout", "0.5", command=command) as process:
         eventually(begun.exists)
-        process.send_signal(signal.SIGSTOP)
+        freeze(process.pid)
         eventually(ended.exists)
         with silenced(redis_server):
             process.send_signal(signal.SIGCONT)
@@ -212,11 +213,18 @@ def test_processes_of_a_command_run_until_the_command_has_shut_down(tmp_path: Pa
         assert supervised.wait(10.0) == 0
 
 
-def test_a_command_that_does_not_end_in_time_is_killed_with_all_processes_that_it_left(tmp_path: Path) -> None:
+def test_a_command_that_does_not_end_in_time_is_killed_with_all_processes_that_it_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def clock() -> float:
+        """Stand still until the shell has ended. A busy machine could use up the patience before SIGTERM is even sent."""
+        return 0.0 if supervised._child.poll() is None else 1.0  # noqa: SLF001
+
     file = tmp_path / "pid"
     with Supervised(("sh", "-c", LEAVES_PROCESS.format(60, file))) as supervised:
         supervised.start()
         eventually(lambda: file.exists() and file.read_text().endswith("\n"))
+        monkeypatch.setattr("redpaxos.cli.child_process.time", SimpleNamespace(monotonic=clock, sleep=time.sleep))
         supervised.end(0.2)
         with pytest.raises(ProcessLookupError):
             os.kill(int(file.read_text()), 0)

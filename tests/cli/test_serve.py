@@ -212,7 +212,8 @@ def test_under_gevent_no_thread_goes_on_or_cleans_up_in_a_forked_child(run):
 
 
 def test_clients_work_if_gevent_patches_after_redpaxos_was_used(run):
-    with run(sys.executable, "-c", PATCHES_LATE) as program:
+    # Since 3.12, Python warns of each fork in a process that has threads.
+    with run(sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", PATCHES_LATE) as program:
         assert (program.wait(60), Path("output").read_text()) == (0, "b'child'\n")
 
 

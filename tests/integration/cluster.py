@@ -20,7 +20,7 @@ from redpaxos.decisions import Decision
 from redpaxos.errors import RedpaxosError
 from tests.forks import Fork
 from tests.releases import Release
-from tests.servers import RedisServer
+from tests.servers import RedisServer, freeze
 
 DEADLINE_SECONDS = 20.0
 MEMBERS = ("n1", "n2", "n3")
@@ -127,8 +127,12 @@ class Cluster:
         return self.exit_code(node)
 
     def signal(self, node: str, how: signal.Signals) -> None:
-        """Send a signal to a node, to freeze or thaw it."""
+        """Send a signal to a node."""
         os.kill(self.pid(node), how)
+
+    def freeze(self, node: str) -> None:
+        """Stop a node with SIGSTOP, and return when it stands still. SIGCONT lets it go on."""
+        freeze(self.pid(node))
 
     def fail_disk(self, node: str) -> None:
         """Make every further write of this node fail."""

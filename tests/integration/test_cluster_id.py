@@ -11,6 +11,8 @@ from redpaxos.cli.commands.log import patiently
 from redpaxos.kv import Put
 from tests.integration.cluster import Cluster, eventually
 
+pytestmark = [pytest.mark.server, pytest.mark.processes]
+
 
 def id_of(cluster):
     with cluster.client() as client:

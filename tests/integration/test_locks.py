@@ -19,6 +19,7 @@ from redpaxos.kv import Put
 from tests.integration.cluster import Cluster, eventually
 from tests.integration.group import Group
 from tests.integration.load import working
+from tests.servers import freeze
 
 Clients = tuple[Client, Client]
 
@@ -83,7 +84,7 @@ def test_a_frozen_process_that_lost_its_lock_writes_nothing_under_its_guard(clus
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
             assert process.stdout is not None
             assert int(process.stdout.readline()) > 0
-            os.kill(process.pid, signal.SIGSTOP)
+            freeze(process.pid)
             lock = client.lock("job")
             assert lock.acquire(20.0)
             assert client.kv.txn([lock.guard], [Put("written", b"by the holder")]).succeeded
@@ -169,7 +170,8 @@ def test_a_signal_at_any_moment_leaves_the_lock_free(clients: Clients, monkeypat
 
 def test_a_timeout_holds_after_very_many_operations_were_given_up(clients: Clients, monkeypatch: pytest.MonkeyPatch) -> None:
     one, _ = clients
-    held, wanted = one.lock("held"), one.lock("wanted")
+    # No renewal gets through below, so the lock has to outlast the test also on a busy machine.
+    held, wanted = one.lock("held", ttl=3600), one.lock("wanted", ttl=3600)
     held.acquire()
     with monkeypatch.context() as patch:
         patch.setattr("redpaxos.rpc.handles._WAITING_COUNT", 5)

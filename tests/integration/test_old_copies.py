@@ -9,6 +9,8 @@ from redpaxos.admin.report import read_reports
 from redpaxos.paxos.storage.releases import RELEASE
 from tests.integration.cluster import Cluster, eventually
 
+pytestmark = [pytest.mark.server, pytest.mark.processes]
+
 
 def start(cluster, client):
     """Start the members, and wait until each has turned to release 4."""

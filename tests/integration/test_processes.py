@@ -45,7 +45,7 @@ def test_without_a_majority_calls_fail_and_the_cluster_recovers_by_itself(cluste
 def test_a_frozen_leader_is_replaced_and_does_no_harm_when_it_thaws(cluster: Cluster) -> None:
     with cluster.client() as client:
         leader = cluster.start_and_settle(client)
-        cluster.signal(leader, signal.SIGSTOP)
+        cluster.freeze(leader)
         eventually(lambda: client.propose("while frozen", timeout=5.0))
         cluster.signal(leader, signal.SIGCONT)
         client.propose("thawed")

@@ -33,11 +33,11 @@ def restart(cluster: Cluster) -> None:
 
 
 def cut_subscribers(cluster: Cluster) -> None:
-    cluster.server.cli("CLIENT", "KILL", "TYPE", "pubsub")
+    cluster.server.cut_connections("TYPE", "pubsub")
 
 
 def cut_publishers(cluster: Cluster) -> None:
-    cluster.server.cli("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
+    cluster.server.cut_connections("TYPE", "normal")
 
 
 def empty(cluster: Cluster) -> None:
@@ -53,11 +53,7 @@ def freeze(cluster: Cluster) -> None:
 
 
 def cut_slow_subscribers(cluster: Cluster) -> None:
-    """Set a limit so low that every subscriber is too slow for it, and publish a large page."""
-    cluster.server.cli("CONFIG", "SET", "client-output-buffer-limit", "pubsub 32kb 32kb 1")
-    for number in range(20):
-        cluster.server.cli("PUBLISH", "redpaxos:{test.0}:everyone:from:flood", f"{number}" * 300_000)
-    cluster.server.cli("CONFIG", "SET", "client-output-buffer-limit", "pubsub 32mb 8mb 60")
+    cluster.server.overflow("redpaxos:{test.0}:everyone:from:flood")
 
 
 @pytest.mark.parametrize("hurt", [restart, cut_subscribers, cut_publishers, empty, freeze, cut_slow_subscribers])

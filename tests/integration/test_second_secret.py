@@ -12,6 +12,8 @@ from redpaxos.cli import cli
 from redpaxos.cli.child_process import environment_of
 from redpaxos.cli.options import Cluster
 
+pytestmark = pytest.mark.server
+
 MEMBERS = ("n1", "n2", "n3")
 OLD, NEW = b"the old\nsecret", b"the new\nsecret"
 ROUNDS = ((OLD, None), (OLD, NEW), (NEW, OLD), (NEW, None))

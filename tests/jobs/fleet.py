@@ -98,6 +98,7 @@ class Fleet:
         """
         if fault == "deploy":
             self.start(*host.arguments, awaits_ready=awaits_ready)
+        assert host.process.poll() is None, f"host {host.number} has ended before the fault {fault}"
         self.hosts.remove(host)
         self.ledger.record(fault, host=host.number)
         if fault in ("deploy", "end"):

@@ -127,7 +127,7 @@ def test_tasks_that_are_delivered_twice_run_once_though_workers_are_killed_and_f
         first = {key: hosts.hear(f"started/{key}") for key in jobs}
         assert not any(hosts.broker.cli("LLEN", f"started/{key}") for key in jobs), "one at a time"
         for key, (_, fault) in jobs.items():
-            send(fault, first[key])
+            os.kill(first[key], fault)
         if number % 3 == 1:
             cluster.kill_leader(client)
         for key, (task, fault) in jobs.items():

@@ -461,7 +461,7 @@ def test_a_lock_uses_the_login_of_its_client_and_former_logins_do_not_pile_up(re
         lock_as("8", "held all along").do_release("first")
         with lock_as("8", name) as lock:
             admin.execute_command("ACL", "SETUSER", "shop", "resetpass", ">9")
-            admin.execute_command("CLIENT", "KILL", "USER", "shop")
+            redis_server.cut_connections("USER", "shop")
             lock.redis.connection_pool.connection_kwargs["password"] = "9"
             assert lock.owned()
         assert not direct.lock(name).locked()

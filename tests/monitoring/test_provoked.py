@@ -2,7 +2,7 @@
 
 import json
 import os
-import signal
+import shutil
 from pathlib import Path
 
 import pytest
@@ -18,8 +18,13 @@ pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.needs("stra
 # A node looks for troubles every five seconds, and a busy machine may spoil some looks.
 DEADLINE_SECONDS = 120
 SMALL_DISK = 'mkdir "$0" && mount -t tmpfs -o size=320m disk "$0" && echo $$ >"$0.pid" && exec "$@"'
-SLOW_SYNCS = ("strace", "-D", "-f", "--seccomp-bpf", "-o", os.devnull, "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_exit=60000")
-CLOCK_AHEAD = "import time; now = time.time; time.time = lambda: now() + 3600"
+SLOW_SYNCS = ("strace", "-D", "-f", "--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_exit=60000")
+CLOCK_AHEAD = """
+import pathlib, time
+now = time.time
+time.time = lambda: now() + 3600
+pathlib.Path(__file__).with_name("clock is ahead").touch()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -30,25 +35,25 @@ def troubled(tmp_path_factory):
     served = ("env", "REDPAXOS_HTTP=127.0.0.1:0", "REDPAXOS_LOG_FORMAT=json")
     prefixes = {
         "n1": ("unshare", "--mount", "sh", "-c", SMALL_DISK, str(directory / "n1"), *served),
-        "n2": (*SLOW_SYNCS, *served),
+        "n2": (*SLOW_SYNCS, "-o", str(directory / "n2.trace"), *served),
         "n3": (*served, f"PYTHONPATH={directory}"),
     }
     with (
-        RedisServer("--client-output-buffer-limit", "pubsub 1mb 0 0") as server,
+        RedisServer() as server,
         Cluster(server, directory, inside=prefixes.get) as cluster,
         cluster.client() as client,
     ):
         cluster.start()
         eventually(lambda: client.propose("settled", timeout=2), DEADLINE_SECONDS)
-        cluster.signal("n3", signal.SIGSTOP)
-        for _ in range(40):
-            eventually(lambda: client.kv.put("large", bytes(100_000), timeout=5))
-            if server.cli("INFO", "stats").get("client_output_buffer_limit_disconnections"):
-                break
-        cluster.signal("n3", signal.SIGCONT)
+        eventually(lambda: {report["node"] for report in client.status()} == set(cluster.members), DEADLINE_SECONDS)
+        server.overflow(f"redpaxos:{{{cluster.name}.0}}:n3:from:flood")
         # Only n1 sees its disk.
-        with Path(f"/proc/{(directory / 'n1.pid').read_text().strip()}/root{directory}/n1/filler").open("wb") as filler:
+        disk = Path(f"/proc/{(directory / 'n1.pid').read_text().strip()}/root{directory}/n1")
+        with (disk / "filler").open("wb") as filler:
             os.posix_fallocate(filler.fileno(), 0, 100 * 1024**2)
+        assert shutil.disk_usage(disk).free <= 220 * 1024**2, "the disk of n1 is not the small one"
+        assert "(DELAYED)" in (directory / "n2.trace").read_text(), "strace delays no sync of n2"
+        assert (directory / "clock is ahead").exists(), "n3 has not loaded sitecustomize.py"
         yield cluster
 
 

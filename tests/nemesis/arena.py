@@ -152,7 +152,7 @@ class Arena:
     def freeze(self, *nodes: str) -> None:
         """SIGSTOP."""
         for node in nodes:
-            self.cluster.signal(node, signal.SIGSTOP)
+            self.cluster.freeze(node)
 
     def thaw(self, *nodes: str) -> None:
         """SIGCONT."""

@@ -8,7 +8,6 @@ from tests.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round
 from tests.nemesis.hosts import HEAR, SPEAK
 
 _BETWEEN = 10
-_FLOOD_BYTES = 300_000
 
 
 def restart_empty(arena: Arena, chance: Random) -> None:
@@ -25,16 +24,15 @@ def flush(arena: Arena, chance: Random) -> None:
 
 def cut_connections(arena: Arena, chance: Random) -> None:
     """CLIENT KILL of everybody who listens, who speaks, or both."""
-    for kind in chance.choice((("pubsub",), ("normal",), ("normal", "pubsub"))):
-        arena.server.cli("CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes")
+    first, *others = chance.choice((("pubsub",), ("normal",), ("normal", "pubsub")))
+    arena.server.cut_connections("TYPE", first)
+    for kind in others:  # Those who have lost one connection may have closed the other already.
+        arena.server.cli("CLIENT", "KILL", "TYPE", kind)
 
 
 def overflow(arena: Arena, chance: Random) -> None:
-    """Everybody who listens is too slow for a limit this low, once pages are published."""
-    arena.server.cli("CONFIG", "SET", "client-output-buffer-limit", "pubsub 32kb 32kb 1")
-    for number in range(20):
-        arena.server.cli("PUBLISH", f"redpaxos:{{{arena.cluster.name}.0}}:everyone:from:flood", f"{number}" * _FLOOD_BYTES)
-    arena.server.cli("CONFIG", "SET", "client-output-buffer-limit", "pubsub 32mb 8mb 60")
+    """Every node is cut off as too slow."""
+    arena.server.overflow(f"redpaxos:{{{arena.cluster.name}.0}}:everyone:from:flood")
 
 
 def freeze(arena: Arena, chance: Random) -> None:

@@ -163,7 +163,6 @@ class Volumes:
     def _snapshot(self, node: str) -> Path:
         """Copy the directory of a running node as it is at one moment."""
         self._arena.freeze(node)
-        eventually(lambda: _stands_still(self._cluster.pid(node)))
         snapshot = self._copy(node)
         self._arena.thaw(node)
         return snapshot
@@ -223,8 +222,3 @@ def _expect_end(cluster: Cluster, node: str, reason: str) -> None:
 
 def _has_ended(cluster: Cluster, node: str) -> None:
     assert not cluster.is_running(node), f"{node} goes on with the copy in {cluster.data_directory(node)}"
-
-
-def _stands_still(pid: int) -> bool:
-    """Return whether SIGSTOP has reached every thread. One that is in a write ends that first."""
-    return all("\nState:\tT" in status.read_text() for status in Path(f"/proc/{pid}/task").glob("*/status"))

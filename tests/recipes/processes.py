@@ -29,7 +29,7 @@ from redpaxos.once import current_token, once
 from tests.integration.cluster import Cluster, eventually
 from tests.parts import Ended, work_off
 from tests.proxy import Proxy
-from tests.servers import RedisServer
+from tests.servers import RedisServer, freeze
 
 TROUBLES = ("stopped", "killed", "cut off")
 TTL_SECONDS = 0.5
@@ -204,7 +204,7 @@ class Round:
         eventually(lambda: self._has_place() or self._has_reported("ended", "barrier"), _PATIENCE_SECONDS)
         took_over = {recipe: Future() for recipe in HELD}
         successors = [threads.submit(self._succeed, recipe, took_over[recipe]) for recipe in HELD]
-        {"stopped": partial(os.kill, victim.pid, signal.SIGSTOP), "killed": victim.kill, "cut off": proxy.cut}[self._trouble]()
+        {"stopped": partial(freeze, victim.pid), "killed": victim.kill, "cut off": proxy.cut}[self._trouble]()
         self._is_over.wait(2 * TTL_SECONDS)
         times = {recipe: future.result(_PATIENCE_SECONDS) for recipe, future in took_over.items()}
         self._drawn.append(_draw(self._client, self._name))

@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from redpaxos.transport.base import TransportDownError
-from tests.servers import RedisServer
+from tests.servers import COUNTED_BYTES, RedisServer
 from tests.transport.inbox import Inbox, publish_until_received, wait_until
 
 pytestmark = pytest.mark.server
@@ -49,7 +49,7 @@ def test_a_subscription_made_while_the_server_is_away_comes_into_force_later(ser
 def test_a_killed_connection_is_replaced(server, connect, kind):
     inbox, transport = Inbox(), connect(server.url)
     transport.subscribe("x", inbox.deliver)
-    assert server.cli("CLIENT", "KILL", "TYPE", kind) >= 1
+    server.cut_connections("TYPE", kind)
     wait_until(lambda: transport.stats().reconnects == 1, "the transport reconnects")
     publish_until_received(transport, "x", inbox)
     assert transport.stats().gaps == 1
@@ -58,17 +58,18 @@ def test_a_killed_connection_is_replaced(server, connect, kind):
 def test_a_subscriber_that_is_cut_off_for_being_slow_counts_a_gap_and_hears_again(server, connect):
     server.cli("CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 1mb 1")
     inbox, gate = Inbox(), threading.Event()
-    slow, sender = connect(server.url), connect(server.url)
+    slow = connect(server.url)
 
     def deliver(channel, payload):
         gate.wait(30)
         inbox.deliver(channel, payload)
 
     slow.subscribe("flood", deliver)
-    subscribers = server.cli("CLIENT", "LIST", "TYPE", "pubsub").count(b"id=")
-    while server.cli("CLIENT", "LIST", "TYPE", "pubsub").count(b"id=") == subscribers:
-        sender.publish("flood", bytes(500_000))
+    with redis.Redis.from_url(server.url) as sender:
+        # The kernel's buffers take some megabytes before the server's own begins to fill.
+        was_cut_off = any(sender.publish("flood", bytes(COUNTED_BYTES)) == 0 for _ in range(10_000))
     gate.set()
+    assert was_cut_off
     wait_until(lambda: slow.stats().gaps == 1, "the gap is counted")
     wait_until(lambda: "raise its client-output-buffer-limit" in slow.stats().loss, "the cause is named")
     publish_until_received(slow, "flood", inbox)

@@ -108,7 +108,7 @@ def test_a_new_connection_asks_again_although_the_last_login_still_works(kind, t
     start(source)
     assert tokens.users() == {"u1", "u2"}
     tokens.issue()
-    tokens.server.cli("CLIENT", "KILL", "USER", "u1")
+    tokens.server.cut_connections("USER", "u1")
     wait_until(lambda: tokens.users() == {"u2", "u3"}, "the first comes back with the newest login", LONG_SECONDS)
 
 

@@ -57,7 +57,7 @@ def test_a_subscription_that_the_acl_refuses_is_an_error_and_harms_no_other(serv
     with pytest.raises(TransportError, match=r"refuses the subscription to 'secret'.*permissions"):
         transport.subscribe("secret", inbox.deliver)
     transport.subscribe("open", inbox.deliver)
-    server.cli("CLIENT", "KILL", "TYPE", "pubsub")
+    server.cut_connections("TYPE", "pubsub")
     wait_until(lambda: transport.stats().reconnects == 1, "the transport reconnects")
     publish_until_received(transport, "open", inbox)
 
@@ -66,8 +66,8 @@ def test_a_subscription_that_is_refused_later_is_requested_until_it_is_granted(s
     server.cli("ACL", "SETUSER", "node", "on", ">pw", "allcommands", "allchannels")
     inbox, transport = Inbox(), connect(server.url.replace("://", "://node:pw@"))
     transport.subscribe("x", inbox.deliver)
+    # The server cuts off a subscriber that loses its channel.
     server.cli("ACL", "SETUSER", "node", "resetchannels", "&redpaxos:heartbeat:*")
-    server.cli("CLIENT", "KILL", "TYPE", "pubsub")
     wait_until(lambda: "refuses the subscription to 'x'" in caplog.text, "the refusal is logged")
     server.cli("ACL", "SETUSER", "node", "allchannels")
     publish_until_received(transport, "x", inbox)

@@ -60,7 +60,7 @@ def test_payloads_arrive_unchanged_under_their_senders_names_also_after_a_reconn
     wait_until(lambda: sender.stats().connected, "the sender is connected", 20.0)
     sender.publish_together([(CHANNELS.outgoing("n3", "n2"), b"for another"), *frames])
     assert inbox.wait_for(4) == frames
-    server.cli("CLIENT", "KILL", "TYPE", "pubsub")
+    server.cut_connections("TYPE", "pubsub")
     wait_until(lambda: receiver.stats().reconnects, "the receiver reconnects", 20.0)
     publish_until_received(sender, frames[0][0], inbox)
     assert caplog.text.count(f":{server.port} offers no PSUBSCRIBE") == 1
