@@ -34,7 +34,7 @@ CALLS = {
     "decide": lambda client, name: client.decide(name, 1).mine,
     "learned": lambda client, name: client.learned(name) is None,
     "log": lambda client, name: list(client.log()),
-    "status": lambda client, name: len(client.status()) == 2,
+    "status": lambda client, name: len(client.status(timeout=10)) == 2,  # On a busy machine, 30 clients need over a second to connect.
     "lock": lock,
     "queue": lambda client, name: client.queue(name, ttl=1.5).put("x") or True,
 }

@@ -404,7 +404,9 @@ def test_a_waiter_whose_loop_stands_keeps_no_other_caller_out(direct, name):
 
 def run(redis_server, program):
     head = f"import atexit, os, sys, redis\nfrom redpaxos.redis.lock import Lock\nserver = redis.Redis.from_url({redis_server.url!r})\n"
-    done = subprocess.run([sys.executable, "-c", head + program], capture_output=True, text=True, timeout=60, check=False)
+    # Since 3.12, Python warns of each fork in a process that has threads.
+    command = [sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", head + program]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 
 

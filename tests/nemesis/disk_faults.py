@@ -89,6 +89,13 @@ def choose(every: list[Position], count: int, seed: int) -> list[Position]:
     return turns[:count]
 
 
+def syncs_of_directory(storage: str, directory: Path) -> list[Position]:
+    """Return a failure for each sync of the node's directory, in their order. Some builds of SQLite use fsync, and others fdatasync."""
+    _, trace = _live(storage, directory, "trace=fsync,fdatasync", file=".")
+    calls = re.findall(r"\b(fsync|fdatasync)\(", trace)
+    return [Position(call, calls[: index + 1].count(call), "EIO") for index, call in enumerate(calls)]
+
+
 def strike(position: Position, storage: str, directory: Path, file: str = "") -> str:
     """Live with this fault; what the node said when it stopped. AssertionError if it did, said or forgot what it may not.
 

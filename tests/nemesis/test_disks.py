@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.nemesis.disk_faults import ERRORS, FAILURES, Position, forgotten, strike
+from tests.nemesis.disk_faults import ERRORS, FAILURES, Position, forgotten, strike, syncs_of_directory
 from tests.nemesis.engines import STORAGES, each_position_round, positions_round
 from tests.nemesis.life import tell_of_life
 from tests.nemesis.node_disks import failing_disk_round, full_disk_round
@@ -42,10 +42,15 @@ def test_a_store_whose_making_was_cut_short_by_its_disk_is_made_again(tmp_path: 
     assert "acceptor.sqlite3 " in strike(Position("pwrite64", 3, error), "journal", tmp_path, file="acceptor.sqlite3-new")
 
 
-@pytest.mark.parametrize("number", [1, 4, 7])
-def test_a_directory_that_cannot_be_synced_stops_the_node(tmp_path: Path, number: int) -> None:
+@pytest.fixture(scope="module")
+def failing_syncs(tmp_path_factory: pytest.TempPathFactory) -> list[Position]:
+    return syncs_of_directory("journal", tmp_path_factory.mktemp("life"))
+
+
+@pytest.mark.parametrize("number", [1, 5, 9])
+def test_a_directory_that_cannot_be_synced_stops_the_node(tmp_path: Path, failing_syncs: list[Position], number: int) -> None:
     """SQLite syncs it too where it makes its log, and says nothing where that fails, so the store does it again."""
-    assert "n1" in strike(Position("fsync", number, "EIO"), "journal", tmp_path, file=".")
+    assert "n1" in strike(failing_syncs[number - 1], "journal", tmp_path, file=".")
 
 
 @pytest.mark.parametrize(
