@@ -92,6 +92,8 @@ class Simulation:
         self.cluster.actors = actors
         self.cluster.machines = tuple(machines.items())
         self.cluster.round_seconds = plan.rounds.seconds if plan.rounds is not None else 0.0
+        self.cluster.offers_frames = plan.offers_frames
+        self.cluster.busy_chance = plan.busy_chance
         self.cluster.on_unexplained_failure = self._fail_node
         self._watch()
         self.nodes = {node.name: SimulatedNode(node, self.cluster) for node in plan.nodes}

@@ -28,6 +28,10 @@ CLONED, EMPTIED, FOUNDER = "node cloned", "all disks emptied", "second founder"
 COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 """Faults that copy disks, and use the copies after `seconds`. `amount` is how long a reverted node is down, or how long a clone runs."""
 
+IN_LANE, OWN_VOTE, VISIT = "frame in a lane", "own vote in the lane", "visit"
+TO_PARTNERS, SILENT_PARTNER = "proposal to partners", "silent partner"
+"""The short paths of the steady state."""
+
 BURSTS = {
     "storm": {"loss": 1.0},
     "duplication burst": {"duplication": 1.0},
@@ -146,6 +150,11 @@ CONSEQUENCES = {
     FLIP_REFUSED: "a store detected a flipped bit, and its node did not start",
     FLIP_HARMLESS: "a store with a flipped bit had lost nothing",
     "node stopped by its storage": "a node stopped because of a disk fault",
+    IN_LANE: "an actor carried out a frame without a cycle",
+    OWN_VOTE: "the leader's own acceptor answered a proposal inside the leader's lane",
+    VISIT: "an acceptor ran a cycle inside a step of the proposer beside it",
+    TO_PARTNERS: "a lone proposal went to the leader's partners alone",
+    SILENT_PARTNER: "a proposal went to all acceptors, because a partner had not voted in time",
 }
 Pair = tuple[str, str]
 

@@ -148,6 +148,10 @@ class Plan(Struct, frozen=True):
     has_witnesses: bool = False
     # Whether the cluster has its id before the run begins, and has turned to this release. Its acceptors have to be admitted.
     is_founded: bool = False
+    # Whether the transport offers lone frames to the actors' lanes. A user's transport does not.
+    offers_frames: bool = True
+    # The chance that an actor is busy when a frame comes, so that the frame neither visits it nor takes its lane.
+    busy_chance: float = 0.0
 
 
 def shortest_second_of(plan: Plan) -> float:

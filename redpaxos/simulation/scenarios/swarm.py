@@ -15,7 +15,7 @@ from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, BURSTS, ERR
 from redpaxos.simulation.scenarios.limits import draw_limits
 from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, LinkPlan, NodePlan, Plan
 from redpaxos.simulation.scenarios.targeted.contention import with_contention
-from redpaxos.simulation.scenarios.targeted.copies import with_copies
+from redpaxos.simulation.scenarios.targeted.copies import after_the_turn, copying, with_copies
 from redpaxos.simulation.scenarios.targeted.disks import lose_disk_of_voter, roll_back_proposer, with_real_stores
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import (
     duel_for_decrees,
@@ -28,6 +28,7 @@ from redpaxos.simulation.scenarios.targeted.ephemeral_keys import with_ephemeral
 from redpaxos.simulation.scenarios.targeted.forgetting import with_forgetting, with_truncation
 from redpaxos.simulation.scenarios.targeted.members import with_replacements, with_seat_changes
 from redpaxos.simulation.scenarios.targeted.networks import with_several_servers, with_slow_links
+from redpaxos.simulation.scenarios.targeted.sequential import draw_copy_under_caller, draw_sequential_nodes, sequential, with_other_ways
 from redpaxos.simulation.scenarios.targeted.upgrades import with_releases
 from redpaxos.simulation.scenarios.workloads import draw_clients, with_fresh_values
 
@@ -37,11 +38,53 @@ _NODE_FAULTS = ("crash", "restart loop", "stop", "power cut while sending", "pau
 _SERVER_FAULTS = (*BURSTS, "server down", "server killed", "server frozen", "subscriptions lost")
 _PARTICIPANT_FAULTS = ("garbage frame", "subscriber cut off")
 
+# Each of these returns the plan as it is, or adds one more kind of situation.
+_ADDITIONS = (
+    with_fresh_values,
+    with_ephemeral_keys,
+    with_replacements,
+    with_truncation,
+    with_real_stores,
+    with_slow_links,
+    with_several_servers,
+    with_releases,
+    with_forgetting,
+    with_expiring_keys,
+    with_contention,
+    with_seat_changes,
+    with_copies,
+)
+
 
 def draw(seed: int) -> Plan:
-    """Return the plan of this seed."""
-    plan = with_slow_links(with_real_stores(with_truncation(with_replacements(with_ephemeral_keys(with_fresh_values(_draw_kind(seed)))))))
-    return with_copies(with_seat_changes(with_contention(with_expiring_keys(with_forgetting(with_releases(with_several_servers(plan)))))))
+    """Return the plan of this seed. One plan in five has a sequential caller."""
+    chance = Random(f"one caller {seed}")
+    drawn = chance.random()
+    if drawn < 0.03:
+        plan = draw_copy_under_caller(seed, chance)
+    elif drawn < 0.1:
+        plan = draw_sequential(seed, has_copies=drawn < 0.07)
+    elif drawn < 0.2:
+        plan = _with_additions(draw_sequential(seed))
+    else:
+        plan = _with_additions(_draw_kind(seed))
+    return with_other_ways(plan)
+
+
+def _with_additions(plan: Plan) -> Plan:
+    for add in _ADDITIONS:
+        plan = add(plan)
+    return plan
+
+
+def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
+    """Draw a cluster with one sequential caller and any faults, and with copies if it can tolerate them."""
+    chance = Random(f"sequential {seed}")
+    nodes = draw_sequential_nodes(chance)
+    members = tuple(node.name for node in nodes)
+    plan = sequential(_draw_for(chance, seed, nodes, members), chance)
+    with_copy = copying(plan, chance) if has_copies else plan
+    return after_the_turn(plan) if with_copy is plan else with_copy
 
 
 def _draw_kind(seed: int) -> Plan:
@@ -81,6 +124,11 @@ def with_priorities(plan: Plan, chance: Random) -> Plan:
 def draw_any(chance: Random, seed: int) -> Plan:
     """Draw any cluster with any faults and requests."""
     nodes, members = _draw_nodes(chance)
+    return _draw_for(chance, seed, nodes, members)
+
+
+def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: tuple[str, ...]) -> Plan:
+    """Draw any faults and requests for these nodes."""
     core = _draw_core(chance, nodes, members)
     # Most runs are short, because many short runs find more than a few long ones. Some faults need a long run to do harm.
     chaos_seconds = chance.uniform(0.4, 1.2) if chance.random() < 0.75 else chance.uniform(1.5, 3.0)

@@ -36,6 +36,10 @@ _COMMANDS = ("put", "put", "get", "delete", "delete all", "create", "replace", "
 _SMALL_VALUES = (b"a", b"b")
 _PROPOSING_VERBS = ("propose", "decide", "door", "door-decree")
 _FIRST_VALUE, _LAST_VALUE = 10, 99
+_OPERATIONS_A_SECOND = 120
+_MOST_OPERATIONS = 100
+_SEQUENTIAL_READ_SHARE = 0.04
+_SEQUENTIAL_KEYS = ["k0", "k1", "k2"]
 
 
 def draw_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...]) -> tuple[ClientPlan, ...]:
@@ -156,6 +160,28 @@ def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePl
                 requests.append(Request(at, "call", KEY_VALUE, f"{name}-{count}", body, timeout))
         clients.append(_with_session(chance, name, requests))
     return tuple(clients)
+
+
+def draw_sequential_caller(chance: Random, start: float, end: float) -> ClientPlan:
+    """Draw a client that sends one operation after the other, in bursts between two times. Nearly all are writes."""
+    count = min(round((end - start) * _OPERATIONS_A_SECOND), _MOST_OPERATIONS)
+    burst_count = chance.choice((1, 4, 10))
+    timeout = chance.choice((0.3, 1.0))
+    requests = []
+    for number in range(count):
+        first_of_burst = number - number % burst_count
+        at = start + (end - start) * first_of_burst / count
+        if chance.random() < _SEQUENTIAL_READ_SHARE:
+            verb = "ask"
+            body = encode(Get(chance.choice(_SEQUENTIAL_KEYS)))
+        else:
+            verb = "call"
+            command = chance.choice(("put", "put", "put", "create", "delete"))
+            body = encode(_draw_command(chance, command, _SEQUENTIAL_KEYS, b"%d-%d" % (chance.randint(0, 99), number)))
+        requests.append(Request(at, verb, KEY_VALUE, f"caller-{number}", body, timeout))
+    # The name decides whether a client keeps its session alive.
+    name = chance.choice(("caller1", "caller2"))
+    return replace(_with_session(chance, name, requests), lane_count=1)
 
 
 def _draw_command(chance: Random, command: str, keys: list[str], value: bytes) -> KeyValueCommand:

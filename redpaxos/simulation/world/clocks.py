@@ -27,9 +27,9 @@ class NodeClock:
         """Move the clock forward by this much, or back if it is negative."""
         self._base_seconds += seconds
 
-    def milliseconds(self) -> int:
-        """Return the clock's reading."""
-        return int(self._seconds() * 1000)
+    def milliseconds(self, later_seconds: float = 0.0) -> int:
+        """Return the clock's reading, now or after this much virtual time."""
+        return int((self._seconds() + later_seconds / self._rate) * 1000)
 
     def _seconds(self) -> float:
         return self._base_seconds + (self._world.now - self._base_time) / self._rate

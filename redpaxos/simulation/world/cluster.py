@@ -60,6 +60,9 @@ class SimulatedCluster:
         self.machines = STANDARD_MACHINES
         # The length of a synchronous round; each actor processes its mailbox in the middle of it. 0 if the run has no rounds.
         self.round_seconds = 0.0
+        # As in `Plan`.
+        self.offers_frames = True
+        self.busy_chance = 0.0
         # Is called for everything that a node writes.
         self.disk_observer: DiskObserver = NullObserver()
         # Makes the disk of a store on first use.

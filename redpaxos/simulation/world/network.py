@@ -161,17 +161,6 @@ class Network:
         if fate:
             raise TransportError(f"a simulated error; the payload was {fate}")
 
-    def hand_over(self, source: "Endpoint", deliver: Deliver, channel: str, payload: bytes) -> None:
-        """Pass a payload between the two actors of a node. No link can lose it, but the node may end before it arrives."""
-        traced = self.inspect(source, channel, payload)
-
-        def arrive() -> None:
-            if not source.is_closed:
-                self.world.note(f"{source.name} -> {source.name}", traced)
-                deliver(channel, payload)
-
-        self.world.at(max(self.world.now, source.busy_until), arrive)
-
     def _publish_on_servers(self, connections: Connections, packet: Packet) -> None:
         servers = connections.paths.servers_for(packet.channel, packet.payload, self.world.now)
         # People publish a proposal on one server, with a plain client.
@@ -326,12 +315,13 @@ class Endpoint:
         # Only with several servers: the connections, and the packets that may be sent again, by channel and payload.
         self.connections: Connections | None = None
         self.published: dict[tuple[str, bytes], Packet] = {}
+        self._offers: dict[Deliver, Deliver] = {}
         self._network = network
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         """Subscribe to a channel or, with a final `*`, to a prefix; see `Transport`."""
         self._refuse_when_closed()
-        self.subscriptions.append((channel, deliver))
+        self.subscriptions.append((channel, self._offers.get(deliver, deliver)))
         self._network.update_routes()
 
     def publish(self, channel: str, payload: bytes) -> None:
@@ -348,9 +338,9 @@ class Endpoint:
         for channel, payload in frames:
             self.publish(channel, payload)
 
-    def hand_over(self, deliver: Deliver, channel: str, payload: bytes) -> None:
-        """Give a frame to the node's other actor; see `Wiring.hand_over`."""
-        self._network.hand_over(self, deliver, channel, payload)
+    def offer_lone_payloads(self, deliver: Deliver, offer: Deliver) -> None:
+        """In later subscriptions of `deliver`, call `offer` in its place; see `Polled`."""
+        self._offers[deliver] = offer
 
     def close(self) -> None:
         """Receive and send nothing from now on. May be called again."""

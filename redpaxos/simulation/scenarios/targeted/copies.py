@@ -23,10 +23,10 @@ from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import with_fresh_values
 
 # How long a new cluster on good links takes to elect a leader and to turn to the latest release.
-_TURN_SECONDS = 0.8
+TURN_SECONDS = 0.8
 # How long members have to hear a store, until they have recorded its life.
 _WITNESS_SECONDS = 1.0
-_QUICK = Settings(heartbeat_seconds=0.05, election_timeout_seconds=0.3, election_jitter_seconds=0.1, ask_seconds=0.05, retry_seconds=0.1)
+QUICK = Settings(heartbeat_seconds=0.05, election_timeout_seconds=0.3, election_jitter_seconds=0.1, ask_seconds=0.05, retry_seconds=0.1)
 
 
 def with_copies(plan: Plan) -> Plan:
@@ -45,10 +45,10 @@ def copying(plan: Plan, chance: Random) -> Plan:
     spare = [node.name for node in plan.nodes if node.name not in plan.core]
     if not spare or not tolerates_changes(plan):
         return plan
-    plan, faults = _after_the_turn(plan), []
+    plan, faults = after_the_turn(plan), []
     for _ in range(chance.choice((1, 1, 2, 3))):
         kind, name = chance.choice((*COPIES, CLONED)), chance.choice(spare)
-        used_at = chance.uniform(_TURN_SECONDS, plan.chaos_seconds - 0.1)
+        used_at = chance.uniform(TURN_SECONDS, plan.chaos_seconds - 0.1)
         at = max(0.0, used_at - chance.choice((0.0, 0.05, 0.3, 1.0)) * chance.uniform(0.5, 1.5))
         faults.append(Fault(at, kind, (name,), used_at - at, chance.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1))))
         if chance.random() < 0.3:
@@ -62,13 +62,13 @@ def emptying(plan: Plan, chance: Random) -> Plan:
     """Return the plan with all disks emptied, or the same plan if it loses other disks. The JSON channel names no cluster's id."""
     if not tolerates_changes(plan):
         return plan
-    plan = _after_the_turn(plan)
+    plan = after_the_turn(plan)
     clients = tuple(replace(client, requests=tuple(one for one in client.requests if "door" not in one.verb)) for client in plan.clients)
     # Each client meets the first cluster, and comes back when the second one answers.
-    first, last = Request(0.9 * _TURN_SECONDS, "read", value=b"1", timeout=0.2), plan.chaos_seconds + _TURN_SECONDS
+    first, last = Request(0.9 * TURN_SECONDS, "read", value=b"1", timeout=0.2), plan.chaos_seconds + TURN_SECONDS
     again = [tuple(replace(one, at=last, id=one.id and f"{one.id}-again", timeout=0.3) for one in each.requests[:2]) for each in clients]
     clients = tuple(replace(client, requests=(first, *client.requests, *more)) for client, more in zip(clients, again, strict=True))
-    fault = Fault(chance.uniform(_TURN_SECONDS, plan.chaos_seconds), EMPTIED, (), chance.choice((0.0, 0.1)), chance.choice((0.0, 1.0)))
+    fault = Fault(chance.uniform(TURN_SECONDS, plan.chaos_seconds), EMPTIED, (), chance.choice((0.0, 0.1)), chance.choice((0.0, 1.0)))
     # After a frame of the former cluster, a founder waits until that has been silent, and then for its next request to be registered.
     wait_seconds = RIVAL_TIMEOUTS * plan.settings.election_timeout_seconds + 2 * plan.settings.backoff_cap_seconds
     longer_seconds = wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
@@ -81,12 +81,12 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
     names = chance.sample(plan.members, len(plan.members))
     size = majority(names).accept_count
     (voter, *voters), others = names[:size], names[size:]
-    split_at = _TURN_SECONDS + _WITNESS_SECONDS
+    split_at = TURN_SECONDS + _WITNESS_SECONDS
     reverted_at = split_at + chance.uniform(0.2, 0.4)
     healed_at = reverted_at + chance.choice((0.0, 0.3))
     kind = chance.choice((REVERTED, STOPPED_COPY, MEMORY_REVERTED))
     faults = [
-        Fault(_TURN_SECONDS, kind, (voter,), reverted_at - _TURN_SECONDS),
+        Fault(TURN_SECONDS, kind, (voter,), reverted_at - TURN_SECONDS),
         Fault(split_at, "split", tuple(names), healed_at - split_at, float(size)),
         Fault(reverted_at, "crash", tuple(voters), 9.0),
     ]
@@ -95,7 +95,7 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
         faults.append(Fault(reverted_at + 0.01, "restart loop", (voter,), 0.2, 0.005))
     if len(others) > 1 and chance.random() < 0.7:
         # The next proposer is no witness itself, and the witness never reaches the copy.
-        faults.append(Fault(_TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), healed_at - _TURN_SECONDS))
+        faults.append(Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), healed_at - TURN_SECONDS))
         faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), 9.0))
     clients = (
         _writer(voters[0], split_at),
@@ -111,35 +111,35 @@ def clone_beside_original(plan: Plan, chance: Random) -> Plan:
     """Return a plan in which clones of one node, or of all, start beside their originals, which are all in the core."""
     plan = _healthy(plan, chance)
     targets = chance.choice(((LEADER,), (chance.choice(plan.members),), plan.members))
-    fault = Fault(_TURN_SECONDS, CLONED, targets, chance.choice((0.0, 0.05, 0.5)), 9.0)
-    founder = Fault(_TURN_SECONDS + chance.random(), FOUNDER, (), 0.5)
-    clients = (_writer(plan.members[0], _TURN_SECONDS + 1.0),) if chance.random() < 0.7 else ()
-    return _with_faults(replace(plan, clients=clients, chaos_seconds=_TURN_SECONDS + 1.5), fault, founder)
+    fault = Fault(TURN_SECONDS, CLONED, targets, chance.choice((0.0, 0.05, 0.5)), 9.0)
+    founder = Fault(TURN_SECONDS + chance.random(), FOUNDER, (), 0.5)
+    clients = (_writer(plan.members[0], TURN_SECONDS + 1.0),) if chance.random() < 0.7 else ()
+    return _with_faults(replace(plan, clients=clients, chaos_seconds=TURN_SECONDS + 1.5), fault, founder)
 
 
 def _healthy(plan: Plan, chance: Random) -> Plan:
     """Return a plan of three or five nodes of the latest release, on links that lose nothing."""
     names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1))
     links = LinkPlan(spread_seconds=chance.choice((0.0, 0.01)), duplication=chance.choice((0.0, 0.1)), reorders=True)
-    return upgraded(Plan(plan.seed, tuple(map(NodePlan, names)), names, _QUICK, links, core=names, calm_seconds=10.0, has_witnesses=True))
+    return upgraded(Plan(plan.seed, tuple(map(NodePlan, names)), names, QUICK, links, core=names, calm_seconds=10.0, has_witnesses=True))
 
 
 def _writer(node: str, until: float) -> ClientPlan:
     """Return a client that has a decree decided five times a second, so that the stores move on."""
-    steps = range(round((until - _TURN_SECONDS) * 5))
+    steps = range(round((until - TURN_SECONDS) * 5))
     return ClientPlan(
-        "c0", tuple(Request(_TURN_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", 0.2) for step in steps), node
+        "c0", tuple(Request(TURN_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", 0.2) for step in steps), node
     )
 
 
-def _after_the_turn(plan: Plan) -> Plan:
+def after_the_turn(plan: Plan) -> Plan:
     """Return the plan with nodes of the latest release, and with its faults and requests put off until they have probably turned."""
     clients = tuple(
-        replace(client, requests=tuple(replace(one, at=one.at + _TURN_SECONDS) for one in client.requests)) for client in plan.clients
+        replace(client, requests=tuple(replace(one, at=one.at + TURN_SECONDS) for one in client.requests)) for client in plan.clients
     )
-    faults = tuple(replace(fault, at=fault.at + _TURN_SECONDS) for fault in plan.faults)
+    faults = tuple(replace(fault, at=fault.at + TURN_SECONDS) for fault in plan.faults)
     plan = replace(plan, settings=replace(plan.settings, heartbeat_seconds=0.05, election_timeout_seconds=0.3, election_jitter_seconds=0.1))
-    return replace(upgraded(plan), clients=clients, faults=faults, chaos_seconds=plan.chaos_seconds + _TURN_SECONDS, is_admitted=True)
+    return replace(upgraded(plan), clients=clients, faults=faults, chaos_seconds=plan.chaos_seconds + TURN_SECONDS, is_admitted=True)
 
 
 def _with_faults(plan: Plan, *faults: Fault) -> Plan:

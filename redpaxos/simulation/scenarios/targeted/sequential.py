@@ -1,0 +1,90 @@
+"""Plans with one caller, which sends each operation after the answer to the last one.
+
+Only then do frames take the lanes, and proposals go to the leader's partners. A lane needs a sender's frames in order, so most of these
+plans have good links between their faults.
+
+One plan reverts or clones a member under that caller: the leader, a partner, or a member that is no partner and so seldom votes.
+"""
+
+from random import Random
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.settings import Settings
+from redpaxos.simulation.scenarios.fault_kinds import CLONED, COPIES
+from redpaxos.simulation.scenarios.plan import Fault, LinkPlan, NodePlan, Plan
+from redpaxos.simulation.scenarios.targeted.copies import QUICK, TURN_SECONDS
+from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
+from redpaxos.simulation.scenarios.workloads import draw_sequential_caller
+
+LEADING, PARTNER, BYSTANDER = "n1", "n2", "n3"
+"""In copy_under_caller(): the leader, one of its partners, and a member that votes too late to become one."""
+
+_GOOD_LINKS_SHARE = 0.8
+_BYSTANDER_LAG_SECONDS = 0.002
+_COPIED_AT = TURN_SECONDS + 0.2
+_AFTER_COPY_SECONDS = 0.4
+
+
+def with_other_ways(plan: Plan) -> Plan:
+    """Return the plan, perhaps with busy actors, a transport that offers no frames, or no partners. It has its own random stream."""
+    chance = Random(f"ways {plan.seed}")
+    busy_chance = chance.choice((0.0, 0.0, 0.0, 0.1, 0.1, 0.5, 1.0))
+    offers_frames = chance.random() < 0.85
+    settings = replace(plan.settings, quorum_first=chance.random() < 0.8)
+    return replace(plan, busy_chance=busy_chance, offers_frames=offers_frames, settings=settings)
+
+
+def draw_sequential_nodes(chance: Random) -> tuple[NodePlan, ...]:
+    """Draw one to five members that have all roles. A few are slow, and so never idle."""
+    nodes = []
+    for number in range(1, chance.choice((1, 2, 3, 3, 3, 3, 4, 5, 5)) + 1):
+        clock_rate = chance.choice((1.0, chance.uniform(0.7, 1.4)))
+        lag_seconds = 0.002 if chance.random() < 0.1 else 0.0
+        nodes.append(NodePlan(f"n{number}", clock_rate=clock_rate, lag_seconds=lag_seconds))
+    return tuple(nodes)
+
+
+def sequential(plan: Plan, chance: Random) -> Plan:
+    """Return the plan with one caller in place of its clients. It keeps its faults."""
+    caller = draw_sequential_caller(chance, 0.0, plan.chaos_seconds)
+    links = _draw_good_links(chance) if chance.random() < _GOOD_LINKS_SHARE else plan.links
+    settings = replace(plan.settings, value_bytes=Settings().value_bytes)
+    return replace(plan, clients=(caller,), links=links, settings=settings)
+
+
+def _draw_good_links(chance: Random) -> LinkPlan:
+    """Draw links on which most partners answer in time."""
+    return LinkPlan(
+        loss=chance.choice((0.0, 0.0, 0.01)),
+        duplication=chance.choice((0.0, 0.0, 0.02)),
+        spread_seconds=chance.choice((0.0, 0.001, 0.005)),
+        late_chance=chance.choice((0.0, 0.0, 0.01)),
+        late_seconds=chance.choice((0.02, 0.5)),
+        reorders=chance.random() < 0.5,
+        error_delivered=chance.choice((0.0, 0.0, 0.01)),
+    )
+
+
+def draw_copy_under_caller(seed: int, chance: Random) -> Plan:
+    """Draw which member is copied under one caller, in which way, and how old the copy is when it is used."""
+    kind = chance.choice((*COPIES, CLONED))
+    name = chance.choice((LEADING, PARTNER, BYSTANDER))
+    age_seconds = chance.choice((0.005, 0.03, 0.1, 0.3)) * chance.uniform(0.5, 1.5)
+    return copy_under_caller(seed, kind, name, age_seconds, member_count=chance.choice((3, 3, 4, 5)))
+
+
+def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, member_count: int = 3) -> Plan:
+    """Return a plan without other faults, in which this member is reverted or cloned while one caller writes."""
+    chance = Random(f"copy under a caller {seed}")
+    names = tuple(f"n{number}" for number in range(1, member_count + 1))
+    special = {LEADING: NodePlan(LEADING, priority=2), BYSTANDER: NodePlan(BYSTANDER, lag_seconds=_BYSTANDER_LAG_SECONDS)}
+    nodes = tuple(special.get(each, NodePlan(each)) for each in names)
+    copied_at = _COPIED_AT + chance.uniform(0.0, QUICK.heartbeat_seconds)
+    end = copied_at + age_seconds + _AFTER_COPY_SECONDS
+    # The original of a clone has to go on, and a reverted node may stop.
+    is_clone = kind == CLONED
+    core = tuple(each for each in names if is_clone or each != name)
+    fault = Fault(copied_at, kind, (name,), age_seconds, _AFTER_COPY_SECONDS if is_clone else 0.0)
+    caller = draw_sequential_caller(chance, TURN_SECONDS, end)
+    return upgraded(Plan(seed, nodes, names, QUICK, LinkPlan(), (caller,), (fault,), end, core, calm_seconds=10.0, is_admitted=True))

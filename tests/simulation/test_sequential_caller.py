@@ -1,0 +1,105 @@
+"""One caller sends an operation after the other, so that frames take the lanes and proposals go to partners."""
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.wire import Accepted
+from redpaxos.simulation.runs.simulation import run
+from redpaxos.simulation.scenarios.fault_kinds import (
+    AFTER,
+    BEFORE,
+    CLONED,
+    ERROR,
+    IN_LANE,
+    MEMORY_REVERTED,
+    OWN_VOTE,
+    REVERTED,
+    SILENT_PARTNER,
+    TO_PARTNERS,
+    VISIT,
+)
+from redpaxos.simulation.scenarios.plan import Fault
+from redpaxos.simulation.scenarios.swarm import draw, draw_sequential
+from redpaxos.simulation.scenarios.targeted.sequential import BYSTANDER, LEADING, PARTNER, copy_under_caller
+
+SHORT_PATHS = {IN_LANE, OWN_VOTE, VISIT, TO_PARTNERS}
+HEALTHY = replace(copy_under_caller(0, CLONED, LEADING, 0.1), faults=())
+AMID_THE_CALLS = 1.05
+
+
+def checked_run(plan):
+    result = run(plan=plan)
+    assert result.violation is None, result.report()
+    return result
+
+
+def test_one_caller_takes_every_short_path_under_faults():
+    fired = Counter()
+    for seed in range(4):
+        fired.update(checked_run(draw_sequential(seed)).fired)
+    assert set(fired) >= {*SHORT_PATHS, SILENT_PARTNER}
+
+
+def test_ordinary_seeds_draw_one_caller_with_any_members_and_the_ways_without_lanes():
+    plans = [plan for plan in map(draw, range(300)) if any(client.name.startswith("caller") for client in plan.clients)]
+    assert len(plans) > 40
+    assert {len(plan.members) for plan in plans} == {1, 2, 3, 4, 5}
+    assert {plan.offers_frames for plan in plans} == {True, False}
+    assert {plan.settings.quorum_first for plan in plans} == {True, False}
+    assert {plan.busy_chance for plan in plans} >= {0.0, 1.0}
+
+
+@pytest.mark.parametrize(
+    ("plan", "taken"),
+    [
+        pytest.param(HEALTHY, SHORT_PATHS, id="as in production"),
+        pytest.param(replace(HEALTHY, offers_frames=False), {VISIT, TO_PARTNERS}, id="a user's transport"),
+        pytest.param(replace(HEALTHY, busy_chance=1.0), {TO_PARTNERS}, id="busy actors"),
+        pytest.param(
+            replace(HEALTHY, settings=replace(HEALTHY.settings, quorum_first=False)), {IN_LANE, OWN_VOTE, VISIT}, id="no partners"
+        ),
+    ],
+)
+def test_a_plan_decides_which_short_paths_are_taken(plan, taken):
+    assert SHORT_PATHS & set(checked_run(plan).fired) == taken
+
+
+def slots_voted_in(result, name):
+    """Return the slots for which the trace shows that the leader got this member's vote."""
+    envelopes = [what for _, who, what in result.trace.notes if who == f"{name} -> {LEADING}" and isinstance(what, Envelope)]
+    votes = [letter.message for envelope in envelopes for letter in envelope.letters if isinstance(letter.message, Accepted)]
+    return {slot for vote in votes for slot in range(vote.first_slot, vote.last_slot + 1)}
+
+
+def test_the_trace_shows_each_own_vote_of_the_leader_and_few_of_the_bystander():
+    result = checked_run(HEALTHY)
+    slots = set(range(result.log.chosen_through))
+    assert result.fired[OWN_VOTE] > len(slots) / 3
+    assert slots_voted_in(result, LEADING) == slots
+    assert slots_voted_in(result, PARTNER) == slots
+    assert len(slots_voted_in(result, BYSTANDER)) < len(slots) / 2
+
+
+@pytest.mark.parametrize("name", [LEADING, PARTNER])
+@pytest.mark.parametrize("kind", [BEFORE, AFTER, ERROR, "power cut while sending", "pause"])
+def test_a_voter_may_fail_between_two_operations_of_the_lane(kind, name):
+    assert checked_run(replace(HEALTHY, faults=(Fault(AMID_THE_CALLS, kind, (name,), 0.1),))).fired[kind]
+
+
+def test_a_slow_disk_keeps_the_own_vote_off_the_leaders_thread():
+    """The acceptor takes its disk for quick again after a write that needed no sync, so a few votes stay in the lane."""
+    fired = checked_run(replace(HEALTHY, faults=(Fault(0.0, "slow disk", (LEADING,), 9.0, 0.004),))).fired
+    assert fired[IN_LANE] > 20
+    assert fired[OWN_VOTE] <= 2
+
+
+@pytest.mark.parametrize("name", [LEADING, PARTNER, BYSTANDER])
+@pytest.mark.parametrize("kind", [REVERTED, MEMORY_REVERTED, CLONED])
+def test_a_copy_of_any_member_stops_under_one_caller(kind, name):
+    fired = checked_run(copy_under_caller(0, kind, name, 0.15)).fired
+    assert fired["copy stopped"] == 1
+    assert not fired["original stopped"]
+    assert not fired["quorum without a witness"]
