@@ -10,10 +10,10 @@ MISTAKES = (
     Mistake(
         "an acceptor accepts below its promise",
         ACCEPTOR,
-        """    def _accept(self, source: str, message: Accept) -> Effects:
-        if message.ballot < self.promised or message.ballot.node != source:""",
-        """    def _accept(self, source: str, message: Accept) -> Effects:
-        if message.ballot.node != source:""",
+        '''one message, the answer."""
+        if message.ballot < self.promised or message.ballot.node != source:''',
+        '''one message, the answer."""
+        if message.ballot.node != source:''',
         "PMS 2.2, P1a",
         SCRIPT + "a_stale_accept_is_refused]",
         "Accepted at 1.p1 after one at 1.p2",
@@ -21,10 +21,10 @@ MISTAKES = (
     Mistake(
         "an acceptor votes for another ballot of the round that it promised",
         ACCEPTOR,
-        """    def _accept(self, source: str, message: Accept) -> Effects:
-        if message.ballot < self.promised or message.ballot.node != source:""",
-        """    def _accept(self, source: str, message: Accept) -> Effects:
-        if message.ballot.round < self.promised.round or message.ballot.node != source:""",
+        '''one message, the answer."""
+        if message.ballot < self.promised or message.ballot.node != source:''',
+        '''one message, the answer."""
+        if message.ballot.round < self.promised.round or message.ballot.node != source:''',
         "PMS 2.2, P1a",
         SCRIPT + "duelling_proposers_end]",
         "Accepted at 1.p1 after one at 1.p2",
@@ -32,10 +32,10 @@ MISTAKES = (
     Mistake(
         "an acceptor refuses only what is known to be chosen",
         ACCEPTOR,
-        """    def _accept(self, source: str, message: Accept) -> Effects:
-        if message.ballot < self.promised or message.ballot.node != source:""",
-        """    def _accept(self, source: str, message: Accept) -> Effects:
-        if (message.ballot < self.promised and message.slot < self.chosen_through) or message.ballot.node != source:""",
+        '''one message, the answer."""
+        if message.ballot < self.promised or message.ballot.node != source:''',
+        '''one message, the answer."""
+        if (message.ballot < self.promised and message.slot < self.chosen_through) or message.ballot.node != source:''',
         "PMS 2.2, P1a",
         SCRIPT + "two_leaders_at_once]",
         "Accepted at 1.p1 after one at 1.p2",
@@ -63,10 +63,10 @@ MISTAKES = (
     Mistake(
         "an acceptor refuses the ballot that it promised",
         ACCEPTOR,
-        """    def _accept(self, source: str, message: Accept) -> Effects:
-        if message.ballot < self.promised or message.ballot.node != source:""",
-        """    def _accept(self, source: str, message: Accept) -> Effects:
-        if message.ballot <= self.promised or message.ballot.node != source:""",
+        '''one message, the answer."""
+        if message.ballot < self.promised or message.ballot.node != source:''',
+        '''one message, the answer."""
+        if message.ballot <= self.promised or message.ballot.node != source:''',
         "PMS 2.2, P1a: only what is below the promise is refused",
         SCRIPT + "an_accept_at_the_promised_ballot_is_taken]",
     ),

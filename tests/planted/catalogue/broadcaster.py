@@ -9,7 +9,7 @@ MISTAKES = (
     Mistake(
         "a broadcaster tells what was decided at another's ballot",
         BROADCASTER,
-        "if message.ballot == self._ballot and not",
+        "if chosen.ballot == self._ballot and not",
         "if not",
         "PMS 2.3: the distinguished learner tells what it has counted",
         UNIT + "test_decisions_at_another_ballot_are_not_sent",
@@ -17,8 +17,8 @@ MISTAKES = (
     Mistake(
         "a broadcaster tells the slot after the one that was decided",
         BROADCASTER,
-        "Decided(message.ballot, message.slot,",
-        "Decided(message.ballot, message.slot + 1,",
+        "Decided(chosen.ballot, chosen.slot,",
+        "Decided(chosen.ballot, chosen.slot + 1,",
         "PMS 2.3: the distinguished learner tells what it has counted",
         UNIT + "test_decisions_within_a_moment_are_sent_together",
     ),

@@ -50,8 +50,8 @@ MISTAKES = (
     Mistake(
         "where nothing goes through the log no session ends",
         "paxos/requests/operations.py",
-        "if self._ballot != ZERO and self._leases.has_work(",
-        "if self._ballot != ZERO and taken and self._leases.has_work(",
+        "if self._ballot != ZERO and self.leases.has_work(",
+        "if self._ballot != ZERO and taken and self.leases.has_work(",
         "who died holds nothing",
         OPERATIONS + "test_a_silent_session_expires_even_if_nothing_else_goes_through_the_log",
     ),

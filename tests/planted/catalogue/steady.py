@@ -26,7 +26,7 @@ MISTAKES = (
     Mistake(
         "observers never hear of the slots that they missed",
         "paxos/role_group.py",
-        "self._missed[kind] = message",
+        "self.missed[kind] = message",
         "pass",
         _CATCHES_UP,
         _ROLES + "test_an_idle_observer_gets_only_the_last_slot_before_a_timer",

@@ -1,0 +1,34 @@
+"""Mistakes in the lanes. Only a caller that sends one operation after the other meets them."""
+
+from tests.planted.planting import Mistake
+
+_LANE = "paxos/lane.py"
+_SEQUENTIAL = "tests/simulation/test_sequential_caller.py::test_one_caller_takes_every_short_path_under_faults"
+
+MISTAKES = (
+    Mistake(
+        "one vote is a quorum in the lane",
+        _LANE,
+        "if not self._quorum.accepted(self._voters):",
+        "if not self._voters:",
+        "PMS 2.2: chosen is what a majority accepted at one number",
+        _SEQUENTIAL,
+    ),
+    Mistake(
+        "the lane tells the roles nothing of its proposal",
+        _LANE,
+        "if awaited is not None:",
+        "if False:",
+        "PMS 2.2: a ballot has one value in a slot",
+        _SEQUENTIAL,
+    ),
+    Mistake(
+        "a vote in the lane is not synced",
+        "actors/outgoing/outbox.py",
+        "self._write_synced(effects.persist)",
+        "self._wiring.storage.write(effects.persist, sync=False)",
+        "PMS 2.5: an acceptor records its answer before it sends it",
+        _SEQUENTIAL,
+        "durable first",
+    ),
+)
