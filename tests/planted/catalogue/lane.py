@@ -13,6 +13,7 @@ MISTAKES = (
         "if not self._voters:",
         "PMS 2.2: chosen is what a majority accepted at one number",
         _SEQUENTIAL,
+        "outcomes",
     ),
     Mistake(
         "the lane tells the roles nothing of its proposal",
@@ -21,6 +22,7 @@ MISTAKES = (
         "if False:",
         "PMS 2.2: a ballot has one value in a slot",
         _SEQUENTIAL,
+        "one value a ballot",
     ),
     Mistake(
         "a vote in the lane is not synced",
