@@ -103,3 +103,11 @@ def test_a_copy_of_any_member_stops_under_one_caller(kind, name):
     assert fired["copy stopped"] == 1
     assert not fired["original stopped"]
     assert not fired["quorum without a witness"]
+
+
+def test_a_reverted_leader_that_learns_its_forgotten_proposal_stops_as_an_old_copy():
+    """No member has recorded the later votes of its acceptor yet, so only the chosen slot gives it away."""
+    plan = copy_under_caller(0, MEMORY_REVERTED, LEADING, 0.02)
+    result = checked_run(replace(plan, settings=replace(plan.settings, quorum_first=False)))
+    assert result.fired["copy stopped"] == 1
+    assert any("chosen with another value than proposed" in line for line in result.trace.lines())

@@ -434,7 +434,7 @@ def test_a_chosen_value_that_this_leader_did_not_propose_stops_the_node() -> Non
     proposer = leading()
     proposer.handle("p1", Propose((BLUE,)))
     proposer.flush()
-    with pytest.raises(InvariantViolation, match="slot 0 chosen with another value"):
+    with pytest.raises(OldCopyError, match="slot 0 chosen with another value"):
         proposer.handle("p1", Chosen(0, FIRST, batch(RED)))
 
 
