@@ -33,6 +33,8 @@ pytestmark = [pytest.mark.needs("java"), pytest.mark.timeout(600)]
 
 _EVENT_LIMIT = 80
 _SEED_COUNT = 40
+# The search for a trace with two leaders ends at the first one.
+_SEARCHED_SEED_COUNT = 400
 _MISTAKEN_SEED_COUNT = 200
 _MISTAKEN_TRACE_COUNT = 40
 
@@ -45,9 +47,9 @@ def _plans(seed_count: int) -> Iterator[Plan]:
     return (plan for seed in range(seed_count) if (plan := plan_of(seed)) is not None and shape_of(plan) == _SHAPE)
 
 
-def _traces() -> Iterator[list[Event]]:
+def _traces(seed_count: int = _SEED_COUNT) -> Iterator[list[Event]]:
     """Yield what was said about the log in each run."""
-    return (events_of(said(plan), LOG)[:_EVENT_LIMIT] for plan in _plans(_SEED_COUNT))
+    return (events_of(said(plan), LOG)[:_EVENT_LIMIT] for plan in _plans(seed_count))
 
 
 @pytest.mark.prove
@@ -150,7 +152,7 @@ def test_a_trace_that_was_tampered_with_is_refused() -> None:
     """Takes seconds because TLC reads the whole model."""
     events = next(
         events
-        for events in _traces()
+        for events in _traces(_SEARCHED_SEED_COUNT)
         if any(event.fields.get("votes") for event in events)
         and any(event.kind == "Decided" for event in events)
         and len({event.node for event in events if event.kind == "Prepare"}) > 1
