@@ -33,7 +33,9 @@ from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.open import Servers
 
 # The words for a flag in a variable, which are those of click.
-_FLAGS = dict.fromkeys(("1", "true", "t", "yes", "y", "on"), True) | dict.fromkeys(("0", "false", "f", "no", "n", "off"), False)
+_FLAGS = dict.fromkeys(("1", "true", "t", "yes", "y", "on"), True) | dict.fromkeys(
+    ("0", "false", "f", "no", "n", "off"), False
+)
 
 LOGIN_OPTIONS = ("login_file", "login_command")
 
@@ -70,7 +72,11 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     def options(self) -> dict[str, Any]:
         """Return the options in the file, as they would be typed on the command line."""
         given = {name: getattr(self, name) for name in self.__struct_fields__ if name != "settings"}
-        options = {name: ",".join(value) if isinstance(value, list) else value for name, value in given.items() if value is not UNSET}
+        options = {
+            name: ",".join(value) if isinstance(value, list) else value
+            for name, value in given.items()
+            if value is not UNSET
+        }
         if self.redis is not UNSET:
             options["redis"] = [self.redis] if isinstance(self.redis, str) else self.redis
         if isinstance(self.login_command, list):
@@ -155,7 +161,9 @@ def timeout_in(options: dict[str, Any], default_seconds: float) -> float:
     except ValueError:
         seconds = math.nan
     if not 0 < seconds < math.inf:
-        raise ConfigurationError(f"REDPAXOS_TIMEOUT, or timeout in the file, must be a number of seconds above 0, found {given!r}")
+        raise ConfigurationError(
+            f"REDPAXOS_TIMEOUT, or timeout in the file, must be a number of seconds above 0, found {given!r}"
+        )
     return seconds
 
 
@@ -188,7 +196,9 @@ def expand_home(given: str | os.PathLike[str]) -> str:
     expanded = os.path.expanduser(path)
     if path == expanded or not (os.path.isfile(path) or any(Path(path).glob("*.sqlite3"))):
         return expanded
-    _log.warning("%s exists and stays in use; to use %s, stop the node and move it there", Path(path).absolute(), expanded)
+    _log.warning(
+        "%s exists and stays in use; to use %s, stop the node and move it there", Path(path).absolute(), expanded
+    )
     return path
 
 
@@ -201,7 +211,10 @@ def read_secret(file: str) -> bytes:
     if not secret:
         raise ConfigurationError(f"the secret file {file} is empty")
     if is_marked(secret):
-        _log.warning("%s begins with a byte order mark, which is a part of the secret: every node and client needs the same file", file)
+        _log.warning(
+            "%s begins with a byte order mark, which is a part of the secret: every node and client needs the same file",
+            file,
+        )
     return secret
 
 

@@ -66,7 +66,9 @@ def _why_no_struct(content: bytes, kind: type[Struct], dec_hook: Callable[[type,
 
 
 def _options(kind: Any) -> list[Any]:
-    return [each for each in get_args(kind) if each is not UnsetType] if get_origin(kind) in (Union, UnionType) else [kind]
+    return (
+        [each for each in get_args(kind) if each is not UnsetType] if get_origin(kind) in (Union, UnionType) else [kind]
+    )
 
 
 def _is_struct(kind: Any) -> bool:
@@ -81,7 +83,9 @@ def _parts(name: str, value: Any, kind: Any) -> list[tuple[str, Any, Any]] | Non
             return None
     if get_origin(kind) in (list, tuple, frozenset) and isinstance(value, list | tuple | set | frozenset):
         return [(f"{name}[{index}]", element, get_args(kind)[0]) for index, element in enumerate(value)]
-    if _is_struct(kind) and (isinstance(value, kind) or (isinstance(value, Mapping) and not kind.__struct_config__.array_like)):
+    if _is_struct(kind) and (
+        isinstance(value, kind) or (isinstance(value, Mapping) and not kind.__struct_config__.array_like)
+    ):
         given = value if isinstance(value, Mapping) else msgspec.structs.asdict(value)
         fields = [field for field in msgspec.structs.fields(kind) if field.name in given]
         return [(f"{name}.{field.name}".lstrip("."), given[field.name], field.type) for field in fields]
@@ -100,10 +104,18 @@ def _converts(value: Any, kind: Any, strict: bool) -> bool:
 def _describe(kind: Any) -> str:
     origin, arguments = get_origin(kind), get_args(kind)
     if origin is Annotated:
-        limits = (words.format(limit) for key, words in _LIMITS.items() if (limit := getattr(arguments[1], key, None)) is not None)
+        limits = (
+            words.format(limit)
+            for key, words in _LIMITS.items()
+            if (limit := getattr(arguments[1], key, None)) is not None
+        )
         return f"{_describe(arguments[0])} {' and '.join(limits)}".rstrip()
     if origin is Literal:
         return f"one of {', '.join(map(repr, arguments))}"
     if isinstance(kind, type) and issubclass(kind, Enum):
         return f"one of {', '.join(f'{kind.__name__}.{member.name}' for member in kind)}"
-    return "a list" if origin is not None else _NOUNS.get(kind) or f"{'an' if kind.__name__[0] in 'AEIOU' else 'a'} {kind.__name__}"
+    return (
+        "a list"
+        if origin is not None
+        else _NOUNS.get(kind) or f"{'an' if kind.__name__[0] in 'AEIOU' else 'a'} {kind.__name__}"
+    )

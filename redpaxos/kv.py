@@ -145,7 +145,9 @@ class AdvisesOnNames:
 
         def __getattr__(self, name: str) -> Any:
             advice = f": write {_METHODS[name]}" if name in _METHODS else ""
-            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{advice}", name=name, obj=self)
+            raise AttributeError(
+                f"{type(self).__name__!r} object has no attribute {name!r}{advice}", name=name, obj=self
+            )
 
 
 class Swap(Struct, frozen=True):
@@ -250,8 +252,12 @@ class KeyValueStore(AdvisesOnNames):
         for condition in conditions:
             if not isinstance(condition, Condition):
                 raise WrongTypeError(f"each of the conditions must be a Condition, found {reprlib.repr(condition)}")
-            if condition.subject in _SUBJECTS and isinstance(condition.operand, int) == (condition.subject == Subject.VALUE):
-                raise RejectedError(f"a key's {Subject(condition.subject).name.lower()} cannot be compared with {condition.operand!r}")
+            if condition.subject in _SUBJECTS and isinstance(condition.operand, int) == (
+                condition.subject == Subject.VALUE
+            ):
+                raise RejectedError(
+                    f"a key's {Subject(condition.subject).name.lower()} cannot be compared with {condition.operand!r}"
+                )
         return expect(self.call(Transaction(tuple(conditions), tuple(then), tuple(otherwise)), timeout), Branch)
 
     def submit(self, command: KeyValueCommand, *, timeout: float = CLIENT_TIMEOUT) -> "Future[KeyValueResult]":
@@ -295,7 +301,9 @@ class KeyValueStore(AdvisesOnNames):
 
     # ---- reading -----------------------------------------------------------------------------------------------------------------
 
-    def get(self, key: str, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT) -> Item | None:
+    def get(
+        self, key: str, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT
+    ) -> Item | None:
         """Return a key's value and revisions, or None if the key does not exist.
 
         By default the result reflects every write that was done before the call, whether the leader answers or `node`; see Consistency.
@@ -327,12 +335,21 @@ class KeyValueStore(AdvisesOnNames):
         if limit < 0:
             raise RejectedError(f"limit must be at least 0, found {limit}")
         question = Range(
-            checked_key(prefix), None if end is None else checked_key(end), None if after is None else checked_key(after), limit, descending
+            checked_key(prefix),
+            None if end is None else checked_key(end),
+            None if after is None else checked_key(after),
+            limit,
+            descending,
         )
         return expect(self._ask(question, consistency, node, timeout), Found)
 
     def items(
-        self, prefix: str = "", *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT
+        self,
+        prefix: str = "",
+        *,
+        consistency: Consistency = "linearizable",
+        node: str = "",
+        timeout: float = CLIENT_TIMEOUT,
     ) -> Iterator[Item]:
         """Yield every key that begins with `prefix`, in code point order. They are read in pages, each as of its own moment."""
         after: str | None = None
@@ -356,7 +373,9 @@ class KeyValueStore(AdvisesOnNames):
         key = checked_key(prefix)
         check_type("from_revision", from_revision, int | None)
         check_type("node", node or "", str)
-        begin_seconds = CLIENT_TIMEOUT if timeout is None else max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
+        begin_seconds = (
+            CLIENT_TIMEOUT if timeout is None else max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
+        )
         revision = self.ls(key, limit=0, timeout=begin_seconds).revision + 1 if from_revision is None else from_revision
         return self._watch(key, max(1, revision), node, timeout)
 
@@ -365,14 +384,18 @@ class KeyValueStore(AdvisesOnNames):
         patience_ends = time.monotonic() + (FOREVER_SECONDS if timeout is None else timeout)
         while True:
             if (left := patience_ends - time.monotonic()) <= 0:
-                page = expect(self._ask(position, "linearizable", node, _LAST_QUERY_SECONDS), Changed)  # Perhaps no node could answer.
+                page = expect(
+                    self._ask(position, "linearizable", node, _LAST_QUERY_SECONDS), Changed
+                )  # Perhaps no node could answer.
             elif body := self._query_client.watch(KEY_VALUE, encode_query(position), node=node, timeout=left):
                 page = expect(decode_answer(body), Changed)
             else:
                 continue
             if page.lost:
                 lost = position.first_revision
-                raise HistoryLostError(f"changes of revision {lost} are not kept any more: read the keys, then watch from there on")
+                raise HistoryLostError(
+                    f"changes of revision {lost} are not kept any more: read the keys, then watch from there on"
+                )
             yield from page.changes
             if left <= 0 and not page.changes:
                 return
@@ -390,7 +413,9 @@ class KeyValueStore(AdvisesOnNames):
     def _start(self, command: KeyValueCommand, seconds: float, reply: R) -> R:
         """Start a command. First wait until the cluster runs as a release that has it."""
         body, thread = encode_command(command), self.session.thread
-        if (release := thread.engine.connection.release) < CLAIM_RELEASE and (needed := needed_release(command))[0] > release:
+        if (release := thread.engine.connection.release) < CLAIM_RELEASE and (needed := needed_release(command))[
+            0
+        ] > release:
             began = time.monotonic()
             thread.require_release(*needed, seconds)
             seconds = max(0.0, round(seconds - (time.monotonic() - began), 1))
@@ -398,4 +423,6 @@ class KeyValueStore(AdvisesOnNames):
         return reply
 
     def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float) -> KeyValueResult:
-        return decode_answer(self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout))
+        return decode_answer(
+            self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout)
+        )

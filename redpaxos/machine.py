@@ -56,10 +56,19 @@ class MachineClient:
         """Have the machine execute a command once, and return its result. Raises CommandRaisedError if the machine raised."""
         thread = self._session.thread
         # The machine may hold something that lasts as long as the session.
-        self._session.submit(pending := PendingOperation(self._name, _bytes(command), timeout=thread.seconds(timeout), is_ephemeral=True))
+        self._session.submit(
+            pending := PendingOperation(self._name, _bytes(command), timeout=thread.seconds(timeout), is_ephemeral=True)
+        )
         return cast(bytes, thread.result_of(pending.reply))
 
-    def ask(self, question: bytes, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT) -> bytes:
+    def ask(
+        self,
+        question: bytes,
+        *,
+        consistency: Consistency = "linearizable",
+        node: str = "",
+        timeout: float = CLIENT_TIMEOUT,
+    ) -> bytes:
         """Return the machine's answer to a question. By default it reflects every call that was done before; see Consistency."""
         return self._query_client.ask(self._name, _bytes(question), consistency, node=node, timeout=timeout)
 
@@ -110,7 +119,9 @@ class Proxy:
         try:
             body = method.encode(*args, **kwargs)
         except TypeError as error:
-            raise _also(TypeError, RejectedError(f"{self.__kind.__name__}.{method.name}() was not called: {error}")) from None
+            raise _also(
+                TypeError, RejectedError(f"{self.__kind.__name__}.{method.name}() was not called: {error}")
+            ) from None
         return self.__send(method, body)
 
 
@@ -140,7 +151,9 @@ class _Caller:
             return method.result.decode(encoded)
         except TypeError as error:
             message = f"{method.name}() ran, but the nodes have another version of the class: {error}"
-            raise (RejectedError(message) if method.is_read else CommandRaisedError(message, "TypeError", str(error))) from None
+            raise (
+                RejectedError(message) if method.is_read else CommandRaisedError(message, "TypeError", str(error))
+            ) from None
 
     def _encoded_result(self, method: Method, encoded: bytes) -> bytes:
         answer: Answer = NoResult("the machine of this name is no replicated class")

@@ -120,7 +120,9 @@ class Client:
         Raises RejectedError if an argument is invalid.
         """
         if "timeout" in options:
-            raise RejectedError("a lock has no timeout: write ttl= for how long it outlasts a dead holder, or wait= for how long to wait")
+            raise RejectedError(
+                "a lock has no timeout: write ttl= for how long it outlasts a dead holder, or wait= for how long to wait"
+            )
         return Lock(self._store(ttl), name, holder, **options)
 
     def guard(self, name: str, token: int, *, timeout: float = CLIENT_TIMEOUT) -> Condition:
@@ -153,11 +155,15 @@ class Client:
         """
         return MachineClient(checked(check_machine, name), self.kv.session, self._query_client)
 
-    def semaphore(self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> Semaphore:
+    def semaphore(
+        self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
+    ) -> Semaphore:
         """Return the semaphore of this name, which admits `permits` holders at a time. The other arguments are those of lock()."""
         return Semaphore(self._store(ttl), name, permits, holder, **options)
 
-    def read_write_lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> ReadWriteLock:
+    def read_write_lock(
+        self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
+    ) -> ReadWriteLock:
         """Return the lock of this name for many readers or one writer. The arguments are those of lock(), and hold for both sides."""
         return ReadWriteLock(self._store(ttl), name, holder, **options)
 
@@ -195,7 +201,10 @@ class Client:
         request_id = checked_id(id)
         decision = self.carry_out(LOG, request_id, Command(request_id, to_json(value)), timeout)
         if not decision.mine:
-            raise IdUsedError(f"id {request_id!r} was used before, for another value: the log has that, and nothing was appended", decision)
+            raise IdUsedError(
+                f"id {request_id!r} was used before, for another value: the log has that, and nothing was appended",
+                decision,
+            )
         return decision
 
     def decide(self, name: str, value: Any, *, id: str | None = None, timeout: float = CLIENT_TIMEOUT) -> Decision:
@@ -216,7 +225,9 @@ class Client:
         """
         return self.carry_out(checked(check_decree, name), secrets.token_hex(16), None, timeout)
 
-    def log(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT) -> Iterator[Decision]:
+    def log(
+        self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT
+    ) -> Iterator[Decision]:
         """Yield the log from a revision on, in order, with nothing missing and nothing twice.
 
         - With `follow`, it waits for further entries, for ever.
@@ -229,12 +240,18 @@ class Client:
         for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout):
             yield to_decision(entry, mine=False)
 
-    def entries(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT) -> Iterator[Entry]:
+    def entries(
+        self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT
+    ) -> Iterator[Entry]:
         """Yield the log as log() does, but each value as the JSON text that was proposed."""
         # A generator of its own keeps a reference to the client, which would otherwise be closed during the reading.
-        yield from self._log_reader.entries(from_revision, follow=follow, node=node, timeout=self._thread.seconds(timeout))
+        yield from self._log_reader.entries(
+            from_revision, follow=follow, node=node, timeout=self._thread.seconds(timeout)
+        )
 
-    def slots(self, from_slot: int = 0, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT) -> Iterator[LoggedSlot]:
+    def slots(
+        self, from_slot: int = 0, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT
+    ) -> Iterator[LoggedSlot]:
         """Yield every slot that is still kept, from a slot on: the log, and recent operations on the key-value store and other machines.
 
         With `node` it reads from this node, otherwise from any. With `follow` it waits for further slots, for ever. Raises RejectedError if
@@ -299,7 +316,9 @@ class Client:
 
         Their ids stay used for `kept_id_days`, a setting of the nodes. Raises RejectedError if the log has not reached that revision.
         """
-        first = self._log_reader.trimmed_end = self._thread.run(trim_log, self._thread.engine, before, self._thread.seconds(timeout))
+        first = self._log_reader.trimmed_end = self._thread.run(
+            trim_log, self._thread.engine, before, self._thread.seconds(timeout)
+        )
         return first
 
     def begin_log_at(self, revision: int, *, timeout: float = CLIENT_TIMEOUT) -> None:
@@ -327,7 +346,9 @@ class Client:
         budget, found = TimeBudget(self._thread.seconds(timeout)), {}
         checked(check_decree, name)
         if prefix:
-            listed = list_decrees(self._thread, name, lambda each, **_: self.decision(each, timeout=budget.left), budget.timeout)
+            listed = list_decrees(
+                self._thread, name, lambda each, **_: self.decision(each, timeout=budget.left), budget.timeout
+            )
             for each, is_forgotten in listed:
                 found[each] = is_forgotten
                 if len(found) % NAME_COUNT == 0:
@@ -342,7 +363,9 @@ class Client:
 
     def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
         """Have a command chosen in a group. Without a command, return what was chosen. Callers check the arguments."""
-        entry = self._thread.run(self._thread.engine.carry_out, group, request_id, command, self._thread.seconds(timeout))
+        entry = self._thread.run(
+            self._thread.engine.carry_out, group, request_id, command, self._thread.seconds(timeout)
+        )
         return to_decision(entry, mine=is_proposed(command, entry))
 
 

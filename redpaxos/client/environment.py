@@ -30,7 +30,14 @@ class Target(NamedTuple):
     cluster_id: str
 
     @classmethod
-    def find(cls, options: dict[str, Any], url: "Servers | None", cluster: str | None, secret: bytes | None, timeout: float | None) -> Self:
+    def find(
+        cls,
+        options: dict[str, Any],
+        url: "Servers | None",
+        cluster: str | None,
+        secret: bytes | None,
+        timeout: float | None,
+    ) -> Self:
         """Complete and check the arguments of connect(), with the options that config.read_options() returns."""
         try:
             if cluster is None and "cluster" not in options:
@@ -38,7 +45,9 @@ class Target(NamedTuple):
             cluster = options["cluster"] if cluster is None else cluster
             check_name("cluster", cluster)
             # The id in the environment belongs to the name in the environment.
-            cluster_id = checked_cluster_id(options.get("cluster_id", "") if options.get("cluster", cluster) == cluster else "")
+            cluster_id = checked_cluster_id(
+                options.get("cluster_id", "") if options.get("cluster", cluster) == cluster else ""
+            )
             keys = secret_in(options if secret is None else options | {"secret": secret})
             timeout = timeout_in(options, TIMEOUT_SECONDS) if timeout is None else timeout
             servers = servers_in(options, options.get("redis", _DEFAULT_REDIS) if url is None else url)
@@ -52,11 +61,19 @@ class Target(NamedTuple):
         return connect_over(opener, self.cluster, self.secret, self.timeout, self.cluster_id)
 
 
-def connect_over(open_transport: Callable[[], Transport], cluster: str, secret: Secret, timeout: float, cluster_id: str) -> Client:
+def connect_over(
+    open_transport: Callable[[], Transport], cluster: str, secret: Secret, timeout: float, cluster_id: str
+) -> Client:
     """Return a client over a new transport. Raises AddressError if its URL is invalid, and NotDoneError if it refuses the client."""
     try:
         with ExitStack() as undo:
-            client = Client(undo.enter_context(closing(open_transport())), cluster, secret=secret, timeout=timeout, cluster_id=cluster_id)
+            client = Client(
+                undo.enter_context(closing(open_transport())),
+                cluster,
+                secret=secret,
+                timeout=timeout,
+                cluster_id=cluster_id,
+            )
             undo.pop_all()
     except TransportError as error:
         raise (AddressError if isinstance(error, TransportUrlError) else NotDoneError)(str(error)) from error

@@ -31,7 +31,9 @@ class AsyncClient(Protocol):
 Cluster: TypeAlias = Client | AsyncClient | Callable[[], Client] | None
 
 _SECRET_FILES = ("secret_file", "second_secret_file")
-_VARIABLES = tuple(map(variable_of, ("cluster", "cluster_id", "redis", "config", "timeout", *_SECRET_FILES, *LOGIN_OPTIONS)))
+_VARIABLES = tuple(
+    map(variable_of, ("cluster", "cluster_id", "redis", "config", "timeout", *_SECRET_FILES, *LOGIN_OPTIONS))
+)
 _KEPT_COUNT = 4
 """So many clients are kept for one cluster, since a program may use several logins by turns."""
 _IDLE_CHECK_SECONDS = 1.0
@@ -64,13 +66,17 @@ def client_of(cluster: Cluster) -> Client:
 
     def connect() -> _Entry:
         if not isinstance(client := cluster(), Client):
-            raise RejectedError(f"the function that connects returns a client of redpaxos.connect(), found {reprlib.repr(client)}")
+            raise RejectedError(
+                f"the function that connects returns a client of redpaxos.connect(), found {reprlib.repr(client)}"
+            )
         return _Entry(client, cluster)
 
     return _find(cluster, connect)
 
 
-def shared_client(cluster: str | None = None, login: Hashable = None, server: Callable[[], Any] = lambda: None) -> Client:
+def shared_client(
+    cluster: str | None = None, login: Hashable = None, server: Callable[[], Any] = lambda: None
+) -> Client:
     """Return this process's client of a cluster. Keep a reference to it for as long as you use any part of it.
 
     It uses the Redis that the environment names, or else `server()`, for whose address and credentials `login` stands.
@@ -78,7 +84,11 @@ def shared_client(cluster: str | None = None, login: Hashable = None, server: Ca
 
     def connect() -> _Entry:
         options = read_options()
-        paths = [expand_home(path) for path in (os.environ.get(variable_of("config")), *map(options.get, _SECRET_FILES)) if path]
+        paths = [
+            expand_home(path)
+            for path in (os.environ.get(variable_of("config")), *map(options.get, _SECRET_FILES))
+            if path
+        ]
         files = {os.path.abspath(path): _version(path) for path in paths}
         target = Target.find(options, None if "redis" in options else server(), cluster, None, None)
         client = target.connect()
@@ -90,7 +100,9 @@ def shared_client(cluster: str | None = None, login: Hashable = None, server: Ca
 
 def _find(source: Hashable, connect: Callable[[], _Entry]) -> Client:
     key = os.getpid(), source
-    if (entry := _table.get(key)) is not None and any(_version(path) not in (None, version) for path, version in entry.files.items()):
+    if (entry := _table.get(key)) is not None and any(
+        _version(path) not in (None, version) for path, version in entry.files.items()
+    ):
         _table.pop(key, None)
     if (entry := _table.get(key)) is None:
         entry = _off_the_loop(lambda: _add(key, connect()))
@@ -101,7 +113,11 @@ def _find(source: Hashable, connect: Callable[[], _Entry]) -> Client:
 def _add(key: tuple[int, Hashable], made: _Entry) -> _Entry:
     if (entry := _table.setdefault(key, made)).client is not made.client:
         made.client.close()  # Another thread was faster.
-    rivals = {key: other.used_at for key, other in _table.copy().items() if other.cluster == entry.cluster and key[0] == os.getpid()}
+    rivals = {
+        key: other.used_at
+        for key, other in _table.copy().items()
+        if other.cluster == entry.cluster and key[0] == os.getpid()
+    }
     for superseded in sorted(rivals, key=rivals.__getitem__)[:-_KEPT_COUNT]:
         _table.pop(superseded, None)
     return entry

@@ -79,7 +79,9 @@ class Block:
         self.before: Container[object] = ()  # What the caller had before the statement.
         self.caller: Caller | None = None  # Who has begun it. The collector may end it in the middle of another caller.
         self.held: Any = None
-        self.end: Callable[[], object] | None = None  # Gives up without waiting, and does nothing if that was done before.
+        self.end: Callable[[], object] | None = (
+            None  # Gives up without waiting, and does nothing if that was done before.
+        )
         self.subject_id = id(subject)
         self.watch: object = None
 

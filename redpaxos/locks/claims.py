@@ -55,8 +55,12 @@ class Line(Struct, frozen=True):
     # Once a claim has its turn, removing earlier claims must not take it away.
     obstacle: Callable[[Sequence[Item]], str | None] = nearest
     lookahead: int = 1  # This many of the claims ahead are read at once. With 0 a claim never waits.
-    is_placed_once: bool = False  # Whether a claim that loses its place fails with OutcomeUnknownError, instead of taking a new one.
-    opening: Transaction | None = None  # Is carried out at the claim's turn. If a condition of it is false, the claim is given up.
+    is_placed_once: bool = (
+        False  # Whether a claim that loses its place fails with OutcomeUnknownError, instead of taking a new one.
+    )
+    opening: Transaction | None = (
+        None  # Is carried out at the claim's turn. If a condition of it is false, the claim is given up.
+    )
     search: ClaimFree | None = None  # Makes the claim to a free key that the store chooses. Such a claim never waits.
 
     async def obstacle_in(self, engine: Engine, page: Found, skip: int, deadline: float) -> str | None:
@@ -114,7 +118,13 @@ class ClaimQueue:
             yield None if holder is None else self._to_claim(holder)
             while [item.key for item in page.items] == ([] if holder is None else [holder.key]):
                 try:
-                    thread.run(await_change, thread.engine, self._prefix if holder is None else holder.key, page.revision, FOREVER_SECONDS)
+                    thread.run(
+                        await_change,
+                        thread.engine,
+                        self._prefix if holder is None else holder.key,
+                        page.revision,
+                        FOREVER_SECONDS,
+                    )
                     page = self._store.ls(self._prefix, limit=1, timeout=timeout)
                 except NotDoneError as error:
                     if self._store.is_closed or isinstance(error, OtherClusterError):
@@ -125,7 +135,9 @@ class ClaimQueue:
         return _claim(item)
 
 
-def locks_of(store: KeyValueStore, prefix: str = "", *, timeout: float = CLIENT_TIMEOUT) -> Iterator[tuple[str, list[Claim]]]:
+def locks_of(
+    store: KeyValueStore, prefix: str = "", *, timeout: float = CLIENT_TIMEOUT
+) -> Iterator[tuple[str, list[Claim]]]:
     """Yield each held lock whose name begins with `prefix`, with its claims: first the holder's, then those that wait.
 
     >>> with cluster.lock("report"):
@@ -156,10 +168,16 @@ def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = CL
 
 def guard_for(claim: Item) -> Condition:
     """Return the condition that is true while a claim exists. A claim with a time limit is written again whenever that changes."""
-    return Condition(claim.key, Subject.REVISION, "=", claim.created) if claim.session else Condition(claim.key, Subject.VERSION, ">", 0)
+    return (
+        Condition(claim.key, Subject.REVISION, "=", claim.created)
+        if claim.session
+        else Condition(claim.key, Subject.VERSION, ">", 0)
+    )
 
 
-async def await_change(engine: Engine, prefix: str, revision: int, seconds: float, *, only_removal: bool = False) -> None:
+async def await_change(
+    engine: Engine, prefix: str, revision: int, seconds: float, *, only_removal: bool = False
+) -> None:
     """Wait until a key with this prefix is changed, or removed, after this revision, but at most `seconds`. May return earlier."""
     position, until = Changes(prefix, revision + 1), engine.loop.now + min(seconds, _CHECK_SECONDS)
     while body := await engine.reads.watch(KEY_VALUE, encode_query(position), "", until - engine.loop.now):
@@ -172,7 +190,9 @@ async def await_change(engine: Engine, prefix: str, revision: int, seconds: floa
 async def read(engine: Engine, question: Get | Range, deadline: float) -> Found:
     """Read keys on the client's thread."""
     seconds = round(deadline - engine.loop.now, 3)
-    return expect(decode_answer(await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", "", seconds)), Found)
+    return expect(
+        decode_answer(await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", "", seconds)), Found
+    )
 
 
 def holder_value(holder: str) -> bytes:

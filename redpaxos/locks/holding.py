@@ -20,7 +20,20 @@ from typing import Any
 from msgspec.structs import replace
 
 from redpaxos.errors import CLOSED, LockLostError, NotDoneError, OtherClusterError, OutcomeUnknownError, RejectedError
-from redpaxos.kv import Append, Branch, Condition, Delete, Expiring, Found, Get, Item, Put, Range, Transaction, appended_key
+from redpaxos.kv import (
+    Append,
+    Branch,
+    Condition,
+    Delete,
+    Expiring,
+    Found,
+    Get,
+    Item,
+    Put,
+    Range,
+    Transaction,
+    appended_key,
+)
 from redpaxos.locks.callers import Caller
 from redpaxos.locks.claims import Line, await_change, guard_for, read
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, TTL_RELEASE, Claimed, ClaimedKey, KeyValueCommand
@@ -93,7 +106,9 @@ class Holding(Event):
     opened: Branch | None = None  # The result of the line's opening.
     found: ClaimedKey | None = None  # The result of the line's search.
     _session: ClientSession  # From the first try on.
-    _turn: Reply[Item | None] | None = None  # The last try. It gets the claim at its turn, and None if the caller has waited long enough.
+    _turn: Reply[Item | None] | None = (
+        None  # The last try. It gets the claim at its turn, and None if the caller has waited long enough.
+    )
     _entry: PendingOperation | None = None  # The last command that makes the claim.
     _timers: tuple[Timer, ...] = ()
     _has_ended = False
@@ -101,7 +116,13 @@ class Holding(Event):
     def __init__(self, session: SessionHandle, line: Line, what: str) -> None:
         """`what` names the thing in messages, such as "lock 'report'"."""
         super().__init__()
-        self._line, self._ttl, self._thread, self._engine, self.what = line, session.ttl, session.thread, session.thread.engine, what
+        self._line, self._ttl, self._thread, self._engine, self.what = (
+            line,
+            session.ttl,
+            session.thread,
+            session.thread.engine,
+            what,
+        )
         # What to call at the loss, for each time that the holder has entered. Only a reentrant lock is entered several times.
         self.entries: dict[object, Callable[[], object] | None] = {}
         self._removed: Reply[bool] = Reply()  # Gets whether the claim was still there when it was given up.
@@ -153,7 +174,11 @@ class Holding(Event):
     def sure_until(self) -> float:
         """Return until when the claim is certainly there, unless it was removed on purpose. A time limit does not count here."""
         claim = self.claim
-        return self._session.heard_at(claim.session) + SURE_PART * self._ttl if claim is not None and claim.session else math.inf
+        return (
+            self._session.heard_at(claim.session) + SURE_PART * self._ttl
+            if claim is not None and claim.session
+            else math.inf
+        )
 
     def is_set(self) -> bool:
         """Return whether the claim is lost. This reads the clock itself, so it is right at once after the process was paused."""
@@ -229,7 +254,9 @@ class Holding(Event):
         if was_held is False or (is_lost and isinstance(error, OutcomeUnknownError) and not self._thread.is_closed):
             self.future.finish()
             raise LockLostError(f"{self.what} was lost while it was needed: others may have held it since")
-        raise OutcomeUnknownError(f"no answer in time whether {self.what} was held until now; it is free after its ttl at the latest", "")
+        raise OutcomeUnknownError(
+            f"no answer in time whether {self.what} was held until now; it is free after its ttl at the latest", ""
+        )
 
     # ---- on the client's thread: waiting for the turn ----------------------------------------------------------------------------
 
@@ -282,12 +309,19 @@ class Holding(Event):
         while page.items and page.items[0].key == key:
             try:
                 is_first = not line.lookahead or (len(page.items) == 1 and not page.more)
-                if is_first or (obstacle := await line.obstacle_in(engine, page, 1, min(end, loop.now + timeout))) is None:
+                if (
+                    is_first
+                    or (obstacle := await line.obstacle_in(engine, page, 1, min(end, loop.now + timeout))) is None
+                ):
                     return page.items[0]
                 if loop.now >= deadline:
                     return None
                 await await_change(engine, obstacle, page.revision, deadline - loop.now, only_removal=True)
-                page = await read(engine, replace(last, end=appended_key(line.prefix, entered.revision + 1)), min(end, loop.now + timeout))
+                page = await read(
+                    engine,
+                    replace(last, end=appended_key(line.prefix, entered.revision + 1)),
+                    min(end, loop.now + timeout),
+                )
             except NotDoneError as error:
                 # Until the deadline, wait for the cluster to come back, unless another has taken its place.
                 if loop.now >= deadline or self._thread.is_closed or isinstance(error, OtherClusterError):
@@ -399,7 +433,9 @@ class Holding(Event):
             while True:
                 try:
                     deleted = await self._call(_operation(Delete(key)), math.inf)
-                except OutcomeUnknownError as error:  # The session has ended, but a claim with a time limit outlasts it.
+                except (
+                    OutcomeUnknownError
+                ) as error:  # The session has ended, but a claim with a time limit outlasts it.
                     doubt = error
                 except NotDoneError:
                     if self._thread.is_closed:

@@ -157,14 +157,18 @@ class Lock(ClaimQueue):
             self._client_thread.check_process()
             if self._is_reentrant:
                 if mine.is_set():
-                    raise LockLostError(f"{self._what} was lost while it was needed: release it before you acquire it again")
+                    raise LockLostError(
+                        f"{self._what} was lost while it was needed: release it before you acquire it again"
+                    )
                 self._last[caller.flows[0]] = mine
                 self._enter(mine)
                 return True
             if mine.holds(timeout):
                 if seconds <= 0 and wait is UNSET:
                     return False
-                raise RejectedError(f"{self._what} is held already by this caller: release it first, or pass reentrant=True")
+                raise RejectedError(
+                    f"{self._what} is held already by this caller: release it first, or pass reentrant=True"
+                )
             self._drop(mine)
         return self._acquire_anew(caller, seconds, timeout)
 
@@ -204,7 +208,11 @@ class Lock(ClaimQueue):
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Return a function that holds the lock during each call of this one."""
-        if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        if (
+            inspect.iscoroutinefunction(function)
+            or inspect.isgeneratorfunction(function)
+            or inspect.isasyncgenfunction(function)
+        ):
             advice = "use a `with` inside it, or for a coroutine function a lock of redpaxos.asyncio"
             raise RejectedError(f"a call of {function.__qualname__} returns before its work begins: {advice}")
 
@@ -228,12 +236,19 @@ class Lock(ClaimQueue):
 
     @ends_block
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None, *, block: Block | None = None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        *,
+        block: Block | None = None,
     ) -> None:
         if self._client_thread.is_forked:
             return
         block = block or Block()
-        if block.held is None and error is None:  # It was entered by hand, or by an acquire() that a program has replaced.
+        if (
+            block.held is None and error is None
+        ):  # It was entered by hand, or by an acquire() that a program has replaced.
             self.release()
             return
         # If the block has released its holding itself, it may have acquired another. It never releases that of another caller.
@@ -264,7 +279,12 @@ class Lock(ClaimQueue):
         Two requests on one thread of a pool are two callers, because the flow of neither comes from that of the other.
         """
         for held in reversed(self._holdings.copy()):
-            if not held.is_over and (owner := held.owner) and owner.runner == caller.runner and owner.flows[0] in caller.flows:
+            if (
+                not held.is_over
+                and (owner := held.owner)
+                and owner.runner == caller.runner
+                and owner.flows[0] in caller.flows
+            ):
                 return held
         return None
 
@@ -283,7 +303,9 @@ class Lock(ClaimQueue):
                 return self._last[flow]
         if len(unreleased) > 1:
             advice = "read token, guard and lost where it was acquired, and pass those on"
-            raise RejectedError(f"several callers have acquired this object of {self._what}, and this is none of them: {advice}")
+            raise RejectedError(
+                f"several callers have acquired this object of {self._what}, and this is none of them: {advice}"
+            )
         return unreleased[0][0] if unreleased else self._latest
 
     def _releasable(self) -> Holding | None:
@@ -291,14 +313,21 @@ class Lock(ClaimQueue):
         if (mine := self._own(caller := self.callers.current())) is not None:
             return mine
         if self._is_reentrant:
-            return next((held for held in self._unreleased() if (owner := held.owner) and owner.runner == caller.runner), None)
+            return next(
+                (held for held in self._unreleased() if (owner := held.owner) and owner.runner == caller.runner), None
+            )
         inherited = [held for held in self._unreleased() if (owner := held.owner) and owner.flows[0] in caller.flows]
         candidates = (*inherited, *self._unreleased())
         if candidates and caller.flows and (last := self._last.get(caller.flows[0])) is not None and last.claim is None:
             # This may be a `finally` after an acquire() that failed. But a pool's thread may also release for a holder without a `with`.
             if not (candidates := tuple(held for held in candidates if not held.is_in_block)):
-                raise RejectedError(f"{self._what} is not held by this caller: its acquire() has failed, and another caller's `with` runs")
-            log.warning("a caller whose acquire() has failed releases %s for its holder: release only what was acquired", self._what)
+                raise RejectedError(
+                    f"{self._what} is not held by this caller: its acquire() has failed, and another caller's `with` runs"
+                )
+            log.warning(
+                "a caller whose acquire() has failed releases %s for its holder: release only what was acquired",
+                self._what,
+            )
         # Several callers may come here at once, and only one gets each.
         return next((held for held in candidates if held.take("release")), None)
 
@@ -358,7 +387,9 @@ class Lock(ClaimQueue):
     def _fill_block(self, block: Block) -> None:
         """Tie what acquire() has just added, if anything, to its `with`."""
         assert block.caller is not None
-        if (holding := self._own(block.caller)) is not None and (entry := next(reversed(holding.entries), None)) not in block.before:
+        if (holding := self._own(block.caller)) is not None and (
+            entry := next(reversed(holding.entries), None)
+        ) not in block.before:
             block.held, block.end, holding.is_in_block = holding, partial(self._leave, holding, entry), True
 
     def _cancel_block(self, block: Block) -> None:

@@ -16,7 +16,9 @@ from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.settings import Settings
 
 _SENT_BYTES = FRAME_BYTES // 2
-SIZE_LIMIT = f"a value has at most {Settings().value_bytes} bytes, or up to {_SENT_BYTES} if the nodes have a higher value_bytes"
+SIZE_LIMIT = (
+    f"a value has at most {Settings().value_bytes} bytes, or up to {_SENT_BYTES} if the nodes have a higher value_bytes"
+)
 """The limit in words. A client does not know the nodes' settings, so it refuses only what no cluster takes."""
 
 

@@ -58,7 +58,11 @@ class _Attempts:
         if message.kind in (OutcomeKind.UNKNOWN, OutcomeKind.REDIRECT):
             self.is_redirected = True
         # After a refusal another attempt may still succeed, since the settings of another node may allow more.
-        elif message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED) or not self.open or message.reason == FORGOTTEN_REASON:
+        elif (
+            message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED)
+            or not self.open
+            or message.reason == FORGOTTEN_REASON
+        ):
             self.ended.finish(message)
 
 
@@ -92,7 +96,9 @@ class Commands:
                 advice = f"the value may be chosen, now or later; ask again with id {request_id}"
                 raise self._connection.doubt(f"no answer {when}: {advice}", request_id) from None
             if key in self._unknown:
-                raise OutcomeUnknownError(f"{error}; but an earlier request with id {request_id} may have succeeded", request_id) from error
+                raise OutcomeUnknownError(
+                    f"{error}; but an earlier request with id {request_id} may have succeeded", request_id
+                ) from error
             raise
         finally:
             self._connection.stop_listening(key, attempts.hear)
@@ -115,9 +121,15 @@ class Commands:
             while proposer is None:
                 proposer = await self._search(group, attempts.asked)
             attempts.asked, attempts.is_redirected, number = proposer, False, next(connection.numbers)
-            message = Submit((command,), number, proposer.incarnation) if command else Query(request_id, number, proposer.incarnation)
+            message = (
+                Submit((command,), number, proposer.incarnation)
+                if command
+                else Query(request_id, number, proposer.incarnation)
+            )
             is_sent, is_redirected = partial(attempts.open.add, number), lambda *_: attempts.is_redirected
-            await connection.ask(proposer.node, message, loop.now + patience, group=group, accept=is_redirected, on_sent=is_sent)
+            await connection.ask(
+                proposer.node, message, loop.now + patience, group=group, accept=is_redirected, on_sent=is_sent
+            )
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
             if attempts.is_redirected:
                 # All but the first time, pause: two nodes may each take the other for the leader.
@@ -152,7 +164,9 @@ class Commands:
             return await search(lambda proposer, _: proposer.node == self._only_node, until)
         if not is_decree(group):
             # A node that knows no leader keeps the command until there is one. The one that has it already comes first.
-            return await search(leads, until, lambda proposer, leader: proposer == asked and not leader, lambda _, leader: not leader)
+            return await search(
+                leads, until, lambda proposer, leader: proposer == asked and not leader, lambda _, leader: not leader
+            )
         # Two proposers of one decree hinder each other, so another one is asked only if the last one does not answer.
         return await search(leads if asked is None else lambda proposer, _: proposer == asked, until, answers)
 
@@ -173,7 +187,9 @@ def _entry_in(outcome: Outcome) -> Entry:
 def to_decision(entry: Entry, *, mine: bool) -> Decision:
     """Return an entry in the form that callers get."""
     value = json.loads(entry.value, parse_int=_to_integer, parse_float=_to_float)
-    return Decision(value, (entry.ballot.round, entry.ballot.node), entry.slot, entry.revision, entry.id, mine, entry.value)
+    return Decision(
+        value, (entry.ballot.round, entry.ballot.node), entry.slot, entry.revision, entry.id, mine, entry.value
+    )
 
 
 def _to_integer(digits: str) -> int | Decimal:

@@ -34,7 +34,13 @@ from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Loop
 from redpaxos.text import printable
-from redpaxos.transport.base import PayloadTooLargeError, Transport, TransportClosedError, TransportDownError, TransportError
+from redpaxos.transport.base import (
+    PayloadTooLargeError,
+    Transport,
+    TransportClosedError,
+    TransportDownError,
+    TransportError,
+)
 
 Heard: TypeAlias = tuple[str, WireMessage]
 """An answer with the node that sent it."""
@@ -58,7 +64,9 @@ _TOPICS: dict[type, str] = {
 class Connection:
     """A client's connection to the cluster. The owner of the transport passes the payloads of `channel` to hear()."""
 
-    def __init__(self, loop: Loop, transport: Transport, cluster: str, name: str, *, codec: Codec, random: Random) -> None:
+    def __init__(
+        self, loop: Loop, transport: Transport, cluster: str, name: str, *, codec: Codec, random: Random
+    ) -> None:
         self.loop, self.name, self.random = loop, name, random
         self.channel = Channels(cluster).incoming(name)
         self.numbers = count(random.getrandbits(48))  # For questions and attempts; each is used once.
@@ -114,7 +122,9 @@ class Connection:
     def send(self, target: str, group: str, message: WireMessage) -> bool:
         """Publish a message. Returns False if it has certainly not left. Raises RejectedError if the target's name is not text."""
         is_report = type(message) is AskReport
-        channel = self._channels.outgoing(target if is_report or target in BROADCAST_TARGETS else target + LEARNER_SUFFIX, self.name)
+        channel = self._channels.outgoing(
+            target if is_report or target in BROADCAST_TARGETS else target + LEARNER_SUFFIX, self.name
+        )
         # Every node understands how a client looks for it.
         if is_report or type(message) is FindLeader:
             release = 1
@@ -124,7 +134,15 @@ class Connection:
         sequence = self._sent_count[channel] = self._sent_count.get(channel, 0) + 1
         letters = (Letter(group, message),)
         envelope = Envelope(
-            self._cluster, self.name, "", "", self._incarnation, sequence, letters, release=release, cluster_id=self.cluster_id
+            self._cluster,
+            self.name,
+            "",
+            "",
+            self._incarnation,
+            sequence,
+            letters,
+            release=release,
+            cluster_id=self.cluster_id,
         )
         try:
             channel.encode()  # Some transports do not check the name.
@@ -145,7 +163,9 @@ class Connection:
                 f"only another cluster of this name answers, which has {other}, and this client belongs to {self.cluster_id}; "
                 "if its disks were emptied or a backup was restored, connect again or restart the program, without the former id"
             )
-        return self.last_error or f"redpaxos status shows if a quorum is up; if no node answers, {CHECK_NAME_AND_SECRET}"
+        return (
+            self.last_error or f"redpaxos status shows if a quorum is up; if no node answers, {CHECK_NAME_AND_SECRET}"
+        )
 
     def silence(self, what: str) -> NotDoneError:
         """Return the error of a call that is not done for want of an answer."""
@@ -174,14 +194,19 @@ class Connection:
         except MalformedError as error:
             self.refused[error.kind] += 1
             return
-        if not self._duplicate_filter.is_fresh(f"{channel}/{envelope.store_id}", envelope.incarnation, envelope.sequence):
+        if not self._duplicate_filter.is_fresh(
+            f"{channel}/{envelope.store_id}", envelope.incarnation, envelope.sequence
+        ):
             return
         if envelope.cluster_id == self.cluster_id or (not self.cluster_id and is_cluster_id(envelope.cluster_id)):
             self.cluster_id, self.other_cluster = envelope.cluster_id, None
             self.release = RELEASE if envelope.offer >= RELEASE else envelope.offer or 1
         # A node that is new, or waits for a seat, has no id yet. Only what it says of itself counts.
         elif envelope.cluster_id or any(_TOPICS.get(type(letter.message)) != _REPORTS for letter in envelope.letters):
-            self.other_cluster = self.other_cluster[0] if self.other_cluster else self.loop.now, printable(envelope.cluster_id)
+            self.other_cluster = (
+                self.other_cluster[0] if self.other_cluster else self.loop.now,
+                printable(envelope.cluster_id),
+            )
             return
         for letter in envelope.letters:
             for listener in tuple(self._listeners.get(topic_of(letter.group, letter.message), ())):

@@ -6,7 +6,14 @@ from collections.abc import Callable, Iterator, Sequence
 from redpaxos.errors import ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
 from redpaxos.paxos.ballot import END_SLOT, FORGOTTEN, ZERO
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, PROPOSERS
-from redpaxos.paxos.messages.decrees import NAME_COUNT, DecreesForgotten, DecreesPage, ForgetDecrees, ListDecrees, ListedDecree
+from redpaxos.paxos.messages.decrees import (
+    NAME_COUNT,
+    DecreesForgotten,
+    DecreesPage,
+    ForgetDecrees,
+    ListDecrees,
+    ListedDecree,
+)
 from redpaxos.paxos.messages.log import LogStart, TrimLog
 from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.values import TRIM_RELEASE
@@ -45,7 +52,9 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
     except NotDoneError as error:
         if not sent.done():
             raise
-        raise OutcomeUnknownError(f"the log did not begin at revision {before} within {timeout} s, and may yet; ask again", "") from error
+        raise OutcomeUnknownError(
+            f"the log did not begin at revision {before} within {timeout} s, and may yet; ask again", ""
+        ) from error
     return start.first_revision
 
 
@@ -60,11 +69,18 @@ def list_decrees(
     thread.require_release(release, "listing decrees", timeout)
     after: str | None = ""
     while after is not None:
-        pages = thread.run(_pages, thread.engine.connection, ListDecrees(secrets.randbits(60), prefix, after), budget.left)
+        pages = thread.run(
+            _pages, thread.engine.connection, ListDecrees(secrets.randbits(60), prefix, after), budget.left
+        )
         # Beyond the end of a full page, too few acceptors have answered.
         after = min((page.decrees[-1].name for page in pages if len(page.decrees) == NAME_COUNT), default=None)
         votes: dict[str, list[ListedDecree]] = {}
-        for vote in (vote for page in pages for vote in page.decrees if vote.ballot != ZERO and (after is None or vote.name <= after)):
+        for vote in (
+            vote
+            for page in pages
+            for vote in page.decrees
+            if vote.ballot != ZERO and (after is None or vote.name <= after)
+        ):
             votes.setdefault(vote.name, []).append(vote)
         for name, found in sorted(votes.items()):
             is_forgotten = any(vote.ballot == FORGOTTEN for vote in found)
@@ -79,7 +95,9 @@ def list_decrees(
             budget.renew()
 
 
-def forget_decrees(thread: ClientThread, names: Sequence[str], reports: list[RawReport], timeout: float | TimeBudget) -> None:
+def forget_decrees(
+    thread: ClientThread, names: Sequence[str], reports: list[RawReport], timeout: float | TimeBudget
+) -> None:
     """Have every actor that sent one of the reports forget these decrees. All members have to be among them."""
     budget, present = timeout if isinstance(timeout, TimeBudget) else TimeBudget(timeout), RollCall(reports)
     thread.require_release(TRIM_RELEASE, "forgetting a decree", budget.left)
@@ -95,13 +113,17 @@ def forget_decrees(thread: ClientThread, names: Sequence[str], reports: list[Raw
 
     async def forget(request: ForgetDecrees, seconds: float) -> None:
         connection, deadline = thread.engine.connection, thread.engine.loop.now + seconds
-        if not await connection.ask(EVERYONE, request, deadline, accept=is_last, repeat_seconds=_ATTEMPT_SECONDS, on_sent=sent.finish):
+        if not await connection.ask(
+            EVERYONE, request, deadline, accept=is_last, repeat_seconds=_ATTEMPT_SECONDS, on_sent=sent.finish
+        ):
             raise connection.silence(f"the nodes could not be asked within {budget.timeout} s")
 
     try:
         for begin in range(0, len(names), NAME_COUNT):
             silent.update(present.actors)
-            thread.run(forget, ForgetDecrees(secrets.randbits(60), tuple(names[begin : begin + NAME_COUNT])), budget.left)
+            thread.run(
+                forget, ForgetDecrees(secrets.randbits(60), tuple(names[begin : begin + NAME_COUNT])), budget.left
+            )
             budget.renew()
     except NotDoneError as error:
         if not sent.done():
@@ -124,7 +146,9 @@ async def _pages(connection: Connection, request: ListDecrees, timeout: float) -
         by_members.setdefault(page.members, {})[node] = page
         return len(by_members[page.members]) >= page.quorum_count
 
-    match await connection.ask(ACCEPTORS, request, connection.loop.now + timeout, accept=is_last, repeat_seconds=_ATTEMPT_SECONDS):
+    match await connection.ask(
+        ACCEPTORS, request, connection.loop.now + timeout, accept=is_last, repeat_seconds=_ATTEMPT_SECONDS
+    ):
         case _, DecreesPage(members=members):
             return list(by_members[members].values())
     raise connection.silence(f"no quorum of acceptors answered within {timeout} s")

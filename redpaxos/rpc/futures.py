@@ -39,7 +39,9 @@ class _ClientTimeout(float):
 CLIENT_TIMEOUT: float = _ClientTimeout(TIMEOUT_SECONDS)
 """The default of a call's `timeout`, which stands for that of its client. None would read as no limit."""
 
-YIELD_TO_LOOP: ContextVar["Callable[[Reply[Any], float | None], None] | None"] = ContextVar("redpaxos.yield_to_loop", default=None)
+YIELD_TO_LOOP: ContextVar["Callable[[Reply[Any], float | None], None] | None"] = ContextVar(
+    "redpaxos.yield_to_loop", default=None
+)
 """Runs other tasks until the reply is done or the timeout in seconds has passed. None if the thread may sleep instead."""
 
 
@@ -92,7 +94,9 @@ class Bell:
     def sleep(self, timeout: float | None) -> bool:
         """Sleep until it rings, and return True; or False after `timeout` seconds."""
         # Without a limit, gevent would take a wait for a real thread for a deadlock.
-        return self._silent.acquire(True, FOREVER_SECONDS if timeout is None else min(max(0.0, timeout), FOREVER_SECONDS))
+        return self._silent.acquire(
+            True, FOREVER_SECONDS if timeout is None else min(max(0.0, timeout), FOREVER_SECONDS)
+        )
 
 
 class Reply(Generic[T]):
@@ -100,7 +104,9 @@ class Reply(Generic[T]):
 
     def __init__(self) -> None:
         self.outcomes: list[tuple[Any, BaseException | None]] = []  # Empty until it is done.
-        self.wakers: dict[Callable[[], object], None] = {}  # Each is called when it is done, perhaps twice. None blocks or raises.
+        self.wakers: dict[
+            Callable[[], object], None
+        ] = {}  # Each is called when it is done, perhaps twice. None blocks or raises.
 
     def done(self) -> bool:
         """Return whether there is a result or an error."""
@@ -188,7 +194,8 @@ def can_wait() -> bool:
     phase of the interpreter, in which no other thread runs.
     """
     return not (
-        sys.is_finalizing() or (hasattr(thread := threading.current_thread(), OWN_MARK) and thread.name.startswith(_ANSWERING_THREADS))
+        sys.is_finalizing()
+        or (hasattr(thread := threading.current_thread(), OWN_MARK) and thread.name.startswith(_ANSWERING_THREADS))
     )
 
 

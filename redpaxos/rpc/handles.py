@@ -47,7 +47,10 @@ class SessionHandle:
     def await_room(self, timeout: float) -> None:
         """Wait while too many operations have no answer. Raises NotDoneError after `timeout` seconds. Callbacks do not wait."""
         thread, sessions, deadline = self.thread, self.thread.engine.sessions, math.inf
-        while len(thread.inbox) + sessions.open_count >= _WAITING_COUNT or thread.posted_bytes + sessions.open_bytes >= _WAITING_BYTES:
+        while (
+            len(thread.inbox) + sessions.open_count >= _WAITING_COUNT
+            or thread.posted_bytes + sessions.open_bytes >= _WAITING_BYTES
+        ):
             thread.check_process()
             deadline = min(deadline, time.monotonic() + timeout)
             if not can_wait():
@@ -74,7 +77,9 @@ class QueryClient:
         if node:
             check_type("node", node, str)
         check_size("question", question)
-        return self._thread.run(self._thread.engine.reads.ask, machine, question, consistency, node, self._thread.seconds(timeout))
+        return self._thread.run(
+            self._thread.engine.reads.ask, machine, question, consistency, node, self._thread.seconds(timeout)
+        )
 
     def watch(self, machine: str, question: bytes, *, node: str = "", timeout: float) -> bytes | None:
         """Return the machine's answer once it has one, or how far it is after a while. Returns None if the time is over."""
@@ -111,7 +116,9 @@ class RollCall:
     @property
     def is_complete(self) -> bool:
         """Whether every member's acceptor has reported, and every actor of each node that answered."""
-        return bool(self.actors) and self.actors | {(member, "acceptor") for member in self.members} <= self.reports.keys()
+        return (
+            bool(self.actors) and self.actors | {(member, "acceptor") for member in self.members} <= self.reports.keys()
+        )
 
     def _note(self, report: RawReport) -> bool:
         """Note a report, and return whether it is the first of its actor."""
@@ -126,4 +133,8 @@ class RollCall:
 def _close_unreferenced(thread: ClientThread) -> None:
     if not (thread.is_forked or thread.is_closing):
         thread.close_soon()
-        warnings.warn(f"{thread.name} was never closed: close a client when done, or use it in a `with`", ResourceWarning, stacklevel=3)
+        warnings.warn(
+            f"{thread.name} was never closed: close a client when done, or use it in a `with`",
+            ResourceWarning,
+            stacklevel=3,
+        )

@@ -60,7 +60,11 @@ def checked_value(value: object) -> bytes:
     except UnicodeEncodeError as error:
         raise RejectedError(f"the value is not text: {why_not_text(error)}") from error
     if not isinstance(encoded, bytes | bytearray | memoryview):
-        advice = "write str(value), and read int(item.value)" if type(value) is int else "write json.dumps(value), for example"
+        advice = (
+            "write str(value), and read int(item.value)"
+            if type(value) is int
+            else "write json.dumps(value), for example"
+        )
         raise RejectedError(f"a value must be bytes or text, found {reprlib.repr(value)}: {advice}")
     return cast(bytes, encoded)
 
@@ -69,7 +73,9 @@ def with_ttl(write: Put | Append | CompareAndSet, ttl: object, argument: str = "
     """Return the write with a time to live. Raises RejectedError if that is no number of seconds that a key can have."""
     ttl = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
     if isinstance(ttl, bool) or not isinstance(ttl, int | float) or not 0 < ttl <= LONGEST_TTL_SECONDS:
-        raise RejectedError(f"{argument} must be a number of seconds above 0, at most 100 years, found {reprlib.repr(ttl)}")
+        raise RejectedError(
+            f"{argument} must be a number of seconds above 0, at most 100 years, found {reprlib.repr(ttl)}"
+        )
     return Expiring(write, float(ttl))
 
 
@@ -111,7 +117,9 @@ def _with_bytes(command: KeyValueCommand) -> KeyValueCommand:
         return replace(command, write=_with_bytes(command.write))
     if isinstance(command, Transaction) and all(isinstance(part, list | tuple) for part in astuple(command)):
         then, otherwise = (tuple(map(_with_bytes, operations)) for operations in (command.then, command.otherwise))
-        return replace(command, conditions=tuple(map(_condition_with_bytes, command.conditions)), then=then, otherwise=otherwise)
+        return replace(
+            command, conditions=tuple(map(_condition_with_bytes, command.conditions)), then=then, otherwise=otherwise
+        )
     return command
 
 
@@ -147,4 +155,8 @@ def is_ephemeral(command: KeyValueCommand) -> bool:
     """Return whether the command may write a key that ends with its session."""
     if type(command) is Transaction:
         return any(map(is_ephemeral, (*command.then, *command.otherwise)))
-    return is_ephemeral(command.write) if type(command) is Expiring else getattr(command, "ephemeral", type(command) is ClaimFree)
+    return (
+        is_ephemeral(command.write)
+        if type(command) is Expiring
+        else getattr(command, "ephemeral", type(command) is ClaimFree)
+    )

@@ -11,7 +11,14 @@ from typing import NamedTuple, TypeAlias
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.consensus.first_ballots import first_ballot_owner
 from redpaxos.paxos.effects import PROPOSERS
-from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, LeadershipTransferred, OutcomeKind, TransferLeadership, WireMessage
+from redpaxos.paxos.messages.wire import (
+    FindLeader,
+    LeaderInfo,
+    LeadershipTransferred,
+    OutcomeKind,
+    TransferLeadership,
+    WireMessage,
+)
 from redpaxos.rpc.connection import LEADERS, PAUSE_SECONDS, Connection
 
 
@@ -53,7 +60,9 @@ class LeaderFinder:
         self.leader: ProposerId | None = None  # The last proposer that said that it leads, until it is doubted.
         # The owner of first ballots (paxos/consensus/first_ballots.py), once it is known and until it is doubted.
         self.owner: ProposerId | None = None
-        self.on_leader: Callable[[ProposerId], object] = lambda leader: None  # Called whenever a proposer says that it leads.
+        self.on_leader: Callable[[ProposerId], object] = lambda leader: (
+            None
+        )  # Called whenever a proposer says that it leads.
         self.last_heard = -math.inf, ""  # When a proposer last answered, and its name.
         self._connection, self._loop = connection, connection.loop
         self._owner_name = ""
@@ -71,11 +80,18 @@ class LeaderFinder:
 
         def find(test: Wanted) -> ProposerId | None:
             return next(
-                (proposer for since, proposer, leader in self._heard.values() if since >= question and test(proposer, leader)), None
+                (
+                    proposer
+                    for since, proposer, leader in self._heard.values()
+                    if since >= question and test(proposer, leader)
+                ),
+                None,
             )
 
         if find(wanted) is None:
-            await self._connection.ask(PROPOSERS if is_asking else "", FindLeader(), until, accept=lambda *_: find(wanted))
+            await self._connection.ask(
+                PROPOSERS if is_asking else "", FindLeader(), until, accept=lambda *_: find(wanted)
+            )
         return next(filter(None, map(find, (wanted, *otherwise))), None)
 
     async def find(self, wanted: Wanted, deadline: float) -> ProposerId | None:
@@ -105,11 +121,15 @@ class LeaderFinder:
         def has_turned(*_: object) -> bool:
             return connection.release >= release
 
-        if not has_turned() and not await ask(deadline, lambda node, info: has_turned() or getattr(info, "leader", "") == node):
+        if not has_turned() and not await ask(
+            deadline, lambda node, info: has_turned() or getattr(info, "leader", "") == node
+        ):
             raise connection.silence(f"no leader answered within {timeout} s")
         if not has_turned() and not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), has_turned):
             advice = "upgrade all its nodes and keep them running; redpaxos status shows which it waits for"
-            raise RejectedError(f"{what} needs release {release}, and the cluster runs as release {connection.release}: {advice}")
+            raise RejectedError(
+                f"{what} needs release {release}, and the cluster runs as release {connection.release}: {advice}"
+            )
 
     async def transfer(self, transferee: str, timeout: float) -> None:
         """Make a node the leader, and return when it leads. Raises OutcomeUnknownError if it may still become the leader later."""
@@ -125,14 +145,20 @@ class LeaderFinder:
         except NotDoneError as error:
             if not open_attempts:
                 raise
-            raise OutcomeUnknownError(f"{error}; {transferee} may still take over, and redpaxos status shows who leads", "") from error
+            raise OutcomeUnknownError(
+                f"{error}; {transferee} may still take over, and redpaxos status shows who leads", ""
+            ) from error
 
     async def _hand_over(self, leader: ProposerId, transferee: str, deadline: float, open_attempts: set[int]) -> bool:
         """Ask one leader, and return whether the transferee leads. The message is repeated, but the leader acts on it once."""
         request = TransferLeadership(transferee, next(self._connection.numbers), leader.incarnation)
         until = min(deadline, self._loop.now + _TRANSFER_SECONDS)
         match await self._connection.ask(
-            leader.node, request, until, repeat_seconds=_TRANSFER_REPEAT_SECONDS, on_sent=lambda: open_attempts.add(request.attempt)
+            leader.node,
+            request,
+            until,
+            repeat_seconds=_TRANSFER_REPEAT_SECONDS,
+            on_sent=lambda: open_attempts.add(request.attempt),
         ):
             case _, LeadershipTransferred() as answer:
                 if answer.kind is OutcomeKind.REJECTED:

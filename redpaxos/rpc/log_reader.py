@@ -12,7 +12,16 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.log import ChosenSlot, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.storage.truncated_slots import assign_slots
-from redpaxos.paxos.values import CloseSession, Command, DigestRequest, Entry, ExpireSession, MajorityDigest, OpenSession, Operations
+from redpaxos.paxos.values import (
+    CloseSession,
+    Command,
+    DigestRequest,
+    Entry,
+    ExpireSession,
+    MajorityDigest,
+    OpenSession,
+    Operations,
+)
 from redpaxos.rpc.arguments import check_type
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.reads import PAGE_SECONDS
@@ -89,11 +98,16 @@ class LogReader:
     def _await_entries(self, source: str, question: ReadLog, budget: TimeBudget | None) -> None:
         """Wait for a while until the node has news. A node that is behind has a budget, and is left if it seems to be stuck."""
         left = PAGE_SECONDS if budget is None else budget.left
-        if self._thread.run(self._reads.await_page, source, LOG, question, min(left, PAGE_SECONDS)) is None and budget is not None:
+        if (
+            self._thread.run(self._reads.await_page, source, LOG, question, min(left, PAGE_SECONDS)) is None
+            and budget is not None
+        ):
             self._thread.post(self._reads.leave, source)
             if not left:
                 told, seconds = self._reads.told_revision, budget.timeout
-                raise NotDoneError(f"node {source} has not learned revision {told} within {seconds} s, though another node has; try again")
+                raise NotDoneError(
+                    f"node {source} has not learned revision {told} within {seconds} s, though another node has; try again"
+                )
 
     def slots(self, from_slot: int, *, follow: bool, node: str, timeout: float) -> Iterator[LoggedSlot]:
         """Yield the contents of the slots from this one on, as Client.slots() does."""
@@ -123,7 +137,9 @@ class LogReader:
                 return page.entries[0]
             if not (left := budget.left):
                 return None
-            self._thread.run(self._reads.await_page, source, group, ReadLog(waiting, 1, waits=True), min(left, PAGE_SECONDS))
+            self._thread.run(
+                self._reads.await_page, source, group, ReadLog(waiting, 1, waits=True), min(left, PAGE_SECONDS)
+            )
 
     def first_revision(self, *, node: str, timeout: float) -> int:
         """Return the first revision that is not trimmed."""
@@ -140,8 +156,12 @@ class LogReader:
 
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:
         check_type("node", node or "", str)
-        return self._thread.run(self._reads.read_page, group, ReadLog(secrets.randbits(60), revision), LogPage, node, timeout)
+        return self._thread.run(
+            self._reads.read_page, group, ReadLog(secrets.randbits(60), revision), LogPage, node, timeout
+        )
 
     def _slots(self, slot: int, node: str, timeout: float) -> SlotsPage:
         check_type("node", node or "", str)
-        return self._thread.run(lambda: self._reads.read_page(LOG, ReadSlots(secrets.randbits(60), slot), SlotsPage, node, timeout))[1]
+        return self._thread.run(
+            lambda: self._reads.read_page(LOG, ReadSlots(secrets.randbits(60), slot), SlotsPage, node, timeout)
+        )[1]

@@ -37,8 +37,12 @@ class Reads:
         self._connection, self._loop, self._leaders = connection, connection.loop, leaders
         self._only_node = only_node
         self._any_node = ""  # The node for reads that need no leader, while it answers.
-        self._waits_at_leader = False  # Changes whenever a query that waits has failed, because the leader may have no room for it.
-        self.told_revision = 0  # The highest revision of the log that this client was told of. Some nodes may not have it yet.
+        self._waits_at_leader = (
+            False  # Changes whenever a query that waits has failed, because the leader may have no room for it.
+        )
+        self.told_revision = (
+            0  # The highest revision of the log that this client was told of. Some nodes may not have it yet.
+        )
         self.patience_seconds = math.inf  # A watch ends when only another cluster has answered for this long.
 
     async def ask(self, machine: str, question: bytes, consistency: Consistency, node: str, timeout: float) -> bytes:
@@ -62,10 +66,14 @@ class Reads:
             patience, has_failed = min(2 * patience, _LAST_PATIENCE_SECONDS), True
         if is_heard:
             asked = f"node {node} could not" if node else "no node could"
-            raise NotDoneError(f"{asked} answer within {timeout} s: redpaxos status shows the leader, and which nodes have no state")
+            raise NotDoneError(
+                f"{asked} answer within {timeout} s: redpaxos status shows the leader, and which nodes have no state"
+            )
         if is_linearizable and not node and leaders.last_heard[0] >= began:
             heard = leaders.last_heard[1]
-            raise NotDoneError(f"no quorum answered within {timeout} s, though node {heard} is up: redpaxos status shows which are not")
+            raise NotDoneError(
+                f"no quorum answered within {timeout} s, though node {heard} is up: redpaxos status shows which are not"
+            )
         raise self._silence(f"node {node}" if node else "any node", timeout)
 
     async def watch(self, machine: str, question: bytes, node: str, timeout: float) -> bytes | None:
@@ -74,7 +82,9 @@ class Reads:
         # A repetition has the same number, so that a node answers only once.
         read = Read(next(self._connection.numbers), machine, question, linearizable=False, waits=True)
         while loop.now < deadline:
-            target = node or await self._find_any(min(deadline, loop.now + _WATCH_SECONDS), prefers_leader=self._waits_at_leader)
+            target = node or await self._find_any(
+                min(deadline, loop.now + _WATCH_SECONDS), prefers_leader=self._waits_at_leader
+            )
             answer = self._answer_in(await self._connection.ask(target, read, min(deadline, loop.now + _WATCH_SECONDS)))
             if answer is not None and answer.known:
                 return answer.body
@@ -102,7 +112,9 @@ class Reads:
             await self._loop.sleep(until)
         return answer.body if answer is not None and answer.known else None
 
-    async def read_page(self, group: str, question: ReadLog | ReadSlots, kind: type[Page], node: str, timeout: float) -> tuple[str, Page]:
+    async def read_page(
+        self, group: str, question: ReadLog | ReadSlots, kind: type[Page], node: str, timeout: float
+    ) -> tuple[str, Page]:
         """Return a page of the log, and the node that sent it: the named one, or any. Raises NotDoneError if none answers."""
         deadline = self._loop.now + timeout
         while self._loop.now < deadline:
@@ -113,7 +125,9 @@ class Reads:
             self.leave(source)
         raise self._silence(f"node {node}" if node else "any node with the log", timeout)
 
-    async def await_page(self, node: str, group: str, question: ReadLog | ReadSlots, timeout: float) -> WireMessage | None:
+    async def await_page(
+        self, node: str, group: str, question: ReadLog | ReadSlots, timeout: float
+    ) -> WireMessage | None:
         """Ask one node once, and return its page, or None if there is none in time."""
         match await self._connection.ask(node, question, self._loop.now + timeout, group=group):
             case None:

@@ -49,7 +49,9 @@ class PendingOperation(Struct, eq=False):
     decode: Callable[[bytes], Any] = bytes  # Reads the result.
     reply: Reply[Any] = field(default_factory=Reply)  # Gets the result or the error.
     timeout: float = inf
-    is_ephemeral: bool = False  # Whether it may leave something that ends with the session, which is kept alive from then on.
+    is_ephemeral: bool = (
+        False  # Whether it may leave something that ends with the session, which is kept alive from then on.
+    )
     deadline: float = inf
     is_internal: bool = False  # Whether the session has made it for itself.
     number: int = 0  # In the session; 0 until it is sent.
@@ -113,8 +115,12 @@ class ClientSessions:
 
     def _close_surplus(self, number: int) -> None:
         """Close a session that was just opened, unless it is in use. Each repetition of a request opens another one."""
-        if (leader := self.leaders.leader) is not None and all(session.number != number for session in self._by_ttl.values()):
-            self.connection.send(leader.node, LOG, Call((CloseSession(number),), next(self.connection.numbers), leader.incarnation))
+        if (leader := self.leaders.leader) is not None and all(
+            session.number != number for session in self._by_ttl.values()
+        ):
+            self.connection.send(
+                leader.node, LOG, Call((CloseSession(number),), next(self.connection.numbers), leader.incarnation)
+            )
 
     def _follow(self, leader: ProposerId) -> None:
         for session in self._by_ttl.values():
@@ -136,7 +142,9 @@ class ClientSession:
         self._nonce = 0  # Of the request for a session; 0 when none is under way.
 
         self._waiting: dict[PendingOperation, None] = {}
-        self._unanswered: dict[int, PendingOperation] = {}  # Those that were sent in the present session, by number and in that order.
+        self._unanswered: dict[
+            int, PendingOperation
+        ] = {}  # Those that were sent in the present session, by number and in that order.
         self._unanswered_bytes = 0
         self._next_number = 1
         self._last_answered = 0  # The highest number that has an answer.
@@ -150,7 +158,9 @@ class ClientSession:
         self._patience_seconds = self._settings.first_patience_seconds
         self._has_progressed = False  # Whether there were answers since the resend timer was started.
         self._keep_alive_timer: Timer | None = None
-        self._deadline_timer: Timer | None = None  # One for all operations, so that an operation which ends in time costs none.
+        self._deadline_timer: Timer | None = (
+            None  # One for all operations, so that an operation which ends in time costs none.
+        )
         self._first_deadline = inf
 
     @property
@@ -233,7 +243,11 @@ class ClientSession:
         first_number = next(iter(unanswered)) if unanswered else self._next_number
         for pending in waiting:
             number, size = self._next_number, self._unanswered_bytes + len(pending.body)
-            is_beyond = len(unanswered) >= limits.window_count or number - first_number >= limits.span_count or size > limits.window_bytes
+            is_beyond = (
+                len(unanswered) >= limits.window_count
+                or number - first_number >= limits.span_count
+                or size > limits.window_bytes
+            )
             if is_beyond and unanswered and not pending.is_internal:
                 break
             pending.number, pending.numbered_at, unanswered[number] = number, self._loop.now, pending
@@ -255,7 +269,11 @@ class ClientSession:
     def _open(self, leader: ProposerId) -> None:
         self._nonce = self._nonce or next(self._connection.numbers)
         self._keep_resending()
-        self._send(leader, (OpenSession(self._connection.name, self._nonce, int(self._ttl * 1000)),), next(self._connection.numbers))
+        self._send(
+            leader,
+            (OpenSession(self._connection.name, self._nonce, int(self._ttl * 1000)),),
+            next(self._connection.numbers),
+        )
 
     def _call(self, leader: ProposerId, batch: list[PendingOperation]) -> None:
         """Send these operations, in as few Calls as their size allows."""
@@ -269,7 +287,11 @@ class ClientSession:
                     break
                 if run is None or run.machine != pending.machine or run.number + len(run.bodies) != pending.number:
                     bodies: Any = []  # A list is encoded as a tuple is.
-                    runs.append(run := Operations(self.number, pending.number, next(iter(self._unanswered)), pending.machine, bodies))
+                    runs.append(
+                        run := Operations(
+                            self.number, pending.number, next(iter(self._unanswered)), pending.machine, bodies
+                        )
+                    )
                 bodies.append(pending.body)
                 pending.attempts += (attempt,)
                 pending.resend_round = self._resend_round
@@ -278,7 +300,9 @@ class ClientSession:
         if self._resend_timer is None and batch and self._leader is not None:
             self._keep_resending()
 
-    def _send(self, leader: ProposerId, actions: tuple[OpenSession | Operations | CloseSession, ...], attempt: int) -> None:
+    def _send(
+        self, leader: ProposerId, actions: tuple[OpenSession | Operations | CloseSession, ...], attempt: int
+    ) -> None:
         if not self._connection.send(leader.node, LOG, Call(actions, attempt, leader.incarnation)):
             self._close_attempt(attempt, leader.node)
 
@@ -296,7 +320,10 @@ class ClientSession:
             if attempt in pending.attempts:
                 pending.attempts = tuple(other for other in pending.attempts if other != attempt)
         if self._leader is not None and self._leader.node == node:
-            seconds = min(self._settings.first_pause_seconds * 2 ** min(self._refusal_count, 30), self._settings.last_pause_seconds)
+            seconds = min(
+                self._settings.first_pause_seconds * 2 ** min(self._refusal_count, 30),
+                self._settings.last_pause_seconds,
+            )
             self._refusal_count += 1
             self._leave_leader(seconds)
 
@@ -354,7 +381,9 @@ class ClientSession:
             if is_done:
                 self._heard_at = pending.numbered_at if pending.numbered_at > self._heard_at else self._heard_at
                 self._end(pending, body)
-            elif (raised := Raised.in_reason(body)) is not None:  # An exception of the machine is the result of every attempt.
+            elif (
+                raised := Raised.in_reason(body)
+            ) is not None:  # An exception of the machine is the result of every attempt.
                 self._end(pending, CommandRaisedError(raised.reason.decode(), raised.type_name, raised.text))
             elif result.kind is ResultKind.REFUSED:
                 self._end(pending, self._not_done(pending, body.decode(errors="replace")))

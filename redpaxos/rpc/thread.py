@@ -60,11 +60,15 @@ class Kept(Protocol):
 class ClientThread:
     """The thread of one client. If the transport has a thread to share, this is that one."""
 
-    def __init__(self, transport: Transport, cluster: str, secret: Secret, only_node: str, timeout: float, *, cluster_id: str) -> None:
+    def __init__(
+        self, transport: Transport, cluster: str, secret: Secret, only_node: str, timeout: float, *, cluster_id: str
+    ) -> None:
         self._timeout = checked_seconds("timeout", timeout)
         self.name = CLIENT_PREFIX + secrets.token_hex(6)
         random = Random(secrets.randbits(128))
-        self.engine = Engine(transport, cluster, self.name, codec=Codec(cluster, secret), random=random, only_node=only_node)
+        self.engine = Engine(
+            transport, cluster, self.name, codec=Codec(cluster, secret), random=random, only_node=only_node
+        )
         self.engine.connection.cluster_id, self.engine.reads.patience_seconds = cluster_id, self._timeout
         # Only the client's thread uses these two. A removal has its key's prefix, and until when the client's end waits for it.
         self.kept: dict[Kept, None] = {}
@@ -96,7 +100,9 @@ class ClientThread:
 
     def __reduce__(self) -> NoReturn:
         # Every part of a client refers to its thread, so this error appears for all of them.
-        raise TypeError("a client, and what belongs to it, cannot be pickled or copied: connect in the process that uses it")
+        raise TypeError(
+            "a client, and what belongs to it, cannot be pickled or copied: connect in the process that uses it"
+        )
 
     @property
     def is_forked(self) -> bool:
@@ -118,7 +124,9 @@ class ClientThread:
 
     # ---- for callers -------------------------------------------------------------------------------------------------------------
 
-    def post(self, act: Callable[..., object], *arguments: Any, reply: Reply[Any] | None = None, may_gather: bool = False) -> bool:
+    def post(
+        self, act: Callable[..., object], *arguments: Any, reply: Reply[Any] | None = None, may_gather: bool = False
+    ) -> bool:
         """Have the client's thread call `act`, after all that was posted before. If the client has ended, `reply` says so.
 
         An operation `may_gather` with others for a millisecond, while many are under way. Returns False in a fork.
@@ -227,7 +235,11 @@ class ClientThread:
 
     async def finish_removals(self, prefix: str = "", deadline: float | None = None) -> bool:
         """Wait for the present removals with this prefix, until `deadline` or else each one's own. Returns whether these have ended."""
-        present = {removal: lingers_until for removal, (removed, lingers_until) in self.removals.items() if removed.startswith(prefix)}
+        present = {
+            removal: lingers_until
+            for removal, (removed, lingers_until) in self.removals.items()
+            if removed.startswith(prefix)
+        }
         for removal, lingers_until in present.items():
             await self.engine.loop.wait(removal, lingers_until if deadline is None else deadline)
         return all(removal.done() for removal in present)
