@@ -1,7 +1,9 @@
-"""Keep the clients that the parts of a process share: those of `once`, of the schedulers, and of the locks that replace redis-py's.
+"""Keep the clients that the parts of a process share: `once`, the schedulers, and the locks that replace redis-py's.
 
-A client is found by all that it was made from, so a new login gets a new client. The table keeps the few that were used last. An older one
-is closed as soon as nothing refers to it and it holds no lock. No thread takes a lock here, which a fork could inherit while it is held.
+A client is found by all that it was made from, so a new login gets a new client. The table keeps the few clients that
+were used last. An older client is closed as soon as nothing refers to it and it holds no lock.
+
+No thread takes a lock here, because a fork could inherit that lock while it is held.
 """
 
 import os
@@ -35,7 +37,7 @@ _VARIABLES = tuple(
     map(variable_of, ("cluster", "cluster_id", "redis", "config", "timeout", *_SECRET_FILES, *LOGIN_OPTIONS))
 )
 _KEPT_COUNT = 4
-"""So many clients are kept for one cluster, since a program may use several logins by turns."""
+"""So many clients are kept for one cluster, since a program may use several logins side by side."""
 _IDLE_CHECK_SECONDS = 1.0
 
 
@@ -48,6 +50,7 @@ class _Entry:
 
 
 _table: dict[tuple[int, Hashable], _Entry] = {}
+"""The clients, by process id and by what each was made from. So a fork does not find the clients of its parent."""
 
 
 def checked_cluster(cluster: Cluster) -> Cluster:
@@ -58,17 +61,22 @@ def checked_cluster(cluster: Cluster) -> Cluster:
 
 
 def client_of(cluster: Cluster) -> Client:
-    """Return the client for threads behind a client, or the one that this process shares: made by this function, or as connect() does."""
+    """Return the client for threads that a `cluster` argument stands for.
+
+    - For a client, that is the client itself, or the one behind a client of redpaxos.asyncio.
+    - For a function, it is the client that this process shares, which the function makes at the first call.
+    - For None, it is the shared client of the cluster that the environment names.
+    """
     if cluster is None:
         return shared_client()
     if not callable(cluster):
         return cast(Client, getattr(cluster, "_wrapped", cluster))
 
     def connect() -> _Entry:
-        if not isinstance(client := cluster(), Client):
-            raise RejectedError(
-                f"the function that connects returns a client of redpaxos.connect(), found {reprlib.repr(client)}"
-            )
+        client: object = cluster()
+        if not isinstance(client, Client):
+            found = reprlib.repr(client)
+            raise RejectedError(f"the function that connects returns a client of redpaxos.connect(), found {found}")
         return _Entry(client, cluster)
 
     return _find(cluster, connect)
@@ -84,11 +92,8 @@ def shared_client(
 
     def connect() -> _Entry:
         options = read_options()
-        paths = [
-            expand_home(path)
-            for path in (os.environ.get(variable_of("config")), *map(options.get, _SECRET_FILES))
-            if path
-        ]
+        named_files = (os.environ.get(variable_of("config")), *map(options.get, _SECRET_FILES))
+        paths = [expand_home(path) for path in named_files if path]
         files = {os.path.abspath(path): _version(path) for path in paths}
         target = Target.find(options, None if "redis" in options else server(), cluster, None, None)
         client = target.connect()
@@ -99,26 +104,30 @@ def shared_client(
 
 
 def _find(source: Hashable, connect: Callable[[], _Entry]) -> Client:
+    """Return this process's client that was made from `source`. Connect if there is none, or its files have changed."""
     key = os.getpid(), source
-    if (entry := _table.get(key)) is not None and any(
-        _version(path) not in (None, version) for path, version in entry.files.items()
-    ):
+    known = _table.get(key)
+    if known is not None and any(_version(path) not in (None, version) for path, version in known.files.items()):
         _table.pop(key, None)
-    if (entry := _table.get(key)) is None:
+    entry = _table.get(key)
+    if entry is None:
         entry = _off_the_loop(lambda: _add(key, connect()))
     entry.used_at = time.monotonic()
     return entry.client
 
 
 def _add(key: tuple[int, Hashable], made: _Entry) -> _Entry:
-    if (entry := _table.setdefault(key, made)).client is not made.client:
+    """Put a new client into the table, drop the cluster's clients that were used least lately, and return the entry."""
+    entry = _table.setdefault(key, made)  # One step, so that threads which connect together agree on one client.
+    if entry.client is not made.client:
         made.client.close()  # Another thread was faster.
-    rivals = {
-        key: other.used_at
-        for key, other in _table.copy().items()
-        if other.cluster == entry.cluster and key[0] == os.getpid()
+    used_at = {
+        other_key: other.used_at
+        for other_key, other in _table.copy().items()
+        if other.cluster == entry.cluster and other_key[0] == os.getpid()
     }
-    for superseded in sorted(rivals, key=rivals.__getitem__)[:-_KEPT_COUNT]:
+    oldest_first = sorted(used_at, key=used_at.__getitem__)
+    for superseded in oldest_first[:-_KEPT_COUNT]:
         _table.pop(superseded, None)
     return entry
 
@@ -143,7 +152,10 @@ def _off_the_loop(connect: Callable[[], _Entry]) -> _Entry:
 
 
 def _version(path: str) -> Hashable:
-    """Return what changes when a file is written or replaced; None if it is missing, which is no reason to give a client up."""
+    """Return what changes when a file is written or replaced.
+
+    A missing file gives None, and is no reason to give a client up.
+    """
     try:
         found = os.stat(path)
     except OSError:
@@ -152,12 +164,15 @@ def _version(path: str) -> Hashable:
 
 
 def _close_when_idle(store: KeyValueStore) -> None:
-    """Close the client of this store, which keeps it open until then, once it holds no lock."""
+    """Close a client that nothing refers to any more, once it holds no lock.
+
+    The waiting task refers to the client's `store`. Otherwise the store's own finalizer would close the client at once.
+    """
     thread = store.session.thread
     loop = thread.engine.loop
 
     async def close() -> None:
-        while thread.kept:
+        while thread.locks.kept:
             await loop.sleep(loop.now + _IDLE_CHECK_SECONDS)
         store.session.thread.close_soon()
 

@@ -1,14 +1,20 @@
 """Locks with fencing tokens, and leaders.
 
-lock     one holder at a time, as callers use it
-leader   runs a function on one of many processes
-claims   the queue of claims in the key-value store, and whose turn it is
-holding  one claim, from making it to removing it: what a lock, a permit, a place and a queue item have in common
-callers  tells callers apart, and knows which `with` ends
+A caller that wants a lock appends a key, its *claim*, to a queue in the key-value store. The first claim holds the
+lock.
+
+lock      one holder at a time, as callers use it
+leader    runs a function on one of many processes
+claims    reads the queue of claims, and decides which claim is first
+holding   one acquisition, from its claim to its end: what a lock, a permit, a place and a queue item have in common
+requests  the requests that make one claim, wait until it is first, and remove it
+event     the event that tells a holder of a loss
+losses    chooses the event that `lost` returns, also before a lock is acquired
+callers   tells callers apart, and knows which `with` ends
 """
 
 from redpaxos.locks.claims import LOCKS, Claim, guard_of, locks_of
-from redpaxos.locks.holding import Event
+from redpaxos.locks.event import Event
 from redpaxos.locks.leader import Leader, Term
 from redpaxos.locks.lock import Lock, LockOptions
 

@@ -1,6 +1,11 @@
 """Tell the callers of one object apart, and know which `with` ends.
 
-The current thread identifies no caller, because tasks share a thread, and pools and generators move work between threads.
+The current thread identifies no caller, because tasks share a thread, and pools and generators move work between
+threads. So a caller is known by its *flow*, which stands for its `contextvars` context.
+
+Python does not tell `__exit__` which `with` ends. But each `with` fetches `__exit__` just before it calls `__enter__`,
+and drops it when the statement is over. `ends_block` uses this: each fetch makes a Block, which `__enter__` fills and
+`__exit__` gets as an argument.
 """
 
 import inspect
@@ -17,7 +22,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 S = TypeVar("S", bound=Any)
 
 _FLOW_COUNT = 8
-"""A flow knows this many of the flows that it comes from, since each task may start the next for ever."""
+"""A flow knows only this many of the flows that it comes from, since each task may start the next for ever."""
 
 
 class Flow:
@@ -30,7 +35,7 @@ class Caller(Struct, frozen=True):
     """Who calls."""
 
     runner: Hashable  # The thread or task.
-    flows: tuple[Flow, ...]  # Its own flow, and then those from whose contexts its own was copied.
+    flows: tuple[Flow, ...]  # The caller's own flow, and then the flows from whose contexts it was copied.
 
 
 class Callers:
@@ -38,7 +43,7 @@ class Callers:
 
     def current(self) -> Caller:
         """Return the caller."""
-        return Caller(threading.current_thread(), _flows.get(((),))[0])
+        return Caller(threading.current_thread(), _flows.get(_NO_FLOWS)[0])
 
     def bind(self, on_lost: Callable[[], object]) -> Callable[[], object]:
         """Return a function by which any thread calls `on_lost` for the caller."""
@@ -46,69 +51,94 @@ class Callers:
 
 
 _flows: ContextVar[tuple[tuple[Flow, ...], list[Token[None]]]] = ContextVar("redpaxos.flows")
+"""A context's flows, as in Caller, and a list with one token of `_probe` from the context that began the first flow."""
+_NO_FLOWS: tuple[tuple[Flow, ...], list[Token[None]]] = ((), [])
 _probe: ContextVar[None] = ContextVar("redpaxos.probe")
+"""Tells a context from its copies. A copy has the same values, but only the original can reset a token."""
 
 
 def begin_flow() -> None:
     """Give the present context a flow of its own, unless it has one.
 
-    No code that gives up calls this. It may run in the collector, where setting a context variable can corrupt memory in Python 3.11.
+    Code that gives a lock up must not call this. Such code may run in the collector, where setting a context variable
+    can corrupt memory in Python 3.11.
     """
-    flows, tokens = _flows.get(((), []))
+    flows, tokens = _flows.get(_NO_FLOWS)
     try:
-        # A copy of a context has the same values, but cannot use the tokens of the original.
         _probe.reset(tokens[0])
-        tokens[0] = _probe.set(None)
+        tokens[0] = _probe.set(None)  # A token works only once.
     except (IndexError, ValueError, RuntimeError):
-        _flows.set(((Flow(), *flows[:_FLOW_COUNT]), [_probe.set(None)]))
+        # There is no token, or it belongs to the context from which this one was copied, or it is used up.
+        own_flows = (Flow(), *flows[:_FLOW_COUNT])
+        _flows.set((own_flows, [_probe.set(None)]))
 
 
 def current_flows() -> tuple[Flow, ...]:
-    """Return the flow of the present context, if it has begun one, and those that it comes from."""
-    return _flows.get(((),))[0]
+    """Return the flow of the present context, if it has begun one, and the flows that the context comes from."""
+    return _flows.get(_NO_FLOWS)[0]
 
 
 class Block:
-    """One `with` statement. `__enter__` notes here what it has acquired, so `__exit__` releases that and nothing else, on any thread.
+    """One `with` statement.
 
-    An exception from a signal handler may come between `__enter__` and the block, or before the first line of `__exit__`. Python drops the
-    statement's `__exit__` in any case, and then this calls `end`.
+    `__enter__` notes here what it has acquired, so `__exit__` releases that and nothing else, on any thread.
+
+    An exception from a signal handler may come between `__enter__` and the statement's body, or before the first line
+    of `__exit__`. Then no code of `__exit__` runs, but Python still drops the statement's `__exit__`. The block sees
+    that through a weak reference, and calls `end`.
     """
 
     def __init__(self, subject: object = None) -> None:
-        self.before: Container[object] = ()  # What the caller had before the statement.
-        self.caller: Caller | None = None  # Who has begun it. The collector may end it in the middle of another caller.
-        self.held: Any = None
-        self.end: Callable[[], object] | None = (
-            None  # Gives up without waiting, and does nothing if that was done before.
+        """`subject` is the object that the statement enters; None while that is not known."""
+        self.before: Container[object] = ()  # What the caller had acquired before the statement.
+        self.caller: Caller | None = (
+            None  # Who has begun the statement. The collector may end it inside another caller.
         )
+        self.held: Any = None  # What `__enter__` has acquired.
+        self.end: Callable[[], object] | None = None  # Gives that up without waiting; idempotent.
         self.subject_id = id(subject)
-        self.watch: object = None
+        self.watch: object = None  # The weak reference that calls note_end(). It has to be kept, or it calls nothing.
 
     @staticmethod
     def of(subject: object) -> "Block":
-        """Return the statement for which Python calls `subject.__enter__` now. A call by hand gets one that never ends."""
-        block: Block | None = (found := vars(_next).pop("block", None)) and found()
+        """Return the statement for which Python calls `subject.__enter__` now.
+
+        If a program calls `__enter__` by hand, no `__exit__` was fetched. That call gets a block that never ends.
+        """
+        reference = vars(_next).pop("block", None)  # pop() is one step, so no second `__enter__` gets the same block.
+        block: Block | None = None if reference is None else reference()
         if block is None or block.subject_id not in (id(subject), id(None)):
             return Block()
         block.subject_id = id(subject)
         return block
 
     def note_end(self, _: object) -> None:
-        end, self.end, self.held, self.watch = self.end, None, None, None
+        """Give up what the statement still holds, because the statement is over."""
+        end = self.end
+        self.end = None
+        self.held = None
+        self.watch = None
         if end is not None:
             end()
 
 
-class _Marker:
-    """Dies with a statement's `__exit__`. If both are garbage, as in an abandoned generator, Python calls no callback but `__exit__`."""
+class _Witness:
+    """Belongs to one statement's `__exit__`, and dies with it. The block's weak reference watches this object.
+
+    If the block is garbage too, as in an abandoned generator, Python calls no weak reference's callback. It then
+    closes the generator, which calls `__exit__`.
+    """
 
 
 _next = threading.local()
+"""`_next.block` refers weakly to the Block of this thread's last fetched `__exit__`, until `__enter__` takes it."""
 
 
 class _StackExit(partial[Any]):
-    """An `__exit__` that was fetched from its class. It passes its block on only for the object that was entered just after that."""
+    """An `__exit__` that was fetched from its class, as ExitStack does.
+
+    Such a fetch names no object. So the block is passed on only for the object that was entered just after the fetch.
+    """
 
     def __get__(self, subject: object, kind: type | None = None) -> Callable[..., Any]:
         return self if subject is None else partial(self.func, subject)
@@ -119,7 +149,10 @@ class _StackExit(partial[Any]):
 
 
 class _BlockExit(partial[Any]):
-    """An `__exit__` in its class. As a partial, it counts as a function or a coroutine function for mocks that replace it."""
+    """An `__exit__` in its class, which makes a Block whenever Python fetches it.
+
+    It is a partial so that a mock that replaces it takes it for a function, or for a coroutine function.
+    """
 
     def __init__(self, method: Callable[..., Any]) -> None:
         self._is_async = inspect.iscoroutinefunction(method)
@@ -128,26 +161,36 @@ class _BlockExit(partial[Any]):
     def __get__(self, subject: object, kind: type | None = None) -> Callable[..., Any]:
         try:
             if subject is None:
-                # ExitStack fetches it from the class. Dropping that ends nothing, because pop_all() lets a program keep what it entered.
-                _next.block = ref(block := Block())
+                # ExitStack fetches `__exit__` from the class. Dropping that one ends nothing, because pop_all() lets a
+                # program keep what it has entered.
+                block = Block()
+                _next.block = ref(block)
                 return update_wrapper(_StackExit(self.func, block=block), self.func)
             # A `with` fetches `__exit__` just before it calls `__enter__`, and keeps it until the statement is over.
-            block, marker = Block(subject), _Marker()
+            block = Block(subject)
             bound = partial(self.func, subject, block=block)
             if self._is_async:
                 bound = partial(_begin_async_exit, block, bound)
-            vars(bound)["marker"], block.watch, _next.block = marker, ref(marker, block.note_end), ref(block)
+            witness = _Witness()
+            vars(bound)["witness"] = witness
+            block.watch = ref(witness, block.note_end)
+            _next.block = ref(block)
             return bound
         except BaseException:
+            # The statement will not begin, so an object that is held already gives itself up; see enter_held().
             if (abandon := getattr(subject, "_abandon", None)) is not None:
                 abandon()
             raise
 
 
 def _begin_async_exit(block: Block, method: Callable[..., Any], *error: object) -> Any:
-    """Watch the coroutine from now on, since an `async with` drops its `__aexit__` before it awaits the result."""
+    """Return the coroutine of `__aexit__`, and let the block end when that coroutine is dropped.
+
+    The block cannot go on watching `__aexit__` itself, because `async with` drops that before it awaits the coroutine.
+    """
     try:
-        block.watch = ref(coroutine := method(*error), block.note_end)
+        coroutine = method(*error)
+        block.watch = ref(coroutine, block.note_end)
         return coroutine
     except BaseException:
         block.note_end(None)
@@ -160,9 +203,10 @@ def ends_block(method: F) -> F:
 
 
 def enter_held(self: S) -> S:
-    """The `__enter__` of what is held before its `with` begins, as a queue item is. Its `_abandon` gives it up without waiting.
+    """Serve as `__enter__` of an object that is held before its `with` begins, as a queue item is.
 
-    If the statement is interrupted as it begins, the caller has no name for the object yet, and could never give it up.
+    If an exception interrupts the statement as it begins, the caller has no name for the object yet, and could never
+    give the object up. So the object's `_abandon` is called, which gives it up without waiting.
     """
     try:
         Block.of(self).end = self._abandon
@@ -173,7 +217,7 @@ def enter_held(self: S) -> S:
 
 
 async def aenter_held(self: S) -> S:
-    """The same as `__aenter__`."""
+    """Serve as `__aenter__`, as enter_held() serves as `__enter__`."""
     try:
         return enter_held(self)
     except BaseException:

@@ -1,7 +1,9 @@
-"""Read the queue of claims to a lock, and decide whose turn it is. holding.py makes and removes the claims.
+"""Read the queue of claims to a lock, and decide which claim is first. holding.py makes and removes the claims.
 
-A claim is an ephemeral key: a prefix such as `lock/NAME/#`, and the revision at which it was written, which is its token. A rule says whose
-turn it is, and a claim that waits watches only what is in its way. Hunt and others, "ZooKeeper" (2010), section 2.4.
+A *claim* is an ephemeral key: a prefix such as `lock/NAME/#`, and the revision at which the key was written. That
+revision is the claim's fencing token. A claim *is first*, and may hold, when no earlier claim is in its way. A rule
+says what is in the way, so that locks, semaphores and read-write locks share this code. A claim that waits watches only
+its obstacle, so an unlock wakes few callers. Hunt and others, "ZooKeeper" (2010), section 2.4.
 """
 
 import os
@@ -21,7 +23,7 @@ from redpaxos.rpc.thread import ClientThread
 
 LOCKS = "lock/"
 """Begins the keys of all locks."""
-_MARK = "/#"
+_SEPARATOR = "/#"
 """Separates a lock's name from the revision of a claim."""
 NAME_LENGTH = 1000
 """With a longer name, the key of a claim would have too many characters."""
@@ -50,46 +52,55 @@ class Line(Struct, frozen=True):
     """Where a kind of claim queues up, and by which rule."""
 
     prefix: str
-    value: bytes
-    # Gets the claims ahead, the nearest first. Returns None at the claim's turn, and else the key or prefix at whose removal to ask again.
-    # Once a claim has its turn, removing earlier claims must not take it away.
+    value: bytes  # Of a new claim's key.
+    # The rule. It gets the claims ahead, the nearest first, and returns None if none of them is in the way. Otherwise
+    # it returns the key or prefix at whose removal to ask again. A claim that is first has to stay first when earlier
+    # claims are removed.
     obstacle: Callable[[Sequence[Item]], str | None] = nearest
     lookahead: int = 1  # This many of the claims ahead are read at once. With 0 a claim never waits.
-    is_placed_once: bool = (
-        False  # Whether a claim that loses its place fails with OutcomeUnknownError, instead of taking a new one.
-    )
-    opening: Transaction | None = (
-        None  # Is carried out at the claim's turn. If a condition of it is false, the claim is given up.
-    )
+    # Whether a claim that loses its place fails with OutcomeUnknownError, instead of taking a new place.
+    is_placed_once: bool = False
+    # Is carried out when the claim is first. If one of its conditions is false, the claim is given up.
+    opening: Transaction | None = None
     search: ClaimFree | None = None  # Makes the claim to a free key that the store chooses. Such a claim never waits.
 
     async def obstacle_in(self, engine: Engine, page: Found, skip: int, deadline: float) -> str | None:
-        """Apply the rule to the claims of a descending page without its first `skip`, and if need be to all claims before them."""
+        """Return what is in the way of a claim, or None if the claim is first.
+
+        `page` has the claims ahead, the nearest first, after `skip` items that do not count. While the rule finds no
+        obstacle, this reads further pages, because an earlier claim may still be in the way.
+        """
         ahead = list(page.items[skip:])
-        while (obstacle := self.obstacle(ahead)) is None and page.more:
+        obstacle = self.obstacle(ahead)
+        while obstacle is None and page.more:
             page = await read(engine, Range(self.prefix, page.items[-1].key, descending=True), deadline)
             ahead += page.items
+            obstacle = self.obstacle(ahead)
         return obstacle
 
     async def is_blocked(self, thread: ClientThread, deadline: float) -> bool:
-        """Return whether a new claim would have to wait. This client's own releases count as done."""
-        engine, seconds = thread.engine, deadline - thread.engine.loop.now
-        if not await thread.finish_removals(self.prefix, deadline):
+        """Return whether a new claim would have to wait.
+
+        This first waits for the client's own unlocks, so that a caller does not find a lock held that it has released.
+        """
+        engine = thread.engine
+        seconds = deadline - engine.loop.now
+        if not await thread.locks.finish_removals(self.prefix, deadline):
             raise engine.connection.silence(f"no answer within {seconds:.1f} s")
         last = await read(engine, Range(self.prefix, limit=self.lookahead, descending=True), deadline)
         return await self.obstacle_in(engine, last, 0, deadline) is not None
 
 
 class ClaimQueue:
-    """The queue of claims to one name. A subclass may have other keys (`ROOT`) and another rule for whose turn it is (`line`)."""
+    """The queue of claims to one name. A subclass may have other keys (`ROOT`) and another rule (`line`)."""
 
     ROOT = LOCKS
     NOUN = "lock"  # For messages.
 
     def __init__(self, store: KeyValueStore, name: str, holder: str = "") -> None:
         self._prefix = _prefix_of(name, self.ROOT, self.NOUN)
-        if _MARK in name:
-            raise RejectedError(f"the name of a {self.NOUN} cannot contain {_MARK}, found {name!r}")
+        if _SEPARATOR in name:
+            raise RejectedError(f"the name of a {self.NOUN} cannot contain {_SEPARATOR}, found {name!r}")
         self.name = name
         self._store = store
         self.line = Line(self._prefix, holder_value(holder))
@@ -97,9 +108,10 @@ class ClaimQueue:
     def locked(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
         """Return whether a new caller would have to wait: for a lock, whether any caller holds it.
 
-        It first waits up to `timeout` seconds for releases of this client that are under way.
+        It first waits up to `timeout` seconds for unlocks of this client that are under way.
         """
-        thread, seconds = self._store.session.thread, self._store.seconds(timeout)
+        thread = self._store.session.thread
+        seconds = self._store.seconds(timeout)
         return thread.run(lambda: self.line.is_blocked(thread, thread.engine.loop.now + seconds))
 
     def claims(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
@@ -109,22 +121,19 @@ class ClaimQueue:
     def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
         """Yield the holder's claim, or None if there is none: first the present one, and then at each change.
 
-        A holder that came and went between two reads is left out. Raises NotDoneError if the first answer takes `timeout` seconds, and when
-        the client is closed or only another cluster answers. After the first answer, it waits for a cluster that is down.
+        A holder that came and went between two reads is left out. Raises NotDoneError if the first answer takes
+        `timeout` seconds, and when the client is closed or only another cluster answers. After the first answer, it
+        waits for a cluster that is down.
         """
-        thread, page = self._store.session.thread, self._store.ls(self._prefix, limit=1, timeout=timeout)
+        thread = self._store.session.thread
+        page = self._store.ls(self._prefix, limit=1, timeout=timeout)
         while True:
-            holder = page.items[0] if page.items else None
-            yield None if holder is None else self._to_claim(holder)
-            while [item.key for item in page.items] == ([] if holder is None else [holder.key]):
+            holder_key = _first_key(page)
+            yield self._to_claim(page.items[0]) if page.items else None
+            watched = holder_key or self._prefix  # Without a holder, any new claim is a change.
+            while _first_key(page) == holder_key:
                 try:
-                    thread.run(
-                        await_change,
-                        thread.engine,
-                        self._prefix if holder is None else holder.key,
-                        page.revision,
-                        FOREVER_SECONDS,
-                    )
+                    thread.run(await_change, thread.engine, watched, page.revision, FOREVER_SECONDS)
                     page = self._store.ls(self._prefix, limit=1, timeout=timeout)
                 except NotDoneError as error:
                     if self._store.is_closed or isinstance(error, OtherClusterError):
@@ -146,8 +155,8 @@ def locks_of(
     """
     claims: dict[str, list[Claim]] = {}
     for item in store.items(LOCKS + prefix, timeout=timeout):
-        name, mark, _ = item.key.removeprefix(LOCKS).rpartition(_MARK)
-        if mark:
+        name, separator, _ = item.key.removeprefix(LOCKS).rpartition(_SEPARATOR)
+        if separator:
             claims.setdefault(name, []).append(_claim(item))
     yield from claims.items()
 
@@ -159,7 +168,7 @@ def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = CL
     ...     redpaxos.locks.guard_of(cluster.kv, "report", lock.token) == lock.guard
     True
     """
-    # The first claim is the holder's. A client that waits has a token too.
+    # A claim that waits has a token too, so it is not enough that the claim exists: it has to be the first.
     first = store.ls(_prefix_of(name, LOCKS, "lock"), limit=1, timeout=timeout).items
     if [claim.created for claim in first] != [token]:
         raise LockLostError(f"lock {name!r} is not held with token {token}")
@@ -167,32 +176,36 @@ def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = CL
 
 
 def guard_for(claim: Item) -> Condition:
-    """Return the condition that is true while a claim exists. A claim with a time limit is written again whenever that changes."""
-    return (
-        Condition(claim.key, Subject.REVISION, "=", claim.created)
-        if claim.session
-        else Condition(claim.key, Subject.VERSION, ">", 0)
-    )
+    """Return the condition that is true while this claim exists."""
+    if claim.session:
+        return Condition(claim.key, Subject.REVISION, "=", claim.created)
+    # A claim with a time limit is written again whenever the limit changes, so its revision does not stay.
+    return Condition(claim.key, Subject.VERSION, ">", 0)
 
 
 async def await_change(
     engine: Engine, prefix: str, revision: int, seconds: float, *, only_removal: bool = False
 ) -> None:
-    """Wait until a key with this prefix is changed, or removed, after this revision, but at most `seconds`. May return earlier."""
-    position, until = Changes(prefix, revision + 1), engine.loop.now + min(seconds, _CHECK_SECONDS)
+    """Wait until a key with this prefix changes after this revision, but at most `seconds`.
+
+    With `only_removal`, only a removal counts. This may return without any change, so the caller reads the keys again.
+    """
+    position = Changes(prefix, revision + 1)
+    until = engine.loop.now + min(seconds, _CHECK_SECONDS)
     while body := await engine.reads.watch(KEY_VALUE, encode_query(position), "", until - engine.loop.now):
         page = expect(decode_answer(body), Changed)
-        if page.lost or any(change.value is None or not only_removal for change in page.changes):
+        if page.lost:  # The store has forgotten some changes, which may include the awaited one.
+            return
+        if any(change.value is None or not only_removal for change in page.changes):
             return
         position = Changes(prefix, page.next_revision, page.next_skip)
 
 
 async def read(engine: Engine, question: Get | Range, deadline: float) -> Found:
-    """Read keys on the client's thread."""
+    """Read keys on the client's thread. The read is linearizable, because it decides who holds a lock."""
     seconds = round(deadline - engine.loop.now, 3)
-    return expect(
-        decode_answer(await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", "", seconds)), Found
-    )
+    body = await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", "", seconds)
+    return expect(decode_answer(body), Found)
 
 
 def holder_value(holder: str) -> bytes:
@@ -208,7 +221,11 @@ def _prefix_of(name: str, root: str, noun: str) -> str:
         raise RejectedError(f"the name of a {noun} must be text, found {reprlib.repr(name)}")
     if len(name) > NAME_LENGTH:
         raise RejectedError(f"the name of a {noun} has at most {NAME_LENGTH} characters, found {len(name)}")
-    return checked_key(f"{root}{name}{_MARK}")
+    return checked_key(f"{root}{name}{_SEPARATOR}")
+
+
+def _first_key(page: Found) -> str | None:
+    return page.items[0].key if page.items else None
 
 
 def _claim(item: Item) -> Claim:

@@ -1,7 +1,8 @@
-"""Let one of many processes run a function, and another one when that process fails.
+"""Let one of many processes run a function, and another process when that one fails.
 
-The leader is the holder of the lock with the same name. It gives the lock back only when its function has ended, so two of them overlap
-only if one does not stop in time after a loss.
+The leader is the holder of the lock with the same name, and a candidate *campaigns* by waiting for that lock. The
+leader releases the lock only when its function has ended. So two functions overlap only if one does not stop in time
+after a loss.
 """
 
 import inspect
@@ -17,7 +18,8 @@ from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, Re
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks.callers import Block, ends_block, enter_held
 from redpaxos.locks.claims import Claim, ClaimQueue, guard_for
-from redpaxos.locks.holding import Event, Holding, log
+from redpaxos.locks.event import Event
+from redpaxos.locks.holding import Holding, log
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
 from redpaxos.rpc.sessions import SURE_PART
 from redpaxos.transport.threads import start_thread
@@ -51,8 +53,8 @@ class Leader:
     leading
     True
 
-    - If leadership is lost or the work raises, this process campaigns again, behind the other candidates. The error is logged.
-      That holds for SystemExit too, which cannot end the program from another thread.
+    - If leadership is lost or the work raises, this process campaigns again, behind the other candidates. The error is
+      logged. That holds for SystemExit too, which cannot end the program from another thread.
     - If the work returns without being told to, the campaign ends, and the next candidate leads.
     """
 
@@ -64,18 +66,21 @@ class Leader:
             raise RejectedError("work is a coroutine function: lead with a client of redpaxos.asyncio")
         self.name = name
         self._queue = ClaimQueue(store, name, holder)
-        self._session, self._client = store.session, store.session.thread
+        self._session = store.session
+        self._client = store.session.thread
         self._work = work
         self._holding = self._new_holding()
         self._term: Term | None = None  # While the work runs.
-        self._stopped, self._ended = Event(), Event()
+        self._stopped = Event()
+        self._ended = Event()
         self._thread: threading.Thread | None = None
         self._client.before_close[self._stop_in_time] = None
 
     @property
     def is_leading(self) -> bool:
         """Return whether the work runs in this process, and was not told to stop."""
-        return (term := self._term) is not None and not term.stop.is_set()
+        term = self._term  # Read once, because the campaign's thread may clear it.
+        return term is not None and not term.stop.is_set()
 
     def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
         """Yield who leads, as `client.observe` does."""
@@ -86,7 +91,9 @@ class Leader:
         return self._client.is_forked or self._ended.wait(timeout)
 
     def stop(self, timeout: float | None = None) -> bool:
-        """End the campaign. Tell the work to stop, wait at most `timeout` seconds for it, and return whether it has ended.
+        """End the campaign.
+
+        Tell the work to stop, wait at most `timeout` seconds for it, and return whether it has ended.
 
         The next candidate leads when the work has ended. In a forked process this does nothing.
         """
@@ -100,7 +107,9 @@ class Leader:
                 self._ended.wait(_WITHDRAW_SECONDS if timeout is None else min(timeout, _WITHDRAW_SECONDS))
             return True
         term.stop.set()
-        return threading.current_thread() is not self._thread and self._ended.wait(timeout)
+        if threading.current_thread() is self._thread:
+            return False  # The work itself has called stop(), and cannot wait for its own end.
+        return self._ended.wait(timeout)
 
     __enter__ = enter_held
 
@@ -125,7 +134,7 @@ class Leader:
 
     def run(self) -> None:
         """Campaign in the calling thread, until the campaign ends."""
-        reported = ""
+        reported = ""  # The last error that was logged, so that a cluster that is down does not flood the log.
         try:
             while not (self._stopped.is_set() or self._client.is_closing):
                 try:
@@ -141,6 +150,7 @@ class Leader:
             self._end()
 
     def _abandon(self) -> None:
+        """Stop without waiting. enter_held() calls this if an exception interrupts the beginning of a `with`."""
         self.stop(0)
 
     def _end(self) -> None:
@@ -155,25 +165,34 @@ class Leader:
         return Holding(self._session, self._queue.line, f"lock {self.name!r}")
 
     def _campaign(self) -> bool:
-        """Wait for the lock. stop() sets `_stopped` before it gives up the holding, so it misses none."""
-        holding = self._holding = self._new_holding()
-        return not self._stopped.is_set() and holding.acquire(FOREVER_SECONDS, self._client.seconds(CLIENT_TIMEOUT))
+        """Wait for the lock, and return whether this process has it. Returns False if the campaign is stopped."""
+        holding = self._new_holding()
+        self._holding = holding
+        # stop() sets `_stopped` and then gives up `_holding`. So either this check sees it, or it ends this holding.
+        if self._stopped.is_set():
+            return False
+        return holding.acquire(FOREVER_SECONDS, self._client.seconds(CLIENT_TIMEOUT))
 
     def _lead(self) -> bool:
         """Run the work for one term and resign. Return whether the work has returned of its own accord."""
-        holding, is_finished = self._holding, False
+        holding = self._holding
+        is_finished = False
         assert holding.claim is not None
-        term = self._term = Term(holding.claim.created, guard_for(holding.claim), holding.watch())
+        term = Term(holding.claim.created, guard_for(holding.claim), holding.watch())
+        self._term = term
         try:
             if not (self._stopped.is_set() or term.stop.is_set()):
                 log.info("leads %r with token %d", self.name, term.token)
-                if inspect.iscoroutine(result := self._work(term)):
+                result = self._work(term)
+                if inspect.iscoroutine(result):
                     result.close()
                     raise RejectedError("work has returned a coroutine: lead with a client of redpaxos.asyncio")
                 is_finished = not term.stop.is_set()
         except BaseException as error:
-            # Only the work runs on the campaign's own thread, so there every exception is the work's.
-            if not isinstance(error, Exception) and threading.current_thread() is not self._thread:
+            # On a program's thread, KeyboardInterrupt and SystemExit are meant for the program. On the campaign's own
+            # thread only the work runs, so every exception there is a failure of the work.
+            is_own_thread = threading.current_thread() is self._thread
+            if not isinstance(error, Exception) and not is_own_thread:
                 raise
             log.exception("the work of leader %r has failed", self.name)
         finally:

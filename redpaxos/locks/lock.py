@@ -1,7 +1,17 @@
 """Give a lock to one caller at a time, in the order of asking. Each holder gets a higher fencing token.
 
-A paused holder may believe that it still has the lock, which no lock can prevent. So the system that it writes to should compare tokens, as
-`guard` does. Burrows, "The Chubby lock service" (2006), section 2.4.
+A paused holder may believe that it still has the lock, which no lock can prevent. So the system that the holder writes
+to should compare tokens, as `guard` does. Burrows, "The Chubby lock service" (2006), section 2.4.
+
+Many callers may share one Lock, so the object has to know which acquisition is whose:
+
+- A *holding* (holding.py) is one acquisition, with its own token. It has an *entry* for each acquire() of its holder;
+  only a reentrant lock has several.
+- A *flow* (callers.py) stands for a caller's `contextvars` context. A caller also knows the flows that it comes from.
+- A *block* (callers.py) is one `with` statement.
+
+An exception from a signal handler may come between any two lines. So each step that acquires is inside a `try` that
+undoes it, and each step that gives up may be repeated.
 """
 
 import inspect
@@ -18,7 +28,9 @@ from redpaxos.errors import LockLostError, LockTimeoutError, RejectedError
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks.callers import Block, Caller, Callers, Flow, begin_flow, ends_block
 from redpaxos.locks.claims import ClaimQueue
-from redpaxos.locks.holding import Event, Holding, Losses, log
+from redpaxos.locks.event import Event
+from redpaxos.locks.holding import Holding, log
+from redpaxos.locks.losses import Losses
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_seconds
 
 P = ParamSpec("P")
@@ -30,12 +42,14 @@ class LockOptions(TypedDict, total=False):
 
     - `wait`: how many seconds `with` and `acquire()` wait for other callers; by default without a limit.
     - `blocking_timeout`: the same, as redis-py calls it. `blocking=False` is `wait=0`.
-    - `on_lost`: called without arguments when `lost` is set, on a thread of its own. In asyncio the event loop calls it.
-      Its exceptions are logged, including SystemExit, which ends an event loop but cannot end the program from another thread.
-    - `reentrant`: the caller that holds the lock may acquire it again, also through another reentrant object of this client.
-    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves one of the two
-      round trips of a free lock. In return, other callers see the lock held a moment longer, and a loss that `lost` has not noticed raises
-      no error.
+    - `on_lost`: called without arguments when `lost` is set, on a thread of its own. In asyncio the event loop calls
+      it. Its exceptions are logged, including SystemExit, which ends an event loop but cannot end the program from
+      another thread.
+    - `reentrant`: the caller that holds the lock may acquire it again, also through another reentrant object of this
+      client.
+    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves
+      one of the two round trips of a free lock. In return, other callers see the lock held a moment longer, and a loss
+      that `lost` has not noticed raises no error.
 
     >>> lock = cluster.lock("report", wait=5, on_lost=lambda: print("stop!"), reentrant=True)
     """
@@ -58,8 +72,9 @@ class Lock(ClaimQueue):
 
     As a decorator, `@cluster.lock("invoices")` runs each call of a function in such a `with`.
 
-    Once acquired, the lock is held until it is released or the client is closed, even if nothing refers to this object any more. It is lost
-    earlier if the cluster has not heard from the client for the lock's `ttl`; `lost` is set before that happens.
+    Once acquired, the lock is held until it is released or the client is closed, even if nothing refers to this object
+    any more. It is lost earlier if the cluster has not heard from the client for the lock's `ttl`; `lost` is set before
+    that happens.
     """
 
     IS_COUNTED = False  # Whether one caller may hold it several times, each time with a claim of its own.
@@ -88,14 +103,16 @@ class Lock(ClaimQueue):
         self._on_lost = on_lost
         self._is_reentrant = reentrant
         self._confirms_release = confirm_release
-        self._client_thread, self._what = store.session.thread, f"{self.NOUN} {name!r}"
-        # Those that are not released, the oldest first. All reentrant objects of one lock and client have them in one table.
+        self._client_thread = store.session.thread
+        self._what = f"{self.NOUN} {name!r}"
+        # The holdings that are not released, the oldest first. A client's reentrant objects of one lock share them.
         self._holdings: dict[Holding, None] = {}
         if reentrant:
-            self._holdings = self._client_thread.shared.setdefault((type(self), self._prefix), _Holdings())
-        # The last holding of each flow that has used this object. Such a flow never gets the token of another caller.
+            tables = self._client_thread.locks.reentrant_tables
+            self._holdings = tables.setdefault((type(self), self._prefix), _Holdings())
+        # The last holding of each flow that has used this object, so that the flow never reads another caller's token.
         self._last: WeakKeyDictionary[Flow, Holding] = WeakKeyDictionary()
-        self._latest: Holding | None = None
+        self._latest: Holding | None = None  # The last holding that any caller has entered through this object.
         self._losses = Losses()
 
     @property
@@ -103,7 +120,8 @@ class Lock(ClaimQueue):
         """Return the fencing token, which is higher than that of every earlier holder; 0 while the lock is not held."""
         if self._assigned_token is not None:
             return self._assigned_token
-        return 0 if (holding := self._holding()) is None else holding.token
+        holding = self._holding()
+        return 0 if holding is None else holding.token
 
     @token.setter
     def token(self, token: int) -> None:
@@ -115,17 +133,21 @@ class Lock(ClaimQueue):
 
     @property
     def guard(self) -> Condition:
-        """Return a condition for `kv.txn()` that is true only while the lock is held. Raises RejectedError before it is acquired."""
+        """Return a condition for `kv.txn()` that is true only while the lock is held.
+
+        Raises RejectedError before it is acquired.
+        """
         if (holding := self._holding()) is None:
             raise RejectedError(f"{self._what} is not held")
         return holding.guard
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set when the holder has to stop: a third of `ttl` before the cluster can give the lock to another.
+        """Return an event that is set when the holder has to stop.
 
-        It is set when the cluster has confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found removed. A
-        paused process finds it set as soon as it runs again. It stays set; each acquisition has an event of its own.
+        That is a third of `ttl` before the cluster can give the lock to another. The event is set when the cluster has
+        confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found removed. A paused process
+        finds it set as soon as it runs again. It stays set; each acquisition has an event of its own.
         """
         return self._losses.of(self._holding())
 
@@ -139,46 +161,53 @@ class Lock(ClaimQueue):
     ) -> bool:
         """Acquire the lock, and return True. Returns False if other callers held it for `wait` seconds.
 
-        `wait`, `blocking` and `blocking_timeout` replace those of LockOptions. As in `threading`, `acquire(False)` means
-        `blocking=False`. `wait=None` waits without a limit. `timeout` limits the wait for each answer of the cluster, not the wait for
-        other callers. Raises NotDoneError if an answer is too late, and RejectedError if the caller would wait for itself.
+        `wait`, `blocking` and `blocking_timeout` replace those of LockOptions. As in `threading`, `acquire(False)`
+        means `blocking=False`. `wait=None` waits without a limit. `timeout` limits the wait for each answer of the
+        cluster, not the wait for other callers. Raises NotDoneError if an answer is too late, and RejectedError if the
+        caller would wait for itself.
         """
         if isinstance(wait, bool):
             blocking = wait if blocking is None else blocking
             wait = UNSET
         seconds = _seconds_to_wait(FOREVER_SECONDS if wait is None else wait, blocking_timeout, self._wait)
-        if not ((self._is_blocking or wait is not UNSET) if blocking is None else blocking):
+        has_wait = wait is not UNSET
+        if blocking is None:
+            blocking = self._is_blocking or has_wait
+        waits_for_ever_by_default = not has_wait and seconds == FOREVER_SECONDS
+        if not blocking:
             seconds = 0.0
-        elif timeout is not CLIENT_TIMEOUT and wait is UNSET and seconds == FOREVER_SECONDS:
+        elif waits_for_ever_by_default and timeout is not CLIENT_TIMEOUT:
             self._advise(timeout)
         begin_flow()
-        timeout, caller = self._store.seconds(timeout), self.callers.current()
-        if self._holdings and (self._is_reentrant or not self.IS_COUNTED) and (mine := self._own(caller)) is not None:
+        timeout = self._store.seconds(timeout)
+        caller = self.callers.current()
+        # A semaphore gives its holder a further permit. Any other lock has to know whether the caller holds it already.
+        takes_another = self.IS_COUNTED and not self._is_reentrant
+        mine = self._own(caller) if self._holdings and not takes_another else None
+        if mine is not None:
             self._client_thread.check_process()
             if self._is_reentrant:
-                if mine.is_set():
-                    raise LockLostError(
-                        f"{self._what} was lost while it was needed: release it before you acquire it again"
-                    )
-                self._last[caller.flows[0]] = mine
-                self._enter(mine)
+                self._enter_again(mine, caller)
                 return True
             if mine.holds(timeout):
-                if seconds <= 0 and wait is UNSET:
-                    return False
-                raise RejectedError(
-                    f"{self._what} is held already by this caller: release it first, or pass reentrant=True"
-                )
-            self._drop(mine)
+                if seconds <= 0 and not has_wait:
+                    return False  # As `threading` answers a holder that does not block.
+                advice = "release it first, or pass reentrant=True"
+                raise RejectedError(f"{self._what} is held already by this caller: {advice}")
+            self._drop(mine)  # The caller has lost the lock, and queues again.
         return self._acquire_anew(caller, seconds, timeout)
 
     def holds(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
-        """Return whether the lock is still held. If so, it stays held for its whole `ttl`, counted from the beginning of this call.
+        """Return whether the lock is still held.
 
-        Plan to finish a little earlier, because the clocks of two machines never run quite alike. Raises NotDoneError if there is no answer
-        within `timeout` seconds. Then count on the lock only for `ttl` from the start of the last call that returned True.
+        If so, it stays held for its whole `ttl`, counted from the beginning of this call.
+
+        Plan to finish a little earlier, because the clocks of two machines never run quite alike. Raises NotDoneError
+        if there is no answer within `timeout` seconds. Then count on the lock only for `ttl` from the start of the last
+        call that returned True.
         """
-        timeout, holding = self._store.seconds(timeout), self._holding()
+        timeout = self._store.seconds(timeout)
+        holding = self._holding()
         return holding is not None and holding.holds(timeout)
 
     def owned(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
@@ -188,31 +217,33 @@ class Lock(ClaimQueue):
     def release(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Release the lock. Even if this fails, the lock is free after its `ttl` at the latest.
 
-        - Any caller may release a lock that is not reentrant. If it has not acquired the lock, it releases the oldest acquisition.
+        - Any caller may release a lock that is not reentrant. If it has not acquired the lock, it releases the oldest
+          acquisition.
         - With `confirm_release=False` this returns at once, unless `lost` is set.
         - It also returns at once where no answer can arrive, as in some finalizers.
 
         Raises
 
-        - LockLostError if the lock was not held until now. If `lost` was set and the session has ended, the lock counts as lost, though the
-          release may have arrived before that end.
+        - LockLostError if the lock was not held until now. If `lost` was set and the session has ended, the lock counts
+          as lost, though the unlock may have arrived before that end.
         - OutcomeUnknownError if the cluster does not tell within `timeout` seconds whether the lock was held until now.
-        - RejectedError if the lock was not acquired, or if a caller whose acquire() has failed would end the `with` of another.
+        - RejectedError if the lock was not acquired, or if a caller whose acquire() has failed would end the `with` of
+          another.
         """
         self._release(self._releasable(), self._store.seconds(timeout))
 
     def release_nowait(self) -> None:
-        """Release the lock if this caller has acquired it, without waiting for an answer. This does not tell whether it was lost."""
+        """Release the lock if this caller has acquired it, without waiting for an answer.
+
+        This does not tell whether it was lost.
+        """
         if (holding := self._own(self.callers.current())) is not None:
-            self._leave(holding, next(reversed(holding.entries), None))
+            self._leave(holding, _last_entry(holding))
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Return a function that holds the lock during each call of this one."""
-        if (
-            inspect.iscoroutinefunction(function)
-            or inspect.isgeneratorfunction(function)
-            or inspect.isasyncgenfunction(function)
-        ):
+        is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+        if is_async or inspect.isgeneratorfunction(function):
             advice = "use a `with` inside it, or for a coroutine function a lock of redpaxos.asyncio"
             raise RejectedError(f"a call of {function.__qualname__} returns before its work begins: {advice}")
 
@@ -246,115 +277,155 @@ class Lock(ClaimQueue):
         if self._client_thread.is_forked:
             return
         block = block or Block()
-        if (
-            block.held is None and error is None
-        ):  # It was entered by hand, or by an acquire() that a program has replaced.
+        # A block holds nothing if the lock was entered by hand, or by an acquire() that a program has replaced.
+        if block.held is None and error is None:
             self.release()
             return
-        # If the block has released its holding itself, it may have acquired another. It never releases that of another caller.
-        mine = self._own(block.caller if block.caller and isinstance(error, GeneratorExit) else self.callers.current())
-        holding = mine or self._releasable() if block.held is None else mine if block.held.is_over else block.held
+        # The collector may end a generator in the middle of another caller, so then the block's own caller counts.
+        is_collected = isinstance(error, GeneratorExit)
+        mine = self._own(block.caller if is_collected and block.caller else self.callers.current())
+        if block.held is None:
+            holding = mine or self._releasable()
+        elif block.held.is_over:
+            holding = mine  # The body has released, and may have acquired again. Another caller's holding must stay.
+        else:
+            holding = block.held
         if error is not None:
-            if holding is not None and not self._leave(holding, next(reversed(holding.entries), None)):
-                holding.leave(error)
-        elif holding is mine and mine is not None:
-            self.release()
+            self._leave_after(error, holding)
+        elif mine is not None and holding is mine:
+            self.release()  # Through the public method, which a subclass or a mock may have replaced.
         else:
             self._release(holding, self._store.seconds(CLIENT_TIMEOUT))
-        block.end = block.watch = None
+        # Only now, so that the block still gives the lock up if an exception interrupts the lines above.
+        block.end = None
+        block.watch = None
 
     def _timeout_error(self) -> LockTimeoutError:
         when = f" within {self._wait:g} s" if self._is_blocking and self._wait else ""
         return LockTimeoutError(f"{self._what} was not free{when}")
 
-    # ---- which holding is the caller's -------------------------------------------------------------------------------------------
+    # ---- which holding is the caller's -------------------------------------------------------------------------------
 
     def _unreleased(self) -> list[Holding]:
+        """Return the holdings that are not released, the oldest first."""
         # A copy, because other threads acquire and release meanwhile.
         return [holding for holding in self._holdings.copy() if not holding.is_over]
 
-    def _own(self, caller: Caller) -> Holding | None:
-        """Return the caller's last holding that it has not released.
+    def _owners(self) -> dict[Holding, Caller]:
+        """Return the holdings that are not released, the oldest first, each with the caller that has acquired it."""
+        # Each owner is read once, because another thread may release the holding and clear that field.
+        return {holding: owner for holding in self._unreleased() if (owner := holding.owner)}
 
-        Two requests on one thread of a pool are two callers, because the flow of neither comes from that of the other.
+    def _own(self, caller: Caller) -> Holding | None:
+        """Return the last holding that this caller has acquired and not released.
+
+        The thread or task has to be the same, and so has the flow, or one that the caller comes from. So two requests
+        on one thread of a pool are two callers.
         """
         for held in reversed(self._holdings.copy()):
-            if (
-                not held.is_over
-                and (owner := held.owner)
-                and owner.runner == caller.runner
-                and owner.flows[0] in caller.flows
-            ):
+            owner = held.owner  # Read once, because another thread may release the holding and clear the field.
+            if held.is_over or owner is None:
+                continue
+            if owner.runner == caller.runner and owner.flows[0] in caller.flows:
                 return held
         return None
 
     def _holding(self) -> Holding | None:
-        """Return the caller's own holding, or that of the holder for which it works. Raises RejectedError if that is in doubt."""
+        """Return the holding of which `token`, `guard`, `lost` and holds() tell this caller.
+
+        That is the caller's own holding, or that of the holder for which the caller works. Any other caller gets the
+        only holding, or the latest if all are released. Raises RejectedError if such a caller finds several.
+        """
         if (mine := self._own(self.callers.current())) is not None:
             return mine
         begin_flow()
         caller = self.callers.current()
-        unreleased = [(held, owner.flows) for held in self._unreleased() if (owner := held.owner)]
+        owners = self._owners()
         for flow in caller.flows:
             # A task or thread that a holder has started with its context works for that holder, and for no later one.
-            if (found := next((held for held, flows in reversed(unreleased) if flows[0] is flow), None)) is not None:
-                return found
-            if flow in self._last and (flow is caller.flows[0] or not any(flow in flows for _, flows in unreleased)):
+            for held, owner in reversed(owners.items()):
+                if owner.flows[0] is flow:
+                    return held
+            # A flow that has released keeps its last holding, so that it never reads the token of a successor. So do
+            # the flows that come from it, unless a present holder comes from it too.
+            is_own_flow = flow is caller.flows[0]
+            leads_to_holder = any(flow in owner.flows for owner in owners.values())
+            keeps_last = is_own_flow or not leads_to_holder
+            if flow in self._last and keeps_last:
                 return self._last[flow]
-        if len(unreleased) > 1:
-            advice = "read token, guard and lost where it was acquired, and pass those on"
-            raise RejectedError(
-                f"several callers have acquired this object of {self._what}, and this is none of them: {advice}"
-            )
-        return unreleased[0][0] if unreleased else self._latest
+        if len(owners) > 1:
+            problem = f"several callers have acquired this object of {self._what}, and this is none of them"
+            raise RejectedError(f"{problem}: read token, guard and lost where it was acquired, and pass those on")
+        return next(iter(owners), self._latest)
 
     def _releasable(self) -> Holding | None:
-        """Return the caller's own holding, or else take the oldest over for it to release."""
-        if (mine := self._own(caller := self.callers.current())) is not None:
+        """Return the holding that release() ends for this caller, or None if the caller may end none.
+
+        That is the caller's own holding. A caller without one may release for another, as with `threading.Lock`: first
+        for a holder that the caller works for, and else for the oldest holder. A reentrant lock stays with its thread.
+        """
+        caller = self.callers.current()
+        if (mine := self._own(caller)) is not None:
             return mine
         if self._is_reentrant:
-            return next(
-                (held for held in self._unreleased() if (owner := held.owner) and owner.runner == caller.runner), None
-            )
-        inherited = [held for held in self._unreleased() if (owner := held.owner) and owner.flows[0] in caller.flows]
-        candidates = (*inherited, *self._unreleased())
-        if candidates and caller.flows and (last := self._last.get(caller.flows[0])) is not None and last.claim is None:
-            # This may be a `finally` after an acquire() that failed. But a pool's thread may also release for a holder without a `with`.
-            if not (candidates := tuple(held for held in candidates if not held.is_in_block)):
-                raise RejectedError(
-                    f"{self._what} is not held by this caller: its acquire() has failed, and another caller's `with` runs"
-                )
-            log.warning(
-                "a caller whose acquire() has failed releases %s for its holder: release only what was acquired",
-                self._what,
-            )
-        # Several callers may come here at once, and only one gets each.
-        return next((held for held in candidates if held.take("release")), None)
+            return next((held for held, owner in self._owners().items() if owner.runner == caller.runner), None)
+        inherited = [held for held, owner in self._owners().items() if owner.flows[0] in caller.flows]
+        candidates = [*inherited, *self._unreleased()]
+        if candidates and self._has_failed_to_acquire(caller):
+            # This may be a `finally` after the failed acquire(), which must not end another caller's `with`. But a
+            # thread of a pool may also release on purpose, for a holder without a `with`.
+            candidates = [held for held in candidates if not held.is_in_block]
+            if not candidates:
+                reason = "its acquire() has failed, and another caller's `with` runs"
+                raise RejectedError(f"{self._what} is not held by this caller: {reason}")
+            warning = "a caller whose acquire() has failed releases %s for its holder: release only what was acquired"
+            log.warning(warning, self._what)
+        # Several callers may come here at once, and take() gives each holding to only one of them.
+        return next((held for held in candidates if held.take("unlock")), None)
 
-    # ---- acquiring and releasing -------------------------------------------------------------------------------------------------
+    def _has_failed_to_acquire(self, caller: Caller) -> bool:
+        """Return whether the caller's last acquire() of this object has not got the lock."""
+        last = self._last.get(caller.flows[0]) if caller.flows else None
+        return last is not None and last.claim is None
+
+    # ---- acquiring and releasing -------------------------------------------------------------------------------------
 
     def _acquire_anew(self, caller: Caller, wait: float, timeout: float) -> bool:
-        holding = self._last[caller.flows[0]] = Holding(self._store.session, self.line, self._what)
+        """Queue for the lock with a new holding, and return whether the caller has got the lock."""
+        holding = Holding(self._store.session, self.line, self._what)
+        self._last[caller.flows[0]] = holding
         try:
             if not holding.acquire(wait, timeout):
                 return False
             self._losses.settle(holding)
-            holding.owner, holding.table, self._holdings[holding] = caller, self._holdings, None
+            holding.owner = caller
+            holding.table = self._holdings
+            self._holdings[holding] = None  # After the owner is set, because other threads see the holding from now on.
             self._enter(holding)
         except BaseException:
             self._drop(holding)
             raise
         return True
 
+    def _enter_again(self, holding: Holding, caller: Caller) -> None:
+        """Let the holder of a reentrant lock acquire it once more. Raises LockLostError if the lock is lost."""
+        if holding.is_set():
+            raise LockLostError(f"{self._what} was lost while it was needed: release it before you acquire it again")
+        self._last[caller.flows[0]] = holding
+        self._enter(holding)
+
     def _enter(self, holding: Holding) -> None:
+        """Add an entry for one acquire() to the holding. With `on_lost`, have the client's thread watch for a loss."""
         self._latest = holding
         holding.entries[object()] = None if self._on_lost is None else self.callers.bind(self._on_lost)
         if self._on_lost is not None:
             holding.watch()
 
     def _release(self, holding: Holding | None, timeout: float) -> None:
+        """Undo the last acquire() of this holding. If that was the only one, unlock as release() describes."""
         if holding is None:
-            raise RejectedError(f"{self._what} is not held{' by this caller' if self._is_reentrant else ''}")
+            by_whom = " by this caller" if self._is_reentrant else ""
+            raise RejectedError(f"{self._what} is not held{by_whom}")
         if len(holding.entries) > 1:
             holding.entries.popitem()
             return
@@ -364,19 +435,30 @@ class Lock(ClaimQueue):
             self._drop(holding)
 
     def _leave(self, holding: Holding, entry: object) -> bool:
-        """Undo one acquire() without waiting, unless that was done before. Returns whether a reentrant lock stays held."""
+        """Undo the acquire() of this entry without waiting; idempotent. Returns whether a reentrant lock stays held."""
         holding.entries.pop(entry, None)
         if holding.is_over or not holding.entries:
             self._drop(holding)
         return not holding.is_over
 
+    def _leave_after(self, error: BaseException, holding: Holding | None) -> None:
+        """Undo the last acquire() at the end of a `with` that has an exception. This never raises LockLostError."""
+        if holding is None:
+            return
+        stays_held = self._leave(holding, _last_entry(holding))
+        if not stays_held:
+            holding.leave(error)
+
     def _drop(self, holding: Holding) -> None:
-        holding.give_up()
+        """Give the holding up without waiting, and forget it; idempotent."""
+        holding.give_up()  # This comes first. If an exception skips the other lines, the holding is over all the same.
         self._holdings.pop(holding, None)
-        holding.owner, holding.table, holding.entries = None, None, {}
+        holding.owner = None
+        holding.table = None
+        holding.entries = {}
 
     def _begin_block(self, subject: object) -> Block:
-        """Return the `with` that begins, which knows what was entered before it."""
+        """Return the `with` that begins. It notes the present entries, so that _fill_block() can tell a new one."""
         block = Block.of(subject)
         begin_flow()
         block.caller = self.callers.current()
@@ -385,28 +467,50 @@ class Lock(ClaimQueue):
         return block
 
     def _fill_block(self, block: Block) -> None:
-        """Tie what acquire() has just added, if anything, to its `with`."""
+        """Tie the entry that acquire() has just added, if there is one, to its `with`.
+
+        If an exception interrupts this method, _cancel_block() calls it again from the start.
+        """
         assert block.caller is not None
-        if (holding := self._own(block.caller)) is not None and (
-            entry := next(reversed(holding.entries), None)
-        ) not in block.before:
-            block.held, block.end, holding.is_in_block = holding, partial(self._leave, holding, entry), True
+        holding = self._own(block.caller)
+        if holding is None:
+            return
+        entry = next(reversed(holding.entries), None)  # As _last_entry(), which would be a call for each lock.
+        if entry not in block.before:
+            block.held = holding
+            block.end = partial(self._leave, holding, entry)
+            holding.is_in_block = True
 
     def _cancel_block(self, block: Block) -> None:
-        """Undo what acquire() may have added. A signal handler may have raised just after it, and `__exit__` will not be called."""
+        """Undo what acquire() may have added, because `__enter__` raises and Python will not call `__exit__`.
+
+        A signal handler may have raised just after acquire() has succeeded.
+        """
         self._fill_block(block)
         block.note_end(None)
 
     def _advise(self, timeout: float) -> None:
-        """Say once what a caller that knows `threading` has probably meant. A warning would fail tests that rely on this meaning."""
-        if not self._client_thread.has_advised:
-            self._client_thread.has_advised = True
-            advice = "acquire(timeout=%s) limits each answer of the cluster, and waits for %s %r without a limit: to give up, pass wait=%s"
+        """Log once for each client that `timeout` does not limit the wait for the lock, as it does in `threading`.
+
+        A Python warning would fail the tests of programs that use `timeout` as it is meant.
+        """
+        locks = self._client_thread.locks
+        if not locks.has_advised:
+            locks.has_advised = True
+            advice = (
+                "acquire(timeout=%s) limits each answer of the cluster, and waits for %s %r without a limit: "
+                "to give up, pass wait=%s"
+            )
             log.warning(advice, timeout, self.NOUN, self.name, timeout)
 
 
 class _Holdings(dict[Holding, None]):
-    """The holdings of a reentrant lock. Its client refers to them weakly, so they last as long as any object of that lock."""
+    """The holdings of a reentrant lock. The client refers to this table weakly, which a plain dict does not allow."""
+
+
+def _last_entry(holding: Holding) -> object:
+    """Return the entry of the holder's last acquire(), or None if the holding has none."""
+    return next(reversed(holding.entries), None)
 
 
 def _seconds_to_wait(wait: float | UnsetType, blocking_timeout: float | None, default: float) -> float:

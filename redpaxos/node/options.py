@@ -23,7 +23,7 @@ from redpaxos.paxos.errors import ConfigurationError, MalformedError
 from redpaxos.paxos.json_channels import check_machine
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.settings import Settings
-from redpaxos.rpc.thread import AFTER_LAST_RELEASE
+from redpaxos.rpc.thread import AFTER_LAST_UNLOCK
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.custom import OwnTransport, open_own
 from redpaxos.transport.open import Servers, open_transport
@@ -81,7 +81,7 @@ def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
         raise AddressError(str(error)) from error
     except StorageError as error:
         raise NodeFailedError(f"the node cannot start: {error}") from error
-    AFTER_LAST_RELEASE.append(WeakMethod(node.leave))  # A node that has ended may be collected.
+    AFTER_LAST_UNLOCK.append(WeakMethod(node.leave))  # A node that has ended may be collected.
     return node
 
 

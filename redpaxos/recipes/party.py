@@ -10,7 +10,8 @@ from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks import Event
 from redpaxos.locks.callers import Block, ends_block
 from redpaxos.locks.claims import Line, holder_value
-from redpaxos.locks.holding import Holding, Losses
+from redpaxos.locks.holding import Holding
+from redpaxos.locks.losses import Losses
 from redpaxos.recipes.keys import Deadline, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 

@@ -1,9 +1,11 @@
 """How a client's call gets its answer. Users import nothing from here.
 
-One thread owns all state of a client, and runs its engine. A caller only posts work to that thread, and waits for a reply.
+One thread owns all state of a client, and runs the client's engine. A caller only posts work to that thread, and waits
+for a reply. So an exception from a signal handler, which may interrupt a caller anywhere, leaves nothing half changed.
 
 The caller's side
     thread       runs the engine, and takes work for it from any thread, signal handler or finalizer
+    kept         the claims that a client keeps for its callers, until the client or its process ends
     futures      replies, and how a caller waits for one
     handles      what the parts of a client hold: a session, and the ways to queries and reports
     arguments    checks proposed values, ids and names
@@ -12,11 +14,11 @@ The caller's side
     forgetting   trims the log, lists and forgets decrees
 
 The engine, which has no thread, lock or clock of its own, so that the simulator runs it too
-    engine       its parts, and one turn of them
-    loop         coroutines and timers
+    engine       puts the parts together
+    loop         runs coroutines and timers, in passes
     connection   sends a message, and waits for the answers
     leaders      finds the leader, and transfers leadership
     commands     has a value chosen, for the log or for a decree
-    sessions     has operations executed, each once
+    sessions/    has operations executed, each once
     reads        reads state machines and the log
 """

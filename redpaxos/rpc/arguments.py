@@ -28,7 +28,8 @@ class WrongTypeError(RejectedError, TypeError):
 
 def check_type(name: str, value: object, kind: Any) -> None:
     """Raise RejectedError, which names the argument, unless the value is of this plain type. A bool is no number."""
-    if not isinstance(value, kind) or (type(value) is bool and kind is not bool):
+    is_unwanted_bool = type(value) is bool and kind is not bool
+    if is_unwanted_bool or not isinstance(value, kind):
         raise WrongTypeError(why_invalid(name, value, kind))
 
 
@@ -57,7 +58,10 @@ def check_size(name: str, content: bytes) -> None:
 
 
 def checked_id(chosen: str | None) -> str:
-    """Return the caller's id, or a random one. An empty id is refused, because it would not make a repeated request execute once."""
+    """Return the caller's id, or a random one for None.
+
+    An empty id is refused, because it would not keep a repeated request from being executed twice.
+    """
     if chosen is not None and not isinstance(chosen, str):
         raise RejectedError(f"an id must be text, found {reprlib.repr(chosen)}")
     if chosen == "":

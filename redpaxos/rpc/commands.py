@@ -1,10 +1,11 @@
-"""Have a value chosen, for the log or for a decree: find a proposer, send it the command, and repeat that until there is an answer.
+"""Have a value chosen, for the log or for a decree: find a proposer, and send it the command until there is an answer.
 
-- The client remembers every attempt that has no definite answer. While one is open the command may yet be chosen, so the call does not end
-  as not done.
-- Each attempt has a number and is meant for one incarnation of one proposer. So an answer is never taken for that of another attempt.
-- A decree goes first to the owner of first ballots, which may propose without phase 1. Clients that want the same name decided meet there,
-  so their proposers do not compete.
+- Each sending is an *attempt*. It has a number and is meant for one incarnation of one proposer, so the client never
+  takes an answer for that of another attempt.
+- An attempt is *open* until it has a definite answer. While one is open the command may yet be chosen, so the call does
+  not end as not done.
+- A decree goes first to the *owner* of first ballots, the one proposer that may skip phase 1. Clients that want the
+  same name decided meet there, so their proposers do not compete.
 """
 
 import json
@@ -25,13 +26,16 @@ from redpaxos.rpc.leaders import LeaderFinder, ProposerId, answers, leads
 from redpaxos.rpc.reads import Reads
 
 _SEARCH_SECONDS = 0.25
-_FIRST_PATIENCE_SECONDS, _LAST_PATIENCE_SECONDS = 0.25, 2.0
-_FIRST_PAUSE_SECONDS, _LAST_PAUSE_SECONDS = 0.02, 0.25
+_FIRST_PATIENCE_SECONDS = 0.25
+_LAST_PATIENCE_SECONDS = 2.0
+_FIRST_PAUSE_SECONDS = 0.02
+_LAST_PAUSE_SECONDS = 0.25
 _BUSY_SECONDS = 0.25
 """A proposer that has answered any command this recently is busy, and not away."""
 _OWNER_SECONDS = 10.0
 """How often the client looks for an owner of first ballots that was away."""
 _UNKNOWN_COUNT = 10_000
+"""The client remembers this many calls whose outcome is unknown."""
 _INTEGER_DIGITS = 4000
 
 
@@ -40,15 +44,25 @@ class _Attempts:
 
     def __init__(self) -> None:
         self.ended: Reply[Outcome] = Reply()
-        self.open: set[int] = set()  # Those whose command may have been chosen, or may be later.
-        self.asked: ProposerId | None = None  # The proposer that got the last one.
+        self.open: set[int] = set()  # The attempts whose command may have been chosen, or may be later.
+        self.asked: ProposerId | None = None  # The proposer that got the last attempt.
         self.is_redirected = False  # Whether that proposer has said that it does not lead.
 
     @property
     def is_answered(self) -> bool:
-        return bool(self.ended.outcomes) and self.ended.outcomes[0][1] is None
+        """Whether a proposer's answer has ended the call, and not an error or the deadline."""
+        if not self.ended.outcomes:
+            return False
+        _, error = self.ended.outcomes[0]
+        return error is None
+
+    @property
+    def may_succeed_unseen(self) -> bool:
+        """Whether the command may be chosen, or has been, although the caller has no answer."""
+        return bool(self.open) and not self.is_answered
 
     def hear(self, source: str, message: WireMessage) -> None:
+        """Close the attempts that a proposer has answered for good, and end the call if the answer settles it."""
         if not isinstance(message, Outcome) or self.ended.outcomes:
             return
         if message.kind is not OutcomeKind.DONE and self.open.isdisjoint(message.attempts):
@@ -57,12 +71,10 @@ class _Attempts:
             self.open -= set(message.attempts)
         if message.kind in (OutcomeKind.UNKNOWN, OutcomeKind.REDIRECT):
             self.is_redirected = True
-        # After a refusal another attempt may still succeed, since the settings of another node may allow more.
-        elif (
-            message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED)
-            or not self.open
-            or message.reason == FORGOTTEN_REASON
-        ):
+            return
+        # Any other refusal ends only its own attempts, because the settings of another node may allow more.
+        settles_all = message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED) or message.reason == FORGOTTEN_REASON
+        if settles_all or not self.open:
             self.ended.finish(message)
 
 
@@ -70,105 +82,145 @@ class Commands:
     """The commands of one client. With `only_node`, it asks no other proposer."""
 
     def __init__(self, connection: Connection, leaders: LeaderFinder, reads: Reads, only_node: str) -> None:
-        self._connection, self._loop, self._leaders = connection, connection.loop, leaders
-        self._reads, self._only_node = reads, only_node
+        self._connection = connection
+        self._loop = connection.loop
+        self._leaders = leaders
+        self._reads = reads
+        self._only_node = only_node
         # The proposer that was the last to answer, and when.
         self._answered: ProposerId | None = None
-        self._answered_at = self._owner_sought_at = -math.inf
+        self._answered_at = -math.inf
+        self._owner_sought_at = -math.inf
         self._unknown: dict[tuple[str, str], None] = {}  # The groups and ids of calls that ended with an open attempt.
 
     async def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Entry:
-        """Have a command chosen in a group, and return the group's entry for it. Without a command, only ask for that entry."""
-        attempts, key = _Attempts(), (group, request_id)
+        """Have a command chosen in a group, and return its entry. Without a command, only ask for that entry."""
+        attempts = _Attempts()
+        key = group, request_id
         asking = self._loop.start(self._keep_asking(group, request_id, command, attempts))
-        asking.wakers[lambda: attempts.ended.finish(*asking.outcomes[0])] = None  # It ends only by an error.
+        # That task never returns. If it raises, its error ends the call.
+        asking.wakers[lambda: attempts.ended.finish(*asking.outcomes[0])] = None
         self._connection.listen(key, attempts.hear)
         try:
             await self._loop.wait(attempts.ended, self._loop.now + timeout)
             if not attempts.ended.outcomes:
                 self._doubt(attempts.asked)
                 raise self._connection.silence(f"no answer within {timeout} s")
-            self._answered, self._answered_at = attempts.asked, self._loop.now
+            self._answered = attempts.asked
+            self._answered_at = self._loop.now
             entry = _entry_in(attempts.ended.take())
         except NotDoneError as error:
+            # Not done promises that the value is never chosen. An open attempt, of any call with this id, forbids that.
             if command is not None and attempts.open:
                 when = "before the client was closed" if str(error) == CLOSED else f"within {timeout} s"
                 advice = f"the value may be chosen, now or later; ask again with id {request_id}"
                 raise self._connection.doubt(f"no answer {when}: {advice}", request_id) from None
             if key in self._unknown:
-                raise OutcomeUnknownError(
-                    f"{error}; but an earlier request with id {request_id} may have succeeded", request_id
-                ) from error
+                problem = f"{error}; but an earlier request with id {request_id} may have succeeded"
+                raise OutcomeUnknownError(problem, request_id) from error
             raise
         finally:
             self._connection.stop_listening(key, attempts.hear)
             asking.wakers.clear()
             self._loop.cancel(asking)
-            if command is not None and attempts.open and not attempts.is_answered:
-                self._unknown[key] = None
-                if len(self._unknown) > _UNKNOWN_COUNT:
-                    del self._unknown[next(iter(self._unknown))]
+            if command is not None and attempts.may_succeed_unseen:
+                self._remember_unknown(key)
         self._unknown.pop(key, None)
         if group == LOG:  # Later reads of the log have to include the entry.
             self._reads.told_revision = max(self._reads.told_revision, entry.revision)
         return entry
 
+    def _remember_unknown(self, key: tuple[str, str]) -> None:
+        """Remember a call that has ended with an open attempt, so that its repetition does not end as not done."""
+        self._unknown[key] = None
+        if len(self._unknown) > _UNKNOWN_COUNT:
+            oldest = next(iter(self._unknown))
+            del self._unknown[oldest]
+
     async def _keep_asking(self, group: str, request_id: str, command: Command | None, attempts: _Attempts) -> None:
-        """Ask one proposer after the other, until this task is cancelled."""
-        loop, connection = self._loop, self._connection
-        proposer, patience, pause = self._first(group), _FIRST_PATIENCE_SECONDS, 0.0
+        """Ask one proposer after the other, until carry_out() cancels this task. `attempts` hears the answers."""
+        loop = self._loop
+        connection = self._connection
+        proposer = self._first(group)
+        patience = _FIRST_PATIENCE_SECONDS
+        pause = 0.0
         while True:
             while proposer is None:
                 proposer = await self._search(group, attempts.asked)
-            attempts.asked, attempts.is_redirected, number = proposer, False, next(connection.numbers)
-            message = (
-                Submit((command,), number, proposer.incarnation)
-                if command
-                else Query(request_id, number, proposer.incarnation)
-            )
-            is_sent, is_redirected = partial(attempts.open.add, number), lambda *_: attempts.is_redirected
+            attempts.asked = proposer
+            attempts.is_redirected = False
+            number = next(connection.numbers)
+            message: Submit | Query
+            if command is None:
+                message = Query(request_id, number, proposer.incarnation)
+            else:
+                message = Submit((command,), number, proposer.incarnation)
             await connection.ask(
-                proposer.node, message, loop.now + patience, group=group, accept=is_redirected, on_sent=is_sent
+                proposer.node,
+                message,
+                loop.now + patience,
+                group=group,
+                accept=lambda *_: attempts.is_redirected,
+                on_sent=partial(attempts.open.add, number),
             )
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
+            is_busy = proposer == self._answered and loop.now - self._answered_at < _BUSY_SECONDS
             if attempts.is_redirected:
-                # All but the first time, pause: two nodes may each take the other for the leader.
+                # Pause from the second redirection on, because two nodes may each take the other for the leader.
                 await loop.sleep(loop.now + pause * connection.random.uniform(0.5, 1.0))
-                pause = min(2 * pause, _LAST_PAUSE_SECONDS) or _FIRST_PAUSE_SECONDS
-            elif proposer == self._answered and loop.now - self._answered_at < _BUSY_SECONDS:
-                continue  # Thousands of commands may wait there. If each looked for another proposer, all would be slower.
+                pause = min(2 * pause, _LAST_PAUSE_SECONDS) if pause else _FIRST_PAUSE_SECONDS
+            elif is_busy:
+                # Thousands of commands may wait there. If each looked for another proposer, all would be slower.
+                continue
             self._doubt(proposer)
             proposer = None
 
     def _doubt(self, proposer: ProposerId | None) -> None:
+        """Note that a proposer has failed a call, so that the next call does not begin with that proposer."""
         self._leaders.doubt(proposer)
-        self._answered = None if self._answered == proposer else self._answered
+        if self._answered == proposer:
+            self._answered = None
 
     def _first(self, group: str) -> ProposerId | None:
         """Return the proposer to ask first, or None if none is known."""
         if self._only_node:
             return self._answered
-        leaders, now = self._leaders, self._loop.now
+        leaders = self._leaders
+        now = self._loop.now
         if not is_decree(group):
             return leaders.leader or self._answered
         other = self._answered or leaders.leader
-        if leaders.owner is None and other is not None and now - self._owner_sought_at >= _OWNER_SECONDS:
+        if leaders.owner is not None or other is None:
+            return leaders.owner
+        if now - self._owner_sought_at >= _OWNER_SECONDS:
+            # This call does not wait for the search. Later calls profit if the owner is back.
             self._owner_sought_at = now
             self._loop.start(leaders.search(answers, now + _SEARCH_SECONDS))
-        return leaders.owner or other
+        return other
 
     async def _search(self, group: str, asked: ProposerId | None) -> ProposerId | None:
-        """Return the proposer for the next attempt, or None if none will do."""
-        until, search = self._loop.now + _SEARCH_SECONDS, self._leaders.search
+        """Return the proposer for the next attempt, or None if none will do. `asked` got the last attempt."""
+
+        def is_only_node(proposer: ProposerId, leader: str) -> bool:
+            return proposer.node == self._only_node
+
+        def was_asked(proposer: ProposerId, leader: str) -> bool:
+            return proposer == asked
+
+        def knows_no_leader(proposer: ProposerId, leader: str) -> bool:
+            return not leader
+
+        def keeps_command(proposer: ProposerId, leader: str) -> bool:
+            return proposer == asked and not leader
+
+        until = self._loop.now + _SEARCH_SECONDS
         if self._only_node:
-            return await search(lambda proposer, _: proposer.node == self._only_node, until)
+            return await self._leaders.search(is_only_node, until)
         if not is_decree(group):
-            # A node that knows no leader keeps the command until there is one. The one that has it already comes first.
-            return await search(
-                leads, until, lambda proposer, leader: proposer == asked and not leader, lambda _, leader: not leader
-            )
+            # A node that knows no leader keeps a command until there is one. Prefer the node that has it already.
+            return await self._leaders.search(leads, until, keeps_command, knows_no_leader)
         # Two proposers of one decree hinder each other, so another one is asked only if the last one does not answer.
-        return await search(leads if asked is None else lambda proposer, _: proposer == asked, until, answers)
+        return await self._leaders.search(leads if asked is None else was_asked, until, answers)
 
 
 def _entry_in(outcome: Outcome) -> Entry:
@@ -178,8 +230,10 @@ def _entry_in(outcome: Outcome) -> Entry:
             return outcome.entries[0]
         case OutcomeKind.UNDECIDED:
             raise UndecidedError(outcome.reason)
+        case OutcomeKind.REJECTED if outcome.reason == FORGOTTEN_REASON:
+            raise ForgottenError(outcome.reason)
         case OutcomeKind.REJECTED:
-            raise (ForgottenError if outcome.reason == FORGOTTEN_REASON else RejectedError)(outcome.reason)
+            raise RejectedError(outcome.reason)
         case _:
             raise NotDoneError(outcome.reason)
 
@@ -187,18 +241,23 @@ def _entry_in(outcome: Outcome) -> Entry:
 def to_decision(entry: Entry, *, mine: bool) -> Decision:
     """Return an entry in the form that callers get."""
     value = json.loads(entry.value, parse_int=_to_integer, parse_float=_to_float)
-    return Decision(
-        value, (entry.ballot.round, entry.ballot.node), entry.slot, entry.revision, entry.id, mine, entry.value
-    )
+    ballot = entry.ballot.round, entry.ballot.node
+    return Decision(value, ballot, entry.slot, entry.revision, entry.id, mine, entry.value)
 
 
 def _to_integer(digits: str) -> int | Decimal:
-    """Return the number. Python refuses to convert very long integers, and one of those must not make the log unreadable."""
+    """Return the number.
+
+    Python refuses to convert very long integers, and one of those must not make the log unreadable.
+    """
     return int(digits) if len(digits) <= _INTEGER_DIGITS else Decimal(digits)
 
 
 def _to_float(digits: str) -> float | Decimal:
-    """Return the number as a float. If it is too large for that, return a Decimal, or infinity if it is too large for both."""
+    """Return the number as a float.
+
+    If it is too large for that, return a Decimal, or infinity if it is too large for both.
+    """
     number = float(digits)
     if math.isfinite(number):
         return number

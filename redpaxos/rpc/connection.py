@@ -1,11 +1,14 @@
-"""Send a client's messages, and pass each answer to the task that waits for it."""
+"""Send a client's messages, and pass each answer to the task that waits for it.
+
+A *topic* is what a question has in common with its answers, such as a number. A task listens to its question's topic.
+"""
 
 import math
 from collections import Counter
 from collections.abc import Callable, Hashable
 from itertools import count
 from random import Random
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
@@ -49,7 +52,9 @@ Listener: TypeAlias = Callable[[str, WireMessage], object]
 PAUSE_SECONDS = 0.05
 """The pause after a message could not be sent."""
 
-LEADERS, RESULTS, _REPORTS = "leaders", "results", "reports"
+LEADERS = "leaders"
+RESULTS = "results"
+_REPORTS = "reports"
 _TOPICS: dict[type, str] = {
     FindLeader: LEADERS,
     LeaderInfo: LEADERS,
@@ -61,26 +66,36 @@ _TOPICS: dict[type, str] = {
 }
 
 
+class ForeignCluster(NamedTuple):
+    """Another cluster of the same name, which answers in place of the client's own."""
+
+    first_heard_at: float
+    id: str  # Empty if that cluster has none.
+
+
 class Connection:
     """A client's connection to the cluster. The owner of the transport passes the payloads of `channel` to hear()."""
 
     def __init__(
         self, loop: Loop, transport: Transport, cluster: str, name: str, *, codec: Codec, random: Random
     ) -> None:
-        self.loop, self.name, self.random = loop, name, random
+        self.loop = loop
+        self.name = name
+        self.random = random
         self.channel = Channels(cluster).incoming(name)
         self.numbers = count(random.getrandbits(48))  # For questions and attempts; each is used once.
-        self.release = 1  # The cluster's release by the last answer, if this client has that release.
+        self.release = 1  # The cluster's release by its last answer, but no newer than this client's.
         self.cluster_id = ""  # The only cluster that the client trusts, once it was given or has heard an id.
-        # Another cluster that has answered since its own last did: when it first did, and its id if it has one.
-        self.other_cluster: tuple[float, str] | None = None
+        self.other_cluster: ForeignCluster | None = None  # None as soon as the client's own cluster answers.
         self.seen_slot = 0  # Every answer that this client got, in any session, reflects slots below this one only.
         self.refused: Counter[str] = Counter()  # The number of refused frames, by kind.
         self.last_error = ""  # Why the last frame could not be sent; empty if it was sent.
-        self._transport, self._codec, self._cluster = transport, codec, cluster
+        self._transport = transport
+        self._codec = codec
+        self._cluster = cluster
         self._channels = Channels(cluster)
         self._incarnation = random.getrandbits(60)
-        self._sent_count: dict[str, int] = {}
+        self._sent_count: dict[str, int] = {}  # By channel.
         # Drops frames that the network repeats, so that no answer counts twice.
         self._duplicate_filter = DuplicateFilter()
         self._listeners: dict[Hashable, dict[Listener, None]] = {}
@@ -96,42 +111,51 @@ class Connection:
         repeat_seconds: float = math.inf,
         on_sent: Callable[[], object] | None = None,
     ) -> Heard | None:
-        """Send a message, and return the first answer, or the first that `accept` returns true for; None at the deadline.
+        """Send a message, and return the first answer that `accept` returns true for, or None at the deadline.
 
-        A message that could not be sent is sent again soon, and any other after `repeat_seconds`. Without a target, this only listens.
-        `on_sent` is called whenever the message may have left.
+        A message that could not be sent is sent again soon, and any other after `repeat_seconds`. With an empty
+        `target`, this sends nothing and only listens. `on_sent` is called whenever the message may have left.
         """
-        loop, topic = self.loop, topic_of(group, message)
+        loop = self.loop
+        topic = topic_of(group, message)
         heard: Reply[Heard] = Reply()
 
         def hear(source: str, answer: WireMessage) -> None:
-            if not heard.outcomes and (accept is None or accept(source, answer)):
+            if heard.outcomes:
+                return
+            if accept is None or accept(source, answer):
                 heard.finish((source, answer))
 
         self.listen(topic, hear)
         try:
             while loop.now < deadline:
-                if (is_sent := not target or self.send(target, group, message)) and on_sent is not None:
+                is_sent = self.send(target, group, message) if target else True
+                if is_sent and on_sent is not None:
                     on_sent()
-                if await loop.wait(heard, min(deadline, loop.now + (repeat_seconds if is_sent else PAUSE_SECONDS))):
+                seconds = repeat_seconds if is_sent else PAUSE_SECONDS
+                if await loop.wait(heard, min(deadline, loop.now + seconds)):
                     return heard.take()
             return None
         finally:
             self.stop_listening(topic, hear)
 
     def send(self, target: str, group: str, message: WireMessage) -> bool:
-        """Publish a message. Returns False if it has certainly not left. Raises RejectedError if the target's name is not text."""
+        """Publish a message.
+
+        Returns False if it has certainly not left. Raises RejectedError if the target's name is not text.
+        """
         is_report = type(message) is AskReport
-        channel = self._channels.outgoing(
-            target if is_report or target in BROADCAST_TARGETS else target + LEARNER_SUFFIX, self.name
-        )
-        # Every node understands how a client looks for it.
+        # Every actor of a node reports. Other requests to one node go only to the actor that serves clients.
+        receiver = target if is_report or target in BROADCAST_TARGETS else target + LEARNER_SUFFIX
+        channel = self._channels.outgoing(receiver, self.name)
         if is_report or type(message) is FindLeader:
-            release = 1
+            release = 1  # A node of any release has to understand how a client looks for it.
+        elif self.cluster_id and self.release < ID_RELEASE:
+            release = ID_RELEASE  # An older node has to refuse the request, because it would ignore the cluster's id.
         else:
-            # An older node would carry out the request without a look at the id.
-            release = ID_RELEASE if self.cluster_id and self.release < ID_RELEASE else self.release
-        sequence = self._sent_count[channel] = self._sent_count.get(channel, 0) + 1
+            release = self.release
+        sequence = self._sent_count.get(channel, 0) + 1
+        self._sent_count[channel] = sequence
         letters = (Letter(group, message),)
         envelope = Envelope(
             self._cluster,
@@ -151,25 +175,29 @@ class Connection:
             raise RejectedError(f"{error.object!a} is not valid text: it cannot be encoded as UTF-8") from error
         except TransportError as error:
             self.last_error = str(error)
-            return not isinstance(error, TransportDownError | TransportClosedError | PayloadTooLargeError)
+            # After any other error, such as a time-out, the frame may have reached the server.
+            has_not_left = isinstance(error, TransportDownError | TransportClosedError | PayloadTooLargeError)
+            return not has_not_left
         self.last_error = ""
         return True
 
     def why_silent(self) -> str:
         """Return why there is no answer: the last error of the transport, or else what to check."""
-        if self.other_cluster is not None and not self.last_error:
-            other = f"the id {self.other_cluster[1]}" if self.other_cluster[1] else "no id"
-            return (
-                f"only another cluster of this name answers, which has {other}, and this client belongs to {self.cluster_id}; "
-                "if its disks were emptied or a backup was restored, connect again or restart the program, without the former id"
-            )
+        if self.last_error:
+            return self.last_error
+        if self.other_cluster is None:
+            return f"redpaxos status shows if a quorum is up; if no node answers, {CHECK_NAME_AND_SECRET}"
+        other = f"the id {self.other_cluster.id}" if self.other_cluster.id else "no id"
         return (
-            self.last_error or f"redpaxos status shows if a quorum is up; if no node answers, {CHECK_NAME_AND_SECRET}"
+            f"only another cluster of this name answers, which has {other}, and this client belongs to "
+            f"{self.cluster_id}; if its disks were emptied or a backup was restored, "
+            "connect again or restart the program, without the former id"
         )
 
     def silence(self, what: str) -> NotDoneError:
         """Return the error of a call that is not done for want of an answer."""
-        return (NotDoneError if self.other_cluster is None else OtherClusterError)(f"{what}: {self.why_silent()}")
+        kind = NotDoneError if self.other_cluster is None else OtherClusterError
+        return kind(f"{what}: {self.why_silent()}")
 
     def doubt(self, what: str, request_id: str = "") -> OutcomeUnknownError:
         """Return the error of a call that may have reached the cluster, and has no answer."""
@@ -186,7 +214,7 @@ class Connection:
             del self._listeners[topic]
 
     def hear(self, channel: str, payload: bytes) -> None:
-        """Pass the answers in a frame to their listeners. A frame that is refused is only counted."""
+        """Pass the answers in a frame to their listeners, unless it is malformed, repeated, or of another cluster."""
         try:
             envelope = self._codec.decode(payload, channel)
             if Channels.sender(channel) != envelope.source or envelope.source.startswith(CLIENT_PREFIX):
@@ -194,23 +222,27 @@ class Connection:
         except MalformedError as error:
             self.refused[error.kind] += 1
             return
-        if not self._duplicate_filter.is_fresh(
-            f"{channel}/{envelope.store_id}", envelope.incarnation, envelope.sequence
-        ):
+        stream = f"{channel}/{envelope.store_id}"
+        if not self._duplicate_filter.is_fresh(stream, envelope.incarnation, envelope.sequence):
             return
-        if envelope.cluster_id == self.cluster_id or (not self.cluster_id and is_cluster_id(envelope.cluster_id)):
-            self.cluster_id, self.other_cluster = envelope.cluster_id, None
-            self.release = RELEASE if envelope.offer >= RELEASE else envelope.offer or 1
-        # A node that is new, or waits for a seat, has no id yet. Only what it says of itself counts.
-        elif envelope.cluster_id or any(_TOPICS.get(type(letter.message)) != _REPORTS for letter in envelope.letters):
-            self.other_cluster = (
-                self.other_cluster[0] if self.other_cluster else self.loop.now,
-                printable(envelope.cluster_id),
-            )
+        is_first_id = not self.cluster_id and is_cluster_id(envelope.cluster_id)
+        if is_first_id or envelope.cluster_id == self.cluster_id:
+            self.cluster_id = envelope.cluster_id
+            self.other_cluster = None
+            self.release = min(envelope.offer or 1, RELEASE)
+        elif not _is_report_of_new_node(envelope):
+            first_heard_at = self.loop.now if self.other_cluster is None else self.other_cluster.first_heard_at
+            self.other_cluster = ForeignCluster(first_heard_at, printable(envelope.cluster_id))
             return
         for letter in envelope.letters:
-            for listener in tuple(self._listeners.get(topic_of(letter.group, letter.message), ())):
+            topic = topic_of(letter.group, letter.message)
+            for listener in tuple(self._listeners.get(topic, ())):  # A copy, because a listener may stop listening.
                 listener(envelope.source, letter.message)
+
+
+def _is_report_of_new_node(envelope: Envelope) -> bool:
+    """Return whether a node without a cluster id only reports on itself. A node has no id until it has joined."""
+    return not envelope.cluster_id and all(_TOPICS.get(type(letter.message)) == _REPORTS for letter in envelope.letters)
 
 
 def topic_of(group: str, message: WireMessage) -> Hashable:

@@ -14,7 +14,7 @@ from redpaxos.transport.base import Transport
 
 
 class Engine:
-    """All that a client knows and does. Only turn() may touch it, and only one thread may call that."""
+    """All that a client knows and does. Only code inside run_pass() may use it, and only one thread may call that."""
 
     def __init__(
         self,
@@ -33,10 +33,10 @@ class Engine:
         self.reads = Reads(self.connection, self.leaders, only_node)
         self.sessions = ClientSessions(self.connection, self.leaders, settings)
         self.carry_out = Commands(self.connection, self.leaders, self.reads, only_node).carry_out
-        self.turn = self.loop.turn
+        self.run_pass = self.loop.run_pass
 
     def close(self) -> None:
         """End all calls as not done or unknown, and ask the leader to close the sessions."""
         self.sessions.close()
-        self.loop.turn(self.loop.now)
+        self.loop.run_pass(self.loop.now)  # Tasks that wait for an operation see its outcome before they are ended.
         self.loop.close()

@@ -27,12 +27,18 @@ _ATTEMPT_SECONDS = 1.0
 
 
 async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning: bool = False) -> int:
-    """Have the log begin at this revision, and return where it begins. With `is_beginning` it has to be empty."""
+    """Have the log begin at revision `before`, and return where the log begins.
+
+    With `is_beginning`, the log has to be empty, and jumps to that revision. A restore needs this.
+    """
     if type(before) is not int or not 1 <= before < END_SLOT // 2:
         raise RejectedError(f"a revision must be a whole number from 1 on, found {before!r}")
-    loop, connection, deadline, sent = engine.loop, engine.connection, engine.loop.now + timeout, Reply[None]()
+    loop = engine.loop
+    connection = engine.connection
+    deadline = loop.now + timeout
+    sent: Reply[None] = Reply()  # Done once a request that changes the log may have left.
 
-    async def ask(revision: int, is_beginning: bool, on_sent: Callable[[], object]) -> LogStart:
+    async def ask(revision: int, is_beginning: bool, on_sent: Callable[[], object] | None) -> LogStart:
         request = TrimLog(next(connection.numbers), revision, is_beginning)
         match await connection.ask(PROPOSERS, request, deadline, repeat_seconds=_ATTEMPT_SECONDS, on_sent=on_sent):
             case _, LogStart() as start:  # Only the leader answers.
@@ -40,10 +46,9 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
         raise connection.silence("no leader answered in time")
 
     await engine.leaders.require_release(TRIM_RELEASE, "trimming the log", timeout)
-    # The first question changes nothing. So a revision that was mistyped is rejected, even if the log is about to reach it.
-    start = await ask(1, False, lambda: None)
-    is_done = start.first_revision == start.end_revision == before if is_beginning else start.first_revision >= before
-    if not is_done and (start.end_revision > 1 if is_beginning else before > start.end_revision):
+    # The first question changes nothing. So a mistyped revision is rejected, even if the log is about to reach it.
+    start = await ask(1, is_beginning=False, on_sent=None)
+    if not _can_begin_at(start, before, is_beginning=is_beginning):
         raise RejectedError(f"the log cannot begin at revision {before}: its next entry will have {start.end_revision}")
     try:
         while start.first_revision < before:
@@ -52,40 +57,42 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
     except NotDoneError as error:
         if not sent.done():
             raise
-        raise OutcomeUnknownError(
-            f"the log did not begin at revision {before} within {timeout} s, and may yet; ask again", ""
-        ) from error
+        problem = f"the log did not begin at revision {before} within {timeout} s, and may yet; ask again"
+        raise OutcomeUnknownError(problem, "") from error
     return start.first_revision
+
+
+def _can_begin_at(log: LogStart, revision: int, *, is_beginning: bool) -> bool:
+    """Return whether trim_log() can have the log begin at this revision, or an earlier call has done so."""
+    if is_beginning:
+        is_done = log.first_revision == log.end_revision == revision
+        return is_done or log.end_revision <= 1
+    is_done = log.first_revision >= revision
+    return is_done or revision <= log.end_revision
 
 
 def list_decrees(
     thread: ClientThread, prefix: str, find: Callable[..., object], timeout: float, release: int = TRIM_RELEASE
 ) -> Iterator[tuple[str, bool]]:
-    """Yield each decided name in order, within `timeout` seconds, and whether it is forgotten.
+    """Yield each decided name in order, and whether it is forgotten. Each name may take `timeout` seconds.
 
-    `find(name, timeout=seconds)` asks for a decree on which the acceptors differ.
+    A quorum of acceptors lists its votes, page by page. A vote alone is no decision, so where the acceptors differ,
+    `find(name, timeout=seconds)` asks a proposer for the decree.
     """
     budget = TimeBudget(timeout)
     thread.require_release(release, "listing decrees", timeout)
     after: str | None = ""
     while after is not None:
-        pages = thread.run(
-            _pages, thread.engine.connection, ListDecrees(secrets.randbits(60), prefix, after), budget.left
-        )
-        # Beyond the end of a full page, too few acceptors have answered.
+        request = ListDecrees(secrets.randbits(60), prefix, after)
+        pages = thread.run(_pages, thread.engine.connection, request, budget.left)
+        # Beyond the end of a full page, too few acceptors have answered. So the next request begins there.
         after = min((page.decrees[-1].name for page in pages if len(page.decrees) == NAME_COUNT), default=None)
-        votes: dict[str, list[ListedDecree]] = {}
-        for vote in (
-            vote
-            for page in pages
-            for vote in page.decrees
-            if vote.ballot != ZERO and (after is None or vote.name <= after)
-        ):
-            votes.setdefault(vote.name, []).append(vote)
-        for name, found in sorted(votes.items()):
-            is_forgotten = any(vote.ballot == FORGOTTEN for vote in found)
+        for name, votes in sorted(_votes_by_name(pages, after).items()):
+            is_forgotten = any(vote.ballot == FORGOTTEN for vote in votes)
+            is_unanimous = len(votes) == len(pages) and all(vote == votes[0] for vote in votes)
+            is_chosen = is_unanimous and bool(votes[0].digest)
             try:
-                if not is_forgotten and not (found[0].digest and found == found[:1] * len(pages)):
+                if not is_forgotten and not is_chosen:
                     find(name, timeout=budget.left)
             except UndecidedError:
                 continue
@@ -95,16 +102,29 @@ def list_decrees(
             budget.renew()
 
 
+def _votes_by_name(pages: list[DecreesPage], last_name: str | None) -> dict[str, list[ListedDecree]]:
+    """Return the acceptors' votes for each decree up to `last_name`, or for all decrees if that is None."""
+    votes: dict[str, list[ListedDecree]] = {}
+    for page in pages:
+        for vote in page.decrees:
+            is_in_range = last_name is None or vote.name <= last_name
+            if is_in_range and vote.ballot != ZERO:  # With ZERO, the acceptor has not voted.
+                votes.setdefault(vote.name, []).append(vote)
+    return votes
+
+
 def forget_decrees(
     thread: ClientThread, names: Sequence[str], reports: list[RawReport], timeout: float | TimeBudget
 ) -> None:
     """Have every actor that sent one of the reports forget these decrees. All members have to be among them."""
-    budget, present = timeout if isinstance(timeout, TimeBudget) else TimeBudget(timeout), RollCall(reports)
+    budget = timeout if isinstance(timeout, TimeBudget) else TimeBudget(timeout)
+    present = RollCall(reports)
     thread.require_release(TRIM_RELEASE, "forgetting a decree", budget.left)
     if not present.voters or present.members - present.voters:
         missing = _shown(present.members - present.voters) if present.voters else "all"
         raise NotDoneError(f"every member has to be up to forget a decree, or it keeps the value; missing: {missing}")
-    silent, sent = set[tuple[str, str]](), Reply[None]()
+    silent: set[tuple[str, str]] = set()  # Node and kind of each actor that has not answered the present request.
+    sent: Reply[None] = Reply()  # Done once a request may have left. From then on, silence means unknown.
 
     def is_last(node: str, answer: WireMessage) -> bool:
         if isinstance(answer, DecreesForgotten):
@@ -112,18 +132,19 @@ def forget_decrees(
         return not silent
 
     async def forget(request: ForgetDecrees, seconds: float) -> None:
-        connection, deadline = thread.engine.connection, thread.engine.loop.now + seconds
-        if not await connection.ask(
+        connection = thread.engine.connection
+        deadline = thread.engine.loop.now + seconds
+        last_answer = await connection.ask(
             EVERYONE, request, deadline, accept=is_last, repeat_seconds=_ATTEMPT_SECONDS, on_sent=sent.finish
-        ):
+        )
+        if last_answer is None:
             raise connection.silence(f"the nodes could not be asked within {budget.timeout} s")
 
     try:
         for begin in range(0, len(names), NAME_COUNT):
             silent.update(present.actors)
-            thread.run(
-                forget, ForgetDecrees(secrets.randbits(60), tuple(names[begin : begin + NAME_COUNT])), budget.left
-            )
+            request = ForgetDecrees(secrets.randbits(60), tuple(names[begin : begin + NAME_COUNT]))
+            thread.run(forget, request, budget.left)
             budget.renew()
     except NotDoneError as error:
         if not sent.done():
@@ -146,9 +167,8 @@ async def _pages(connection: Connection, request: ListDecrees, timeout: float) -
         by_members.setdefault(page.members, {})[node] = page
         return len(by_members[page.members]) >= page.quorum_count
 
-    match await connection.ask(
-        ACCEPTORS, request, connection.loop.now + timeout, accept=is_last, repeat_seconds=_ATTEMPT_SECONDS
-    ):
+    deadline = connection.loop.now + timeout
+    match await connection.ask(ACCEPTORS, request, deadline, accept=is_last, repeat_seconds=_ATTEMPT_SECONDS):
         case _, DecreesPage(members=members):
             return list(by_members[members].values())
     raise connection.silence(f"no quorum of acceptors answered within {timeout} s")

@@ -1,7 +1,9 @@
-"""Hand a result from the client's thread to a caller. Neither takes a lock, because a signal handler may interrupt the caller anywhere.
+"""Hand a result from the client's thread to a caller.
 
-Every wait of a caller goes through wait_for(). So the same code serves threads, which sleep, and asyncio (redpaxos/asyncio/), whose event
-loop runs other tasks meanwhile.
+Neither side takes a lock, because a signal handler may interrupt the caller anywhere, and call the client again.
+
+Every wait of a caller goes through wait_for(). So the same code serves threads, which sleep, and asyncio
+(redpaxos/asyncio/), whose event loop runs other tasks meanwhile.
 """
 
 import logging
@@ -28,7 +30,7 @@ TIMEOUT_SECONDS = 10.0
 
 CLIENT_THREAD = "redpaxos-client"
 _ANSWERING_THREADS = (CLIENT_THREAD, "transport ", "AcceptorActor-", "ProposerActor-", "LearnerActor-")
-"""How the names of the threads begin that an answer may have to pass."""
+"""An answer may have to pass the threads whose names begin like this, so those threads must not wait for one."""
 
 
 class _ClientTimeout(float):
@@ -37,12 +39,15 @@ class _ClientTimeout(float):
 
 
 CLIENT_TIMEOUT: float = _ClientTimeout(TIMEOUT_SECONDS)
-"""The default of a call's `timeout`, which stands for that of its client. None would read as no limit."""
+"""The default of a call's `timeout`, which stands for the client's timeout. None would read as no limit."""
 
 YIELD_TO_LOOP: ContextVar["Callable[[Reply[Any], float | None], None] | None"] = ContextVar(
     "redpaxos.yield_to_loop", default=None
 )
-"""Runs other tasks until the reply is done or the timeout in seconds has passed. None if the thread may sleep instead."""
+"""Runs other tasks until the reply is done or the timeout in seconds has passed.
+
+None if the thread may sleep instead.
+"""
 
 
 def log_failure(error: BaseException) -> None:
@@ -51,10 +56,10 @@ def log_failure(error: BaseException) -> None:
 
 
 def checked_seconds(argument: str, seconds: object) -> float:
-    """Return the timeout; RejectedError, which names the argument, if it is not a number from 0 to infinity."""
-    if isinstance(seconds, (int, float)) and not isinstance(seconds, bool) and seconds >= 0:
-        return min(seconds, FOREVER_SECONDS)
-    raise RejectedError(f"{argument} must be a number of seconds, at least 0, found {reprlib.repr(seconds)}")
+    """Return the seconds, at most FOREVER_SECONDS. Raises RejectedError unless they are a number from 0 on."""
+    if isinstance(seconds, bool) or not (isinstance(seconds, (int, float)) and seconds >= 0):
+        raise RejectedError(f"{argument} must be a number of seconds, at least 0, found {reprlib.repr(seconds)}")
+    return min(seconds, FOREVER_SECONDS)
 
 
 class TimeBudget:
@@ -77,7 +82,8 @@ class TimeBudget:
 class Bell:
     """Wakes one thread that sleeps. A ring that comes early ends the next sleep.
 
-    It is a bare lock, because no other primitive is safe in a signal handler and, under gevent, between a greenlet and a real thread.
+    The bell is a bare lock, which is locked while the bell is silent. No other primitive is safe in a signal handler
+    and, under gevent, between a greenlet and a real thread.
     """
 
     def __init__(self) -> None:
@@ -92,21 +98,21 @@ class Bell:
             pass  # It has rung already.
 
     def sleep(self, timeout: float | None) -> bool:
-        """Sleep until it rings, and return True; or False after `timeout` seconds."""
+        """Sleep until the bell rings, but at most `timeout` seconds, and return whether it has rung."""
         # Without a limit, gevent would take a wait for a real thread for a deadlock.
-        return self._silent.acquire(
-            True, FOREVER_SECONDS if timeout is None else min(max(0.0, timeout), FOREVER_SECONDS)
-        )
+        seconds = FOREVER_SECONDS if timeout is None else min(max(0.0, timeout), FOREVER_SECONDS)
+        return self._silent.acquire(True, seconds)
 
 
 class Reply(Generic[T]):
     """A result or an error that comes later. The first one that is set counts."""
 
     def __init__(self) -> None:
-        self.outcomes: list[tuple[Any, BaseException | None]] = []  # Empty until it is done.
-        self.wakers: dict[
-            Callable[[], object], None
-        ] = {}  # Each is called when it is done, perhaps twice. None blocks or raises.
+        # Pairs of a result and an error; empty until the reply is done. It is a list because an append is one step:
+        # if two threads finish the reply together, both agree on which pair is the first.
+        self.outcomes: list[tuple[Any, BaseException | None]] = []
+        # Each waker is called when the reply is done, perhaps twice. A waker must not block or raise.
+        self.wakers: dict[Callable[[], object], None] = {}
 
     def done(self) -> bool:
         """Return whether there is a result or an error."""
@@ -117,9 +123,10 @@ class Reply(Generic[T]):
         outcome = result, error
         if not self.outcomes:
             self.outcomes.append(outcome)
-        for wake in self.wakers.copy() if self.wakers else ():
-            wake()
-            self.wakers.pop(wake, None)  # Only now, so that a call that was interrupted can be repeated.
+        if self.wakers:
+            for wake in self.wakers.copy():
+                wake()
+                self.wakers.pop(wake, None)  # Only now, so that a second finish() makes up for an interrupted one.
         return self.outcomes[0] is outcome
 
     def take(self) -> T:
@@ -129,24 +136,31 @@ class Reply(Generic[T]):
         try:
             raise self.outcomes[0][1]
         finally:
-            del self  # The error's traceback has this frame, and would close a cycle.
+            del self  # The reply has the error, whose traceback has this frame. That would be a reference cycle.
 
     def sleep(self, timeout: float | None) -> None:
         """Let this thread sleep until the reply is done, or for `timeout` seconds."""
         bell = Bell()
         self.wakers[bell.ring] = None
-        if not self.outcomes and not bell.sleep(timeout):
+        if self.outcomes:  # The reply was finished before the bell was added, so the bell may never ring.
+            return
+        if not bell.sleep(timeout):
             self.wakers.pop(bell.ring, None)
 
 
 class InterruptibleFuture(Reply[T], Future[T]):
-    """A reply that is a Future too, for callers that do not wait at once. It is running from the start, and cannot be cancelled."""
+    """A reply that is a Future too, for callers that do not wait at once.
+
+    It is running from the start, and cannot be cancelled.
+    """
 
     def __init__(self) -> None:
         Reply.__init__(self)
-        # The fields of Future, with a lock in place of its Condition, on which no thread would wait and which is slow to make.
+        # These are the fields of Future. A lock replaces its Condition, which is slow to make and would have no waiter.
         self._condition = threading.RLock()  # type: ignore[assignment]
-        self._state, self._result, self._exception = RUNNING, None, None
+        self._state = RUNNING
+        self._result = None
+        self._exception = None
         self._waiters = []
         self._done_callbacks: list[object] = []
 
@@ -175,10 +189,15 @@ class InterruptibleFuture(Reply[T], Future[T]):
         with self._condition:
             if not Reply.finish(self, result, error):
                 return False
-            self._result, self._exception, self._state = result, error, FINISHED
-            # These are calls of concurrent.futures.wait() and as_completed().
-            for other in self._waiters:
-                (other.add_result if error is None else other.add_exception)(self)
+            self._result = result
+            self._exception = error
+            self._state = FINISHED
+            # Each waiter is a call of concurrent.futures.wait() or as_completed().
+            for waiter in self._waiters:
+                if error is None:
+                    waiter.add_result(self)
+                else:
+                    waiter.add_exception(self)
         try:
             if self._done_callbacks:
                 self._invoke_callbacks()  # type: ignore[attr-defined]
@@ -190,17 +209,21 @@ class InterruptibleFuture(Reply[T], Future[T]):
 def can_wait() -> bool:
     """Return whether an answer can arrive while this thread waits.
 
-    It cannot on the threads of clients, transports and nodes, where callbacks and the collector run a program's code too. Nor in the last
-    phase of the interpreter, in which no other thread runs.
+    No answer can arrive while a thread of a client, transport or node waits; callbacks and the collector run a
+    program's code there too. Nor can one arrive in the last phase of the interpreter, in which no other thread runs.
     """
-    return not (
-        sys.is_finalizing()
-        or (hasattr(thread := threading.current_thread(), OWN_MARK) and thread.name.startswith(_ANSWERING_THREADS))
-    )
+    if sys.is_finalizing():
+        return False
+    thread = threading.current_thread()
+    carries_answers = hasattr(thread, OWN_MARK) and thread.name.startswith(_ANSWERING_THREADS)
+    return not carries_answers
 
 
 def wait_for(reply: Reply[Any], timeout: float | None = None) -> bool:
-    """Wait until the reply is done, but at most `timeout` seconds, and return whether it is. If no answer can arrive, do not wait."""
+    """Wait until the reply is done, but at most `timeout` seconds, and return whether it is.
+
+    If no answer can arrive, do not wait.
+    """
     if not reply.outcomes and can_wait():
         if (yield_to_loop := YIELD_TO_LOOP.get()) is None:
             reply.sleep(timeout)

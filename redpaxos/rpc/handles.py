@@ -1,7 +1,9 @@
-"""Connect the parts of a client to its thread: a session for operations, a query client for reads, a roll call for reports."""
+"""Connect the parts of a client to its thread.
+
+A session handle sends operations, a query client sends reads, and a roll call gathers the actors' reports.
+"""
 
 import json
-import math
 import time
 import warnings
 from collections.abc import Iterable, Iterator
@@ -34,7 +36,8 @@ class SessionHandle:
         thread.check_process()
         if not 0 < checked_seconds("ttl", ttl) <= _LONGEST_TTL_SECONDS:
             raise RejectedError(f"ttl must be a number of seconds above 0, at most a day, found {ttl}")
-        self.thread, self.ttl = thread, ttl
+        self.thread = thread
+        self.ttl = ttl
 
     def submit(self, pending: PendingOperation) -> None:
         """Start an operation. Its `reply` gets its result, or its error after at most its `timeout`."""
@@ -45,17 +48,25 @@ class SessionHandle:
             raise RejectedError(FORKED)
 
     def await_room(self, timeout: float) -> None:
-        """Wait while too many operations have no answer. Raises NotDoneError after `timeout` seconds. Callbacks do not wait."""
-        thread, sessions, deadline = self.thread, self.thread.engine.sessions, math.inf
-        while (
-            len(thread.inbox) + sessions.open_count >= _WAITING_COUNT
-            or thread.posted_bytes + sessions.open_bytes >= _WAITING_BYTES
-        ):
+        """Wait while too many operations have no answer. Raises NotDoneError after `timeout` seconds.
+
+        A callback on the client's thread does not wait, because no operation could end meanwhile.
+        """
+        thread = self.thread
+        sessions = thread.engine.sessions
+        deadline = None
+        while True:
+            count = len(thread.inbox) + sessions.open_count
+            size_bytes = thread.posted_bytes + sessions.open_bytes
+            if count < _WAITING_COUNT and size_bytes < _WAITING_BYTES:
+                return
             thread.check_process()
-            deadline = min(deadline, time.monotonic() + timeout)
+            if deadline is None:  # Only now, so that a call that finds room reads no clock.
+                deadline = time.monotonic() + timeout
             if not can_wait():
                 return
-            if (left := deadline - time.monotonic()) <= 0:
+            left = deadline - time.monotonic()
+            if left <= 0:
                 raise NotDoneError(f"too many operations wait, and none has ended within {timeout} s")
             thread.pause(min(left, PAUSE_SECONDS))
 
@@ -63,7 +74,8 @@ class SessionHandle:
 class QueryClient:
     """Sends queries to the replicated state machines.
 
-    Every part of a client that users can hold refers to this object, and nothing else does. So when it is collected, the client is closed.
+    Every part of a client that users can hold refers to this object, and nothing else does. So when this object is
+    collected, the program can use the client no more, and the client is closed.
     """
 
     def __init__(self, thread: ClientThread) -> None:
@@ -71,18 +83,23 @@ class QueryClient:
         finalize(self, _close_unreferenced, thread).atexit = False
 
     def ask(self, machine: str, question: bytes, consistency: Consistency, *, node: str = "", timeout: float) -> bytes:
-        """Return the machine's answer. Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed."""
+        """Return the machine's answer.
+
+        Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed.
+        """
         if consistency not in _CONSISTENCIES:
             raise RejectedError(f"consistency must be one of {', '.join(_CONSISTENCIES)}, found {consistency!r}")
         if node:
             check_type("node", node, str)
         check_size("question", question)
-        return self._thread.run(
-            self._thread.engine.reads.ask, machine, question, consistency, node, self._thread.seconds(timeout)
-        )
+        thread = self._thread
+        return thread.run(thread.engine.reads.ask, machine, question, consistency, node, thread.seconds(timeout))
 
     def watch(self, machine: str, question: bytes, *, node: str = "", timeout: float) -> bytes | None:
-        """Return the machine's answer once it has one, or how far it is after a while. Returns None if the time is over."""
+        """Return the machine's answer once it has one, or how far it is after a while.
+
+        Returns None if the time is over.
+        """
         return self._thread.run(self._thread.engine.reads.watch, machine, question, node, timeout)
 
 
@@ -110,15 +127,16 @@ class RollCall:
     def ask(self, thread: ClientThread, target: str, timeout: float) -> Iterator[RawReport]:
         """Yield the report of each actor of the target that answers within `timeout` seconds."""
         for _, message in thread.answers(target, AskReport(), timeout):
-            if isinstance(message, Report) and self._note(report := json.loads(message.json)):
-                yield report
+            if isinstance(message, Report):
+                report = json.loads(message.json)
+                if self._note(report):
+                    yield report
 
     @property
     def is_complete(self) -> bool:
         """Whether every member's acceptor has reported, and every actor of each node that answered."""
-        return (
-            bool(self.actors) and self.actors | {(member, "acceptor") for member in self.members} <= self.reports.keys()
-        )
+        expected = self.actors | {(member, "acceptor") for member in self.members}
+        return bool(self.actors) and expected <= self.reports.keys()
 
     def _note(self, report: RawReport) -> bool:
         """Note a report, and return whether it is the first of its actor."""
@@ -131,6 +149,7 @@ class RollCall:
 
 
 def _close_unreferenced(thread: ClientThread) -> None:
+    """Close a client that the program has dropped, and warn. The collector calls this, so it must not wait."""
     if not (thread.is_forked or thread.is_closing):
         thread.close_soon()
         warnings.warn(

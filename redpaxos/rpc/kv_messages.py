@@ -60,23 +60,26 @@ def checked_value(value: object) -> bytes:
     except UnicodeEncodeError as error:
         raise RejectedError(f"the value is not text: {why_not_text(error)}") from error
     if not isinstance(encoded, bytes | bytearray | memoryview):
-        advice = (
-            "write str(value), and read int(item.value)"
-            if type(value) is int
-            else "write json.dumps(value), for example"
-        )
+        if type(value) is int:
+            advice = "write str(value), and read int(item.value)"
+        else:
+            advice = "write json.dumps(value), for example"
         raise RejectedError(f"a value must be bytes or text, found {reprlib.repr(value)}: {advice}")
     return cast(bytes, encoded)
 
 
 def with_ttl(write: Put | Append | CompareAndSet, ttl: object, argument: str = "ttl") -> Expiring:
-    """Return the write with a time to live. Raises RejectedError if that is no number of seconds that a key can have."""
+    """Return the write with a time to live.
+
+    Raises RejectedError if that is no number of seconds that a key can have.
+    """
     ttl = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
-    if isinstance(ttl, bool) or not isinstance(ttl, int | float) or not 0 < ttl <= LONGEST_TTL_SECONDS:
-        raise RejectedError(
-            f"{argument} must be a number of seconds above 0, at most 100 years, found {reprlib.repr(ttl)}"
-        )
-    return Expiring(write, float(ttl))
+    match ttl:
+        case bool():
+            pass  # Python takes a bool for a number, but no caller means one second by True.
+        case int() | float() if 0 < ttl <= LONGEST_TTL_SECONDS:
+            return Expiring(write, float(ttl))
+    raise RejectedError(f"{argument} must be a number of seconds above 0, at most 100 years, found {reprlib.repr(ttl)}")
 
 
 def encode_query(message: KeyValueCommand | KeyValueQuestion) -> bytes:
@@ -97,13 +100,16 @@ def encode_command(command: KeyValueCommand) -> bytes:
     try:
         command_decoder.decode(body)
     except msgspec.ValidationError as error:
-        if (plain := _with_bytes(command)) != command:
+        # The cause may be a value that is text. That is rare, so only a command that has failed is converted.
+        plain = _with_bytes(command)
+        if plain != command:
             return encode_command(plain)
         raise RejectedError(f"the command is invalid: {_why_refused(command)}") from error
     return body
 
 
 def _why_refused(message: object) -> str:
+    """Return in plain words which field of a command or query is wrong, or that the object is no command."""
     if isinstance(message, KeyValueCommand | KeyValueQuestion):
         return why_invalid(type(message).__name__, message, type(message))
     return why_invalid("a command", message, Operation | CompareAndSet | Transaction)
@@ -116,10 +122,10 @@ def _with_bytes(command: KeyValueCommand) -> KeyValueCommand:
     if isinstance(command, Expiring):
         return replace(command, write=_with_bytes(command.write))
     if isinstance(command, Transaction) and all(isinstance(part, list | tuple) for part in astuple(command)):
-        then, otherwise = (tuple(map(_with_bytes, operations)) for operations in (command.then, command.otherwise))
-        return replace(
-            command, conditions=tuple(map(_condition_with_bytes, command.conditions)), then=then, otherwise=otherwise
-        )
+        then = tuple(map(_with_bytes, command.then))
+        otherwise = tuple(map(_with_bytes, command.otherwise))
+        conditions = tuple(map(_condition_with_bytes, command.conditions))
+        return replace(command, conditions=conditions, then=then, otherwise=otherwise)
     return command
 
 
@@ -155,8 +161,6 @@ def is_ephemeral(command: KeyValueCommand) -> bool:
     """Return whether the command may write a key that ends with its session."""
     if type(command) is Transaction:
         return any(map(is_ephemeral, (*command.then, *command.otherwise)))
-    return (
-        is_ephemeral(command.write)
-        if type(command) is Expiring
-        else getattr(command, "ephemeral", type(command) is ClaimFree)
-    )
+    if type(command) is Expiring:
+        return is_ephemeral(command.write)
+    return type(command) is ClaimFree or getattr(command, "ephemeral", False)

@@ -1,7 +1,7 @@
 """Find the leader for all calls of a client, and transfer leadership.
 
-A client may have thousands of calls under way. If the leader is slow, all of them time out at once. So they search together: one asks the
-proposers, and all that search at about that time share the answers.
+A client may have thousands of calls under way. If the leader is slow, all those calls time out at once. So the calls
+search together: one call asks the proposers, and all calls that search at about that time share the answers.
 """
 
 import math
@@ -27,6 +27,14 @@ class ProposerId(NamedTuple):
 
     node: str
     incarnation: int
+
+
+class _LastAnswer(NamedTuple):
+    """What a proposer has last said."""
+
+    question: int  # The number of the client's last question before the answer came.
+    proposer: ProposerId
+    leader: str  # The node that the proposer takes for the leader; empty for none.
 
 
 Wanted: TypeAlias = Callable[[ProposerId, str], bool]
@@ -60,39 +68,43 @@ class LeaderFinder:
         self.leader: ProposerId | None = None  # The last proposer that said that it leads, until it is doubted.
         # The owner of first ballots (paxos/consensus/first_ballots.py), once it is known and until it is doubted.
         self.owner: ProposerId | None = None
-        self.on_leader: Callable[[ProposerId], object] = lambda leader: (
-            None
-        )  # Called whenever a proposer says that it leads.
-        self.last_heard = -math.inf, ""  # When a proposer last answered, and its name.
-        self._connection, self._loop = connection, connection.loop
+        # Is called whenever a proposer says that it leads.
+        self.on_leader: Callable[[ProposerId], object] = lambda leader: None
+        # The proposer that was the last to answer, and when.
+        self.last_heard_node = ""
+        self.last_heard_at = -math.inf
+        self._connection = connection
+        self._loop = connection.loop
         self._owner_name = ""
         self._asked_at = -math.inf
         self._question_count = 0
-        # The last answer of each node, in the order of arrival: the number of the question before it, the proposer, and its leader.
-        self._heard: dict[str, tuple[int, ProposerId, str]] = {}
+        self._heard: dict[str, _LastAnswer] = {}  # By node, in the order of arrival.
         connection.listen(LEADERS, self._hear)
 
     async def search(self, wanted: Wanted, until: float, *otherwise: Wanted) -> ProposerId | None:
-        """Ask the proposers, and return the first that is `wanted`. If none is by `until`, try `otherwise` in their order."""
-        if is_asking := self._loop.now - self._asked_at >= _SHARE_SECONDS:
-            self._asked_at, self._question_count = self._loop.now, self._question_count + 1
+        """Ask the proposers, and return the first one that is `wanted`.
+
+        If none is by `until`, try the tests in `otherwise` on the answers, in their order.
+        """
+        is_asking = self._loop.now - self._asked_at >= _SHARE_SECONDS  # Otherwise share the last search's question.
+        if is_asking:
+            self._asked_at = self._loop.now
+            self._question_count += 1
         question = self._question_count
 
-        def find(test: Wanted) -> ProposerId | None:
-            return next(
-                (
-                    proposer
-                    for since, proposer, leader in self._heard.values()
-                    if since >= question and test(proposer, leader)
-                ),
-                None,
-            )
+        def first_that(test: Wanted) -> ProposerId | None:
+            for answer in self._heard.values():
+                if answer.question >= question and test(answer.proposer, answer.leader):
+                    return answer.proposer
+            return None
 
-        if find(wanted) is None:
-            await self._connection.ask(
-                PROPOSERS if is_asking else "", FindLeader(), until, accept=lambda *_: find(wanted)
-            )
-        return next(filter(None, map(find, (wanted, *otherwise))), None)
+        if first_that(wanted) is None:
+            target = PROPOSERS if is_asking else ""  # Without a target, ask() only listens.
+            await self._connection.ask(target, FindLeader(), until, accept=lambda *_: first_that(wanted))
+        for test in (wanted, *otherwise):
+            if (found := first_that(test)) is not None:
+                return found
+        return None
 
     async def find(self, wanted: Wanted, deadline: float) -> ProposerId | None:
         """Search again and again, until a proposer is `wanted` or the deadline has come."""
@@ -102,16 +114,20 @@ class LeaderFinder:
         return None
 
     def doubt(self, proposer: ProposerId | None) -> None:
-        """Note that a proposer has failed a call, so that the next call does not begin with it."""
-        self.leader = None if self.leader == proposer else self.leader
-        self.owner = None if self.owner == proposer else self.owner
+        """Note that a proposer has failed a call, so that the next call does not begin with that proposer."""
+        if self.leader == proposer:
+            self.leader = None
+        if self.owner == proposer:
+            self.owner = None
 
     async def require_release(self, release: int, what: str, timeout: float, leaving: tuple[str, ...] = ()) -> None:
-        """Return once the cluster runs as this release, for `what`. It may turn without the members that are `leaving`.
+        """Return once the cluster runs as this release of redpaxos, which the feature named in `what` needs.
 
+        The question asks the leader to turn the cluster to that release, without the members that are `leaving`.
         Raises RejectedError if the cluster stays older, and NotDoneError if no leader answers.
         """
-        connection, deadline = self._connection, self._loop.now + timeout
+        connection = self._connection
+        deadline = self._loop.now + timeout
 
         async def ask(until: float, is_enough: Callable[[str, WireMessage], bool]) -> bool:
             question = FindLeader(release, leaving)
@@ -121,19 +137,28 @@ class LeaderFinder:
         def has_turned(*_: object) -> bool:
             return connection.release >= release
 
-        if not has_turned() and not await ask(
-            deadline, lambda node, info: has_turned() or getattr(info, "leader", "") == node
-        ):
+        def has_turned_or_leads(node: str, answer: WireMessage) -> bool:
+            return has_turned() or getattr(answer, "leader", "") == node
+
+        if has_turned():
+            return
+        if not await ask(deadline, has_turned_or_leads):
             raise connection.silence(f"no leader answered within {timeout} s")
-        if not has_turned() and not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), has_turned):
+        if has_turned():
+            return
+        # The cluster has a leader. So it turns soon, or else it has a node that is old or down.
+        if not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), has_turned):
+            problem = f"{what} needs release {release}, and the cluster runs as release {connection.release}"
             advice = "upgrade all its nodes and keep them running; redpaxos status shows which it waits for"
-            raise RejectedError(
-                f"{what} needs release {release}, and the cluster runs as release {connection.release}: {advice}"
-            )
+            raise RejectedError(f"{problem}: {advice}")
 
     async def transfer(self, transferee: str, timeout: float) -> None:
-        """Make a node the leader, and return when it leads. Raises OutcomeUnknownError if it may still become the leader later."""
-        connection, deadline = self._connection, self._loop.now + timeout
+        """Make a node the leader, and return when it leads.
+
+        Raises OutcomeUnknownError if it may still become the leader later.
+        """
+        connection = self._connection
+        deadline = self._loop.now + timeout
         open_attempts: set[int] = set()  # A leader may still act on these.
         self._asked_at = -math.inf  # An answer from before this call may name a leader that has just handed over.
         try:
@@ -145,21 +170,24 @@ class LeaderFinder:
         except NotDoneError as error:
             if not open_attempts:
                 raise
-            raise OutcomeUnknownError(
-                f"{error}; {transferee} may still take over, and redpaxos status shows who leads", ""
-            ) from error
+            problem = f"{error}; {transferee} may still take over, and redpaxos status shows who leads"
+            raise OutcomeUnknownError(problem, "") from error
 
     async def _hand_over(self, leader: ProposerId, transferee: str, deadline: float, open_attempts: set[int]) -> bool:
-        """Ask one leader, and return whether the transferee leads. The message is repeated, but the leader acts on it once."""
+        """Ask one leader to hand over, and return whether the transferee leads.
+
+        The message is repeated, but the leader acts on it once. The attempt is in `open_attempts` from its sending
+        until the leader gives a definite answer, so that transfer() can tell not done from unknown.
+        """
         request = TransferLeadership(transferee, next(self._connection.numbers), leader.incarnation)
-        until = min(deadline, self._loop.now + _TRANSFER_SECONDS)
-        match await self._connection.ask(
+        heard = await self._connection.ask(
             leader.node,
             request,
-            until,
+            min(deadline, self._loop.now + _TRANSFER_SECONDS),
             repeat_seconds=_TRANSFER_REPEAT_SECONDS,
             on_sent=lambda: open_attempts.add(request.attempt),
-        ):
+        )
+        match heard:
             case _, LeadershipTransferred() as answer:
                 if answer.kind is OutcomeKind.REJECTED:
                     raise RejectedError(answer.reason)
@@ -172,20 +200,23 @@ class LeaderFinder:
         return False
 
     def _hear(self, source: str, message: WireMessage) -> None:
-        """Note an answer, or the word of a new leader, which tells its clients unasked."""
+        """Note whom a proposer takes for the leader. A new leader tells its clients without a question."""
         if not isinstance(message, LeaderInfo):
             return
-        proposer, former = ProposerId(source, message.incarnation), self.leader
-        if former is not None and former.node == source and former.incarnation > message.incarnation:
-            return
-        self.last_heard = self._loop.now, source
-        self._heard.pop(source, None)
-        self._heard[source] = self._question_count, proposer, message.leader
+        known_leader = self.leader
+        if known_leader is not None and known_leader.node == source:
+            if message.incarnation < known_leader.incarnation:
+                return  # The answer is from before the leader's restart.
+            if message.leader != source:
+                self.leader = None  # The known leader says that it leads no more.
+        proposer = ProposerId(source, message.incarnation)
+        self.last_heard_node = source
+        self.last_heard_at = self._loop.now
+        self._heard.pop(source, None)  # So that the new answer comes last.
+        self._heard[source] = _LastAnswer(self._question_count, proposer, message.leader)
         self._owner_name = first_ballot_owner(message.members) or self._owner_name
         if source == self._owner_name:
             self.owner = proposer
         if message.leader == source:
             self.leader = proposer
             self.on_leader(proposer)
-        elif former is not None and former.node == source:
-            self.leader = None

@@ -30,7 +30,7 @@ from redpaxos.rpc.thread import ClientThread
 _FOLLOW_SECONDS = 0.2
 
 LoggedAction = OpenSession | Operations | CloseSession | ExpireSession | DigestRequest | MajorityDigest
-"""An action that gives no entry: a session was opened, executed operations, was closed or expired, or replicas compared their states."""
+"""An action that gives no entry: a step in the life of a session, or a comparison of the replicas' states."""
 
 
 class LoggedCommand(Struct, frozen=True):
@@ -65,7 +65,8 @@ class LogReader:
     """Reads the log for callers, which may share it."""
 
     def __init__(self, thread: ClientThread) -> None:
-        self._thread, self._reads = thread, thread.engine.reads
+        self._thread = thread
+        self._reads = thread.engine.reads
         self.trimmed_end = 1  # This client has trimmed the log up to here. Some nodes may not know it yet.
 
     def entries(self, from_revision: int, *, follow: bool, node: str, timeout: float) -> Iterator[Entry]:
@@ -85,6 +86,7 @@ class LogReader:
             for entry in page.entries:
                 yield entry
                 revision = entry.revision + 1
+            # A node is behind if it lacks a revision that this client was told of. A node that the caller names may be.
             is_behind = not node and page.end_revision <= self._reads.told_revision
             if page.entries or not is_behind:
                 budget.renew()
@@ -93,21 +95,23 @@ class LogReader:
                     return
                 question = ReadLog(waiting, max(revision, page.end_revision), waits=True)
                 self._await_entries(source, question, budget if is_behind else None)
+            # Nodes that are behind share one time limit, but each gets the time for a page.
             seconds = max(budget.left, min(timeout, PAGE_SECONDS)) if is_behind else timeout
 
     def _await_entries(self, source: str, question: ReadLog, budget: TimeBudget | None) -> None:
-        """Wait for a while until the node has news. A node that is behind has a budget, and is left if it seems to be stuck."""
+        """Wait a moment for the node to get further entries.
+
+        A `budget` means that the node is behind. If such a node gets no entry, the client reads elsewhere next, and
+        raises NotDoneError once the budget is used up.
+        """
         left = PAGE_SECONDS if budget is None else budget.left
-        if (
-            self._thread.run(self._reads.await_page, source, LOG, question, min(left, PAGE_SECONDS)) is None
-            and budget is not None
-        ):
-            self._thread.post(self._reads.leave, source)
-            if not left:
-                told, seconds = self._reads.told_revision, budget.timeout
-                raise NotDoneError(
-                    f"node {source} has not learned revision {told} within {seconds} s, though another node has; try again"
-                )
+        page = self._thread.run(self._reads.await_page, source, LOG, question, min(left, PAGE_SECONDS))
+        if page is not None or budget is None:
+            return
+        self._thread.post(self._reads.leave, source)
+        if not left:
+            problem = f"node {source} has not learned revision {self._reads.told_revision} within {budget.timeout} s"
+            raise NotDoneError(f"{problem}, though another node has; try again")
 
     def slots(self, from_slot: int, *, follow: bool, node: str, timeout: float) -> Iterator[LoggedSlot]:
         """Yield the contents of the slots from this one on, as Client.slots() does."""
@@ -129,17 +133,18 @@ class LogReader:
         return self._slots(END_SLOT, node, timeout).end_slot
 
     def learned(self, group: str, timeout: float) -> Entry | None:
-        """Return the decision of a decree's group as one node knows it. Wait for it, and return None if the time is over."""
-        budget, waiting = TimeBudget(timeout), secrets.randbits(60)
+        """Return the decision of a decree's group as one node knows it, or None if none comes in `timeout` seconds."""
+        budget = TimeBudget(timeout)
+        # One number for all questions that wait, so that a node that is asked again answers once.
+        waiting = ReadLog(secrets.randbits(60), 1, waits=True)
         while True:
             source, page = self._entries(group, 1, "", max(budget.left, 2 * PAGE_SECONDS))
             if page.entries:
                 return page.entries[0]
-            if not (left := budget.left):
+            left = budget.left
+            if not left:
                 return None
-            self._thread.run(
-                self._reads.await_page, source, group, ReadLog(waiting, 1, waits=True), min(left, PAGE_SECONDS)
-            )
+            self._thread.run(self._reads.await_page, source, group, waiting, min(left, PAGE_SECONDS))
 
     def first_revision(self, *, node: str, timeout: float) -> int:
         """Return the first revision that is not trimmed."""
@@ -150,18 +155,22 @@ class LogReader:
         return self.trimmed_end
 
     def end_revision(self, *, node: str, timeout: float) -> int:
-        """Return the first revision that does not exist yet, as `node` knows it, or as any node and this client know it."""
+        """Return the first revision that does not exist yet, as `node` knows it.
+
+        Without `node`, any node answers, and the revisions that this client was told of count too.
+        """
         _, page = self._entries(LOG, END_SLOT, node, timeout)
         return page.end_revision if node else max(page.end_revision, self._reads.told_revision + 1)
 
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:
+        """Return the node that has answered, and its page of the group's entries from this revision on."""
         check_type("node", node or "", str)
-        return self._thread.run(
-            self._reads.read_page, group, ReadLog(secrets.randbits(60), revision), LogPage, node, timeout
-        )
+        question = ReadLog(secrets.randbits(60), revision)
+        return self._thread.run(self._reads.read_page, group, question, LogPage, node, timeout)
 
     def _slots(self, slot: int, node: str, timeout: float) -> SlotsPage:
+        """Return a page of the log's slots from this one on."""
         check_type("node", node or "", str)
-        return self._thread.run(
-            lambda: self._reads.read_page(LOG, ReadSlots(secrets.randbits(60), slot), SlotsPage, node, timeout)
-        )[1]
+        question = ReadSlots(secrets.randbits(60), slot)
+        _, page = self._thread.run(lambda: self._reads.read_page(LOG, question, SlotsPage, node, timeout))
+        return page

@@ -1,4 +1,8 @@
-"""Run coroutines and timers on one thread, in turns. The clock is an argument, so the same code runs in real and in simulated time."""
+"""Run coroutines and timers on one thread.
+
+The loop's owner calls run_pass() whenever something has happened or is due, and passes the time. So the same code runs
+in real and in simulated time. A *task* is a coroutine that the loop runs, known by the reply that gets its result.
+"""
 
 import heapq
 import math
@@ -16,28 +20,31 @@ T = TypeVar("T")
 
 Work: TypeAlias = Coroutine[None, None, T]
 Timer: TypeAlias = list[Any]
-"""When it is due, a number that breaks ties, and what to call; None in that place once it is cancelled."""
+"""A list, which a heap compares fast: the due time, a number that breaks ties, and the function (None if cancelled)."""
+_DUE = 0
+_ACT = 2
 
 _SPARE_TIMER_COUNT = 1024
+"""A cancelled timer stays in the heap. The loop drops such timers when the heap has doubled, and grown by this many."""
 
 
 class Loop:
-    """A loop whose owner calls turn() whenever something has happened or is due. A task is known by the reply that gets its result."""
+    """The tasks and timers of one client."""
 
     def __init__(self, now: float) -> None:
-        self.now = now  # When the present turn began.
+        self.now = now  # When the present pass began.
         self.on_failure: Callable[[BaseException], object] = log_failure  # Gets every unexpected exception.
         self._tasks: dict[Reply[Any], Work[Any]] = {}
         self._ready: deque[Callable[[], object]] = deque()
-        self.soon = self._ready.append  # Has a function called in this turn, after those that are ready now.
-        self._current: Reply[Any] = Reply()
+        self.soon = self._ready.append  # Has a function called in this pass, after those that are ready now.
+        self._current: Reply[Any] = Reply()  # The task that is running, or ran last.
         self._timers: list[Timer] = []
         self._timer_limit = _SPARE_TIMER_COUNT
         self._numbers = count()
         self._is_closed = False
 
     def start(self, work: Work[T], task: Reply[T] | None = None) -> Reply[T]:
-        """Run a coroutine in this turn, and return the reply that gets its result or error."""
+        """Run a coroutine in this pass, and return the reply that gets its result or error."""
         if task is None:
             task = Reply()
         self._tasks[task] = work
@@ -53,7 +60,7 @@ class Loop:
             task.finish(None, NotDoneError(CLOSED if self._is_closed else "the call was given up"))
 
     def close(self) -> None:
-        """End all tasks. Each gets NotDoneError where it waits, so that it can say what became of its request."""
+        """End all tasks. Each gets NotDoneError where it waits, so that the task can say what became of its request."""
         self._is_closed = True
         for task in list(self._tasks):
             self._step(task, NotDoneError(CLOSED))
@@ -61,9 +68,9 @@ class Loop:
         self._timers.clear()
 
     def at(self, due: float, act: Callable[[], object]) -> Timer:
-        """Call `act` in the first turn at or after `due`."""
+        """Call `act` in the first pass at or after `due`."""
         if len(self._timers) > self._timer_limit:
-            self._timers = sorted(timer for timer in self._timers if timer[2] is not None)
+            self._timers = sorted(timer for timer in self._timers if timer[_ACT] is not None)  # Sorted is a heap too.
             self._timer_limit = 2 * len(self._timers) + _SPARE_TIMER_COUNT
         timer = [due, next(self._numbers), act]
         heapq.heappush(self._timers, timer)
@@ -71,37 +78,50 @@ class Loop:
 
     @types.coroutine
     def wait(self, reply: Reply[Any], until: float = math.inf) -> Generator[None, None, bool]:
-        """Wait for a reply that this thread finishes, and return whether it is done by `until`."""
+        """Suspend the running task until the reply is done or the time has come, and return whether the reply is done.
+
+        The loop's own thread has to finish the reply.
+        """
         if not reply.outcomes and until > self.now:
-            reply.wakers[wake := partial(self.soon, partial(self._step, self._current))] = None
+            resume = partial(self._step, self._current)
+            wake = partial(self.soon, resume)
+            reply.wakers[wake] = None
             timer = self.at(until, wake) if until < math.inf else None
             try:
-                while not reply.outcomes and until > self.now:  # The task's last wait may have woken it twice.
+                # The task may be resumed too early, if both the reply and the timer of its last wait have woken it.
+                while not reply.outcomes and until > self.now:
                     yield
             finally:
                 reply.wakers.pop(wake, None)
                 if timer is not None:
-                    timer[2] = None
+                    timer[_ACT] = None
         return bool(reply.outcomes)
 
     async def sleep(self, until: float) -> None:
         """Let other tasks run until then."""
         await self.wait(Reply(), until)
 
-    def turn(self, now: float, acts: Iterable[Callable[[], object]] = ()) -> float:
-        """Call these functions, then run the tasks that are ready and the timers that are due. Returns when the next timer is.
+    def run_pass(self, now: float, acts: Iterable[Callable[[], object]] = ()) -> float:
+        """Run the tasks that are ready, these functions, and the timers that are due.
 
-        Tasks come first, because an answer counts more than its deadline.
+        Return when the next timer is due.
+
+        Timers come last, because an answer that has arrived counts more than its deadline.
         """
-        self.now, ready = now, self._ready
+        self.now = now
+        ready = self._ready
         ready.extend(acts)
         while ready or self._timers:
             if ready:
                 act = ready.popleft()
-            elif (timer := self._timers[0])[2] is not None and timer[0] > now:
-                return timer[0]  # type: ignore[no-any-return]
-            elif (act := heapq.heappop(self._timers)[2]) is None:
-                continue
+            else:
+                first = self._timers[0]
+                act = first[_ACT]
+                if act is not None and first[_DUE] > now:
+                    return first[_DUE]  # type: ignore[no-any-return]
+                heapq.heappop(self._timers)
+                if act is None:
+                    continue
             try:
                 act()
             except BaseException as error:  # Not even SystemExit ends the thread.
@@ -109,11 +129,15 @@ class Loop:
         return math.inf
 
     def _step(self, task: Reply[Any], error: Exception | None = None) -> None:
+        """Run a task until it waits or ends. With `error`, raise that where the task waits."""
         if (work := self._tasks.get(task)) is None:
             return
         self._current = task
         try:
-            work.send(None) if error is None else work.throw(error)
+            if error is None:
+                work.send(None)
+            else:
+                work.throw(error)
         except StopIteration as end:
             del self._tasks[task]
             task.finish(end.value)
@@ -127,4 +151,4 @@ class Loop:
 def cancel_timer(timer: Timer | None) -> None:
     """Keep a timer from running out, if there is one."""
     if timer is not None:
-        timer[2] = None
+        timer[_ACT] = None

@@ -1,4 +1,8 @@
-"""Read state machines and the log. A node answers without a write."""
+"""Read state machines and the log. A node answers without a write.
+
+A read changes nothing, so the client may repeat it at any node, and its outcome is never unknown. An answer that is not
+`known` means that the node cannot answer now, and that the client should ask again.
+"""
 
 import math
 from typing import Literal, TypeVar
@@ -24,8 +28,10 @@ Consistency = Literal["linearizable", "session", "stale"]
 
 PAGE_SECONDS = 1.0
 """How long the client waits for one node's page of the log."""
-_FIRST_PATIENCE_SECONDS, _LAST_PATIENCE_SECONDS = 0.25, 2.0
-_FIRST_PAUSE_SECONDS, _LAST_PAUSE_SECONDS = 0.02, 2.0
+_FIRST_PATIENCE_SECONDS = 0.25
+_LAST_PATIENCE_SECONDS = 2.0
+_FIRST_PAUSE_SECONDS = 0.02
+_LAST_PAUSE_SECONDS = 2.0
 _WATCH_SECONDS = 2.0
 """A node answers a query that waits sooner than this, also if nothing has changed."""
 
@@ -34,88 +40,117 @@ class Reads:
     """The reads of one client. With `only_node`, it reads the log nowhere else."""
 
     def __init__(self, connection: Connection, leaders: LeaderFinder, only_node: str) -> None:
-        self._connection, self._loop, self._leaders = connection, connection.loop, leaders
+        self._connection = connection
+        self._loop = connection.loop
+        self._leaders = leaders
         self._only_node = only_node
         self._any_node = ""  # The node for reads that need no leader, while it answers.
-        self._waits_at_leader = (
-            False  # Changes whenever a query that waits has failed, because the leader may have no room for it.
-        )
-        self.told_revision = (
-            0  # The highest revision of the log that this client was told of. Some nodes may not have it yet.
-        )
+        # Flips whenever a watch has failed: any node may be far behind, and the leader may have no room for watches.
+        self._waits_at_leader = False
+        # The highest revision of the log that this client was told of. Some nodes may not have it yet.
+        self.told_revision = 0
         self.patience_seconds = math.inf  # A watch ends when only another cluster has answered for this long.
 
     async def ask(self, machine: str, question: bytes, consistency: Consistency, node: str, timeout: float) -> bytes:
-        """Return the machine's answer. Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed."""
-        loop, leaders, is_linearizable = self._loop, self._leaders, consistency == "linearizable"
+        """Return the machine's answer, from `node` if that is given.
+
+        Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed.
+        """
+        loop = self._loop
+        leaders = self._leaders
+        is_linearizable = consistency == "linearizable"
+        needs_leader = is_linearizable and not node
         from_slot = self._connection.seen_slot if consistency == "session" else 0
         read = Read(next(self._connection.numbers), machine, question, is_linearizable, from_slot=from_slot)
-        deadline, patience, began = loop.now + timeout, _FIRST_PATIENCE_SECONDS, loop.now
-        has_failed = is_heard = False
+        began = loop.now
+        deadline = began + timeout
+        patience = _FIRST_PATIENCE_SECONDS
+        has_failed = False
+        was_declined = False  # Whether a node has said that it cannot answer.
         while loop.now < deadline:
-            leader = (leaders.leader or await leaders.find(leads, deadline)) if is_linearizable and not node else None
-            target = node or (leader.node if leader else await self._find_any(deadline, prefers_leader=has_failed))
+            leader = None
+            if needs_leader:
+                leader = leaders.leader or await leaders.find(leads, deadline)
+            if leader is not None:
+                target = leader.node
+            else:
+                target = node or await self._find_any(deadline, prefers_leader=has_failed)
             answer = self._answer_in(await self._connection.ask(target, read, min(deadline, loop.now + patience)))
-            if answer is not None and answer.known:
-                return answer.body
             if answer is not None:
-                is_heard = True
+                if answer.known:
+                    return answer.body
+                was_declined = True
                 await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
             leaders.doubt(leader)
             self.leave(target)
-            patience, has_failed = min(2 * patience, _LAST_PATIENCE_SECONDS), True
-        if is_heard:
+            patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
+            has_failed = True
+        if was_declined:
             asked = f"node {node} could not" if node else "no node could"
-            raise NotDoneError(
-                f"{asked} answer within {timeout} s: redpaxos status shows the leader, and which nodes have no state"
-            )
-        if is_linearizable and not node and leaders.last_heard[0] >= began:
-            heard = leaders.last_heard[1]
-            raise NotDoneError(
-                f"no quorum answered within {timeout} s, though node {heard} is up: redpaxos status shows which are not"
-            )
+            advice = "redpaxos status shows the leader, and which nodes have no state"
+            raise NotDoneError(f"{asked} answer within {timeout} s: {advice}")
+        if needs_leader and leaders.last_heard_at >= began:
+            problem = f"no quorum answered within {timeout} s, though node {leaders.last_heard_node} is up"
+            raise NotDoneError(f"{problem}: redpaxos status shows which are not")
         raise self._silence(f"node {node}" if node else "any node", timeout)
 
     async def watch(self, machine: str, question: bytes, node: str, timeout: float) -> bytes | None:
-        """Return the machine's answer once it has one, or how far it is after a while. Returns None if the time is over."""
-        loop, deadline, pause = self._loop, self._loop.now + timeout, _FIRST_PAUSE_SECONDS
+        """Leave a query waiting at a node, and return the machine's answer; None after `timeout` seconds.
+
+        The node answers as soon as the machine has news, and after a while also without any.
+        """
+        loop = self._loop
+        deadline = loop.now + timeout
+        pause = _FIRST_PAUSE_SECONDS
         # A repetition has the same number, so that a node answers only once.
         read = Read(next(self._connection.numbers), machine, question, linearizable=False, waits=True)
         while loop.now < deadline:
-            target = node or await self._find_any(
-                min(deadline, loop.now + _WATCH_SECONDS), prefers_leader=self._waits_at_leader
-            )
+            search_until = min(deadline, loop.now + _WATCH_SECONDS)
+            target = node or await self._find_any(search_until, prefers_leader=self._waits_at_leader)
             answer = self._answer_in(await self._connection.ask(target, read, min(deadline, loop.now + _WATCH_SECONDS)))
             if answer is not None and answer.known:
                 return answer.body
-            if (other := self._connection.other_cluster) is not None and loop.now - other[0] >= self.patience_seconds:
+            other = self._connection.other_cluster
+            if other is not None and loop.now - other.first_heard_at >= self.patience_seconds:
                 raise self._connection.silence("the watch has ended")
             if self._any_node == target:
-                self._any_node, self._waits_at_leader = "", not self._waits_at_leader
+                self._any_node = ""
+                self._waits_at_leader = not self._waits_at_leader
             if answer is not None:  # The node has no room for the query.
                 await loop.sleep(min(deadline, loop.now + pause * self._connection.random.uniform(0.5, 1.0)))
                 pause = min(2 * pause, _LAST_PAUSE_SECONDS)
         return None
 
     async def watch_leader(self, machine: str, question: bytes, timeout: float) -> bytes | None:
-        """Wait once at the leader, where rivals wait too, for an answer that only one of them gets. Returns None if there is none."""
-        leader, until = self._leaders.leader, self._loop.now + min(timeout, _WATCH_SECONDS)
+        """Leave a query waiting at the leader, once, and return the answer; None if there is none.
+
+        Rival clients, such as the workers of a queue, all wait at the leader, so that it can wake just one of them.
+        """
+        leader = self._leaders.leader
+        until = self._loop.now + min(timeout, _WATCH_SECONDS)
         node = leader.node if leader else await self._find_any(until, prefers_leader=True)
-        read, answer = Read(next(self._connection.numbers), machine, question, linearizable=False, waits=True), None
+        read = Read(next(self._connection.numbers), machine, question, linearizable=False, waits=True)
+        answer = None
         try:
             answer = self._answer_in(await self._connection.ask(node, read, until))
         finally:
             if answer is None and node:
                 # An empty query with the same number replaces this one, so that the node wakes a rival instead.
                 self._connection.send(node, LOG, Read(read.number, machine, b"", linearizable=False, waits=True))
-        if answer is not None and not answer.known:  # The node has no room for the query.
-            await self._loop.sleep(until)
-        return answer.body if answer is not None and answer.known else None
+        if answer is None:
+            return None
+        if answer.known:
+            return answer.body
+        await self._loop.sleep(until)  # The node has no room for the query, and the caller would ask again at once.
+        return None
 
     async def read_page(
         self, group: str, question: ReadLog | ReadSlots, kind: type[Page], node: str, timeout: float
     ) -> tuple[str, Page]:
-        """Return a page of the log, and the node that sent it: the named one, or any. Raises NotDoneError if none answers."""
+        """Return a page of the log, and the node that sent it: the named one, or any.
+
+        Raises NotDoneError if none answers.
+        """
         deadline = self._loop.now + timeout
         while self._loop.now < deadline:
             source = node or self._only_node or await self._find_any(deadline)
@@ -135,25 +170,35 @@ class Reads:
             case _, LogStart(first_revision=first):
                 raise TrimmedError(first) if group == LOG else ForgottenError(FORGOTTEN_REASON)
             case _, page:
-                if group == LOG and isinstance(page, LogPage) and page.entries:
-                    self.told_revision = max(self.told_revision, page.entries[-1].revision)
+                entries = page.entries if isinstance(page, LogPage) else ()
+                if group == LOG and entries:
+                    self.told_revision = max(self.told_revision, entries[-1].revision)
                 return page
 
     def leave(self, node: str) -> None:
         """Read elsewhere from now on, because this node is silent or stays behind."""
-        self._any_node = "" if self._any_node == node else self._any_node
+        if self._any_node == node:
+            self._any_node = ""
 
     async def _find_any(self, deadline: float, *, prefers_leader: bool = False) -> str:
-        """Return a node that answers; empty if none has by the deadline. The fastest node may be far behind, which a leader never is."""
+        """Return the node for reads that need no leader; empty if no node has answered by the deadline.
+
+        A search takes the first node that answers. That node may be far behind, which a leader never is, so a caller
+        whose read has failed `prefers_leader`.
+        """
+        wanted = leads if prefers_leader else answers
         while not self._any_node and self._loop.now < deadline:
-            until = min(deadline, self._loop.now + SEARCH_SECONDS)
-            if (found := await self._leaders.search(leads if prefers_leader else answers, until, answers)) is not None:
+            found = await self._leaders.search(wanted, min(deadline, self._loop.now + SEARCH_SECONDS), answers)
+            if found is not None:
                 self._any_node = found.node
         return self._any_node
 
     def _answer_in(self, heard: Heard | None) -> Answer | None:
         """Return a node's answer, if there is one. Raises RejectedError if it says why no node can answer."""
-        if heard is None or not isinstance(answer := heard[1], Answer):
+        if heard is None:
+            return None
+        _, answer = heard
+        if not isinstance(answer, Answer):
             return None
         if answer.known:
             self._connection.seen_slot = max(self._connection.seen_slot, answer.end_slot)

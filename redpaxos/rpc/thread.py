@@ -1,7 +1,8 @@
-"""Run a client's engine on one thread, and take work for it from anywhere.
+"""Run a client's engine on one thread, and take work for the engine from anywhere.
 
-A caller only appends to a queue and wakes that thread. So it takes no lock, starts no thread, and can leave nothing half changed. That
-makes post() safe in a signal handler, in the collector and in an exit handler, wherever these interrupt the program.
+A caller only appends to the inbox and wakes that thread. So a caller takes no lock, starts no thread, and can leave
+nothing half changed. That makes post() safe in a signal handler, in the collector and in an exit handler, wherever
+these interrupt the program. The client's thread works in passes: it empties the inbox, runs the engine, and sleeps.
 """
 
 import atexit
@@ -14,8 +15,8 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from random import Random
-from typing import Any, NoReturn, Protocol, TypeVar
-from weakref import WeakMethod, WeakValueDictionary
+from typing import Any, NamedTuple, NoReturn, TypeVar
+from weakref import WeakMethod
 
 from redpaxos.actors.channels import CLIENT_PREFIX
 from redpaxos.errors import CLOSED, FORKED, NotDoneError, OutcomeUnknownError, RejectedError
@@ -34,6 +35,7 @@ from redpaxos.rpc.futures import (
     checked_seconds,
     wait_for,
 )
+from redpaxos.rpc.kept import ClientLocks
 from redpaxos.rpc.loop import Work
 from redpaxos.transport.base import HostingTransport, Transport
 from redpaxos.transport.threads import start_thread
@@ -41,24 +43,24 @@ from redpaxos.transport.threads import start_thread
 T = TypeVar("T")
 
 _REPEAT_SECONDS = 0.25
-_GATHER_COUNT, _GATHER_SECONDS = 8, 0.001
-_CANNOT_WAIT = "it was called where no answer can arrive: in a callback or finalizer on a thread of redpaxos, or as the interpreter ends"
+_GATHER_COUNT = 8
+"""With this many operations under way, the client *gathers* new ones for a moment, and sends them together."""
+_GATHER_SECONDS = 0.001
+_CANNOT_WAIT = (
+    "it was called where no answer can arrive: "
+    "in a callback or finalizer on a thread of redpaxos, or as the interpreter ends"
+)
 
 
-class Kept(Protocol):
-    """Something that the client keeps in the cluster for a caller, such as the claim to a lock."""
+class _Link(NamedTuple):
+    """One answer in a chain of replies, by which the client's thread hands answers to a caller without a lock."""
 
-    def set(self) -> object:
-        """Set the event of its loss, which tells the caller to stop."""
-        ...
-
-    def leave_at_exit(self) -> None:
-        """Give it up if its caller can do so no more, because the process ends."""
-        ...
+    heard: Heard
+    following: "Reply[_Link | None]"  # Gets the next link, or None at the end of the chain.
 
 
 class ClientThread:
-    """The thread of one client. If the transport has a thread to share, this is that one."""
+    """The thread of one client. If the transport has a thread to share, the client runs there, as its *guest*."""
 
     def __init__(
         self, transport: Transport, cluster: str, secret: Secret, only_node: str, timeout: float, *, cluster_id: str
@@ -66,36 +68,39 @@ class ClientThread:
         self._timeout = checked_seconds("timeout", timeout)
         self.name = CLIENT_PREFIX + secrets.token_hex(6)
         random = Random(secrets.randbits(128))
-        self.engine = Engine(
-            transport, cluster, self.name, codec=Codec(cluster, secret), random=random, only_node=only_node
-        )
-        self.engine.connection.cluster_id, self.engine.reads.patience_seconds = cluster_id, self._timeout
-        # Only the client's thread uses these two. A removal has its key's prefix, and until when the client's end waits for it.
-        self.kept: dict[Kept, None] = {}
-        self.removals: dict[Reply[Any], tuple[str, float]] = {}
-        # Callers use these: what close() calls first, the tables of reentrant locks, and whether the log has explained `timeout`.
-        self.before_close: dict[Callable[[], object], None] = {}
-        self.shared: WeakValueDictionary[Any, Any] = WeakValueDictionary()
-        self.has_advised = False
-        self.is_closing = self.is_closed = self._has_begun_end = False
-        self.posted_bytes = 0  # About the size of the operations in the inbox.
-        self.inbox: deque[tuple[Callable[..., object], tuple[Any, ...], Reply[Any] | None]] = deque()
+        codec = Codec(cluster, secret)
+        self.engine = Engine(transport, cluster, self.name, codec=codec, random=random, only_node=only_node)
+        self.engine.connection.cluster_id = cluster_id
+        self.engine.reads.patience_seconds = self._timeout
+        self.locks = ClientLocks(self.engine.loop)
         self._transport = transport
         self._process = os.getpid()
+
+        self.before_close: dict[Callable[[], object], None] = {}  # close() calls these first, on its caller's thread.
+        self.is_closing = False
+        self.is_closed = False
+        self._has_begun_end = False
         self._ended: Reply[None] = Reply()
-        # The thread counts its sleeps, and callers note which of them they have ended. So a thousand posts cost one system call.
-        self._sleep_count, self._woken_count = 1, 0
-        # Whether the thread wakes soon by itself. A caller that woke it for each operation would have each one sent alone.
-        self._is_gathering = False
+
+        # Each entry has a function, its arguments, and the reply that is refused if the function is never called.
+        self.inbox: deque[tuple[Callable[..., object], tuple[Any, ...], Reply[Any] | None]] = deque()
+        self.posted_bytes = 0  # About the size of the operations in the inbox.
+        # The thread numbers its sleeps, and a caller notes which one it has ended. So a thousand posts wake it once.
+        self._sleep_count = 1
+        self._woken_count = 0
+        self._is_gathering = False  # Whether the thread wakes soon by itself, so that operations need not wake it.
+
         self._is_guest = False
         bell = Bell()
         self._wake: Callable[[], None] = bell.ring
         transport.subscribe(self.engine.connection.channel, self._deliver)
-        if isinstance(transport, HostingTransport) and (host := transport.host(self)) is not None:
-            (self._thread, self._wake), self._is_guest = host, True
-            self._wake()
-        else:
+        host = transport.host(self) if isinstance(transport, HostingTransport) else None
+        if host is None:
             self._thread = start_thread(CLIENT_THREAD, partial(self._run, bell))
+        else:
+            self._thread, self._wake = host
+            self._is_guest = True
+            self._wake()
         _watch_exit(self)
 
     def __reduce__(self) -> NoReturn:
@@ -106,7 +111,7 @@ class ClientThread:
 
     @property
     def is_forked(self) -> bool:
-        """Whether this process is a fork of the one that made the client. It then has a copy of the client, but not its thread."""
+        """Whether this process is a fork of the client's process. A fork has a copy of the client, but no thread."""
         return os.getpid() != self._process
 
     def check_process(self) -> None:
@@ -115,29 +120,39 @@ class ClientThread:
             raise RejectedError(FORKED)
 
     def seconds(self, timeout: float) -> float:
-        """Return a call's time limit: its own `timeout`, or else the client's. Raises RejectedError if it is no number of seconds."""
+        """Return a call's time limit: its own `timeout`, or else the client's.
+
+        Raises RejectedError if it is no number of seconds.
+        """
         return self._timeout if timeout is CLIENT_TIMEOUT else checked_seconds("timeout", timeout)
 
     def why_silent(self) -> str:
         """Return why there is no answer, as Connection.why_silent() does."""
         return self.engine.connection.why_silent()
 
-    # ---- for callers -------------------------------------------------------------------------------------------------------------
+    # ---- for callers -------------------------------------------------------------------------------------------------
 
     def post(
         self, act: Callable[..., object], *arguments: Any, reply: Reply[Any] | None = None, may_gather: bool = False
     ) -> bool:
-        """Have the client's thread call `act`, after all that was posted before. If the client has ended, `reply` says so.
+        """Have the client's thread call `act`, after all that was posted before. Returns False in a fork.
 
-        An operation `may_gather` with others for a millisecond, while many are under way. Returns False in a fork.
+        If the client has ended, `reply` gets NotDoneError instead. With `may_gather`, `act` may wait a millisecond for
+        further operations, while many are under way.
         """
         if os.getpid() != self._process:
             return False
         self.inbox.append((act, arguments, reply))
+        # The append comes before this check, so either end() or this caller finds the entry.
         if self._ended.outcomes:
             self._refuse_posted()
-        elif (sleep_count := self._sleep_count) != self._woken_count and not (may_gather and self._is_gathering):
+            return True
+        sleep_count = self._sleep_count
+        is_woken = sleep_count == self._woken_count
+        wakes_in_time = may_gather and self._is_gathering
+        if not is_woken and not wakes_in_time:
             self._wake()
+            # Only after the waking, so that the next caller wakes the thread if an exception comes between.
             self._woken_count = sleep_count
         return True
 
@@ -152,10 +167,13 @@ class ClientThread:
         try:
             return reply.take()
         finally:
-            del reply  # An error's traceback has this frame.
+            del reply  # The reply has the error, whose traceback has this frame. That would be a reference cycle.
 
     def run(self, work: Callable[..., Work[T]], /, *arguments: Any) -> T:
-        """Run a coroutine function on the client's thread, and return its result. It is cancelled if the caller is interrupted."""
+        """Run a coroutine function on the client's thread, and return its result.
+
+        If an exception interrupts the caller, the coroutine is cancelled.
+        """
         self.check_waiting()
         task: Reply[T] = Reply()
         try:
@@ -173,20 +191,27 @@ class ClientThread:
             raise NotDoneError(f"the call was not made, because {_CANNOT_WAIT}")
 
     def answers(self, target: str, message: WireMessage, timeout: float) -> Iterator[Heard]:
-        """Ask until there is an answer, and yield every answer for `timeout` seconds. Raises NotDoneError if nothing could be sent."""
+        """Ask until there is an answer, and yield every answer that comes within `timeout` seconds.
+
+        Raises NotDoneError if nothing could be sent.
+        """
         self.check_waiting()
-        connection, loop, topic = self.engine.connection, self.engine.loop, topic_of(LOG, message)
+        connection = self.engine.connection
+        loop = self.engine.loop
+        topic = topic_of(LOG, message)
         task: Reply[None] = Reply()
-        # A chain of replies: each gets an answer with the next reply, and the last gets the outcome of the task.
-        unread = last = Reply[tuple[Heard, Any] | None]()
+        unread: Reply[_Link | None] = Reply()  # The caller's end of the chain.
+        last = unread  # The end at which the client's thread adds answers.
 
         def collect(source: str, answer: WireMessage) -> None:
             nonlocal last
-            former, last = last, Reply()
-            former.finish(((source, answer), last))
+            former = last
+            last = Reply()
+            former.finish(_Link((source, answer), last))
 
         async def ask() -> None:
-            sent, deadline = Reply[None](), loop.now + timeout
+            sent: Reply[None] = Reply()
+            deadline = loop.now + timeout
             connection.listen(topic, collect)
             try:
                 await connection.ask(target, message, deadline, repeat_seconds=_REPEAT_SECONDS, on_sent=sent.finish)
@@ -196,12 +221,15 @@ class ClientThread:
             if timeout > 0 and not sent.done():
                 raise connection.silence("cannot ask the nodes")
 
-        task.wakers[lambda: last.finish(*task.outcomes[0])] = None
+        def end_chain() -> None:
+            last.finish(*task.outcomes[0])  # None, or the task's error.
+
+        task.wakers[end_chain] = None
         try:
             self.start(task, ask)
             while (link := self.result_of(unread)) is not None:
-                heard, unread = link
-                yield heard
+                unread = link.following
+                yield link.heard
         finally:
             self.post(loop.cancel, task)
 
@@ -224,44 +252,39 @@ class ClientThread:
                 prepare()
         finally:
             self.close_soon()
-        # The thread has nothing left to do then but close its sockets.
-        if wait_for(self._ended) and can_wait() and YIELD_TO_LOOP.get() is None:
-            self._thread.join()
+        has_ended = wait_for(self._ended)
+        may_block = can_wait() and YIELD_TO_LOOP.get() is None  # A join would stall the caller's event loop.
+        if has_ended and may_block:
+            self._thread.join()  # The thread has nothing left to do but close its sockets.
 
     def close_soon(self) -> None:
-        """Have the client's thread close the client, after the releases that are under way."""
+        """Have the client's thread close the client, after the unlocks that are under way."""
         self.is_closing = True
         self.start(Reply(), self._close)
 
-    async def finish_removals(self, prefix: str = "", deadline: float | None = None) -> bool:
-        """Wait for the present removals with this prefix, until `deadline` or else each one's own. Returns whether these have ended."""
-        present = {
-            removal: lingers_until
-            for removal, (removed, lingers_until) in self.removals.items()
-            if removed.startswith(prefix)
-        }
-        for removal, lingers_until in present.items():
-            await self.engine.loop.wait(removal, lingers_until if deadline is None else deadline)
-        return all(removal.done() for removal in present)
-
-    # ---- on the client's thread --------------------------------------------------------------------------------------------------
+    # ---- on the client's thread --------------------------------------------------------------------------------------
 
     def turn(self) -> float:
-        """Do what was posted or is due. Returns after how many seconds the next turn is due; 0 or less if it is due now."""
-        loop, inbox, has_operations = self.engine.loop, self.inbox, self.posted_bytes > 0
-        self._is_gathering, self.posted_bytes, loop.now = False, 0, time.monotonic()
-        for _ in range(len(inbox)):
+        """Run one pass: do what was posted or is due. Return the seconds until the next pass; 0 or less for at once."""
+        loop = self.engine.loop
+        inbox = self.inbox
+        has_new_operations = self.posted_bytes > 0
+        self._is_gathering = False
+        self.posted_bytes = 0
+        loop.now = time.monotonic()
+        for _ in range(len(inbox)):  # Later posts wait for the next pass, so busy callers cannot starve the engine.
             act, arguments, _reply = inbox.popleft()
             try:
                 act(*arguments)
             except BaseException as error:
                 loop.on_failure(error)
-        due = loop.turn(loop.now)
+        due = loop.run_pass(loop.now)
         if self.is_closed:
             self.end()
             return 0.0
+        # The count changes before the look at the inbox, so a post is either seen here or wakes the thread.
         self._sleep_count += 1
-        self._is_gathering = has_operations and self.engine.sessions.open_count >= _GATHER_COUNT
+        self._is_gathering = has_new_operations and self.engine.sessions.open_count >= _GATHER_COUNT
         seconds = 0.0 if inbox else due - time.monotonic()
         return min(seconds, _GATHER_SECONDS) if self._is_gathering else seconds
 
@@ -269,10 +292,13 @@ class ClientThread:
         """End all calls, refuse later ones, and close the transport; idempotent."""
         if self._has_begun_end:
             return
-        self.is_closing = self.is_closed = self._has_begun_end = True
-        self.inbox.extend((act, (), None) for act in (*(kept.set for kept in self.kept), self.engine.close))
+        self.is_closing = True
+        self.is_closed = True
+        self._has_begun_end = True
+        last_acts = [*(kept.set for kept in self.locks.kept), self.engine.close]
+        self.inbox.extend((act, (), None) for act in last_acts)
         self.turn()
-        self.turn()  # For what the first one has posted, such as the callbacks of lost locks.
+        self.turn()  # For what the first pass has posted, such as the callbacks of lost locks.
         _open.discard(self)
         self._transport.close()
         self._ended.finish()
@@ -286,58 +312,62 @@ class ClientThread:
             self.end()
 
     def _deliver(self, channel: str, payload: bytes) -> None:
+        """Take a payload from the transport, for the engine's next pass."""
+        hear = self.engine.connection.hear
         if self._is_guest:
-            self.inbox.append((self.engine.connection.hear, (channel, payload), None))  # A turn follows each delivery.
+            self.inbox.append((hear, (channel, payload), None))  # The host runs a pass after each delivery.
         else:
-            self.post(self.engine.connection.hear, channel, payload)
+            self.post(hear, channel, payload)
 
     def _refuse_posted(self) -> None:
-        with suppress(IndexError):  # Several threads may do this together.
+        """Empty the inbox of a client that has ended, and tell the callers that their work was not done."""
+        with suppress(IndexError):  # Several threads may do this together, so only popleft() tells that it is empty.
             while True:
-                if (reply := self.inbox.popleft()[2]) is not None:
+                _act, _arguments, reply = self.inbox.popleft()
+                if reply is not None:
                     reply.finish(None, NotDoneError(CLOSED))
 
     async def _close(self) -> None:
-        for kept in list(self.kept):
-            kept.set()
-        await self.finish_removals()
-        self.is_closed = True
-
-    async def prepare_exit(self, *, is_last: bool) -> None:
-        """Wait for what callers have given up. At the last chance, also give up for those that cannot."""
-        for kept in list(self.kept) if is_last else ():
-            kept.leave_at_exit()
-        await self.finish_removals()
+        await self.locks.prepare_close()
+        self.is_closed = True  # The present pass then calls end().
 
 
-# ---- the end of the process ------------------------------------------------------------------------------------------------------
+# ---- the end of the process ------------------------------------------------------------------------------------------
 
 _open: set[ClientThread] = set()
 _prepared_processes: set[int] = set()
 
-AFTER_LAST_RELEASE: list["WeakMethod[Callable[[], None]]"] = []
-"""What ends the nodes of this process at its exit. They outlast all exit handlers and releases, which may need their votes."""
+AFTER_LAST_UNLOCK: list["WeakMethod[Callable[[], None]]"] = []
+"""Methods that end this process's nodes at its exit. They run last, as exit handlers and unlocks may need the nodes."""
 
 
 def _watch_exit(thread: ClientThread) -> None:
+    """Have the end of this process wait for the unlocks of this client."""
     _open.add(thread)
-    if os.getpid() not in _prepared_processes and (util := sys.modules.get("multiprocessing.util")) is not None:
-        _prepared_processes.add(os.getpid())
-        if util.process.parent_process() is not None:  # A child of multiprocessing runs these, and no exit handler.
-            util.Finalize(None, _prepare_exit, kwargs={"is_last": True}, exitpriority=-100)
+    util = sys.modules.get("multiprocessing.util")
+    if util is None or os.getpid() in _prepared_processes:
+        return
+    _prepared_processes.add(os.getpid())
+    # A child of multiprocessing runs no exit handler, only the finalizers of multiprocessing.
+    if util.process.parent_process() is not None:
+        util.Finalize(None, _prepare_exit, kwargs={"is_last": True}, exitpriority=-100)
 
 
 def _prepare_exit(*, is_last: bool) -> None:
-    """Let all clients finish their releases, at the same time. The clients stay open for the program's own exit handlers."""
+    """Let all clients finish their unlocks, at the same time. The clients stay open for the program's exit handlers."""
     tasks: dict[ClientThread, Reply[None]] = {thread: Reply() for thread in _open.copy() if not thread.is_forked}
     for thread, task in tasks.items():
-        thread.start(task, partial(thread.prepare_exit, is_last=is_last))
+        thread.start(task, partial(thread.locks.prepare_exit, is_last=is_last))
     for thread, task in tasks.items():
         wait_for(task, thread.seconds(CLIENT_TIMEOUT))
 
 
 class _ExitHandler:
-    """Prepares the exit twice: as an exit handler, and when Python drops the handlers after the last one, while threads still run."""
+    """Prepares the exit twice, because the program's own exit handlers may run after this one, and use locks.
+
+    Python calls this object as an exit handler. After the last handler, Python drops them all while threads still run,
+    and so `__del__` is the last chance.
+    """
 
     _is_ending = False
 
@@ -348,7 +378,7 @@ class _ExitHandler:
     def __del__(self) -> None:
         if self._is_ending:
             _prepare_exit(is_last=True)
-            for method in reversed(AFTER_LAST_RELEASE):
+            for method in reversed(AFTER_LAST_UNLOCK):
                 if (end := method()) is not None:
                     end()
 

@@ -12,6 +12,7 @@ import redpaxos.asyncio
 from redpaxos import LockLostError, OutcomeUnknownError
 from redpaxos.client import Client
 from redpaxos.locks.holding import Holding
+from redpaxos.locks.requests import ClaimRequests
 from redpaxos.transport.memory import MemoryTransport
 from tests.integration.cluster import eventually
 
@@ -44,7 +45,7 @@ def test_a_release_whose_session_ends_under_it_is_a_loss_if_the_holder_knew_of_o
     lock.acquire()
     cluster.kv.delete_prefix("lock/job/")
     assert not (is_noticed and lock.holds())
-    monkeypatch.setattr(Holding, "_call", end_session)
+    monkeypatch.setattr(ClaimRequests, "execute", end_session)
     with pytest.raises(error):
         lock.release()
 

@@ -10,6 +10,7 @@ import pytest
 from redpaxos import LockLostError, NotDoneError
 from redpaxos.client import Client, thread_of
 from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.kept import Removal
 from tests.integration.cluster import eventually
 from tests.integration.test_forked_client import REFUSED, in_a_fork
 from tests.locks.conftest import Cable
@@ -47,10 +48,10 @@ def test_locked_waits_for_a_release_that_was_lost_on_its_way(cluster, cable):
 def test_locked_does_not_fail_at_a_release_that_begins_while_it_waits_for_another(hub, threads):
     with Client(Cable(hub), "test") as client:
         lock, thread, first, second = client.lock("busy"), thread_of(client), Reply(), Reply()
-        thread.post(lambda: thread.removals.update({first: ("lock/busy/#", 0)}))
+        thread.post(lambda: thread.locks.removals.update({first: Removal("lock/busy/#", 0)}))
         asking = threads.submit(lock.locked)
         eventually(lambda: bool(first.wakers))
-        thread.post(lambda: thread.removals.update({second: ("lock/busy/#", 0)}))
+        thread.post(lambda: thread.locks.removals.update({second: Removal("lock/busy/#", 0)}))
         thread.post(first.finish)
         assert not asking.result(60)
 

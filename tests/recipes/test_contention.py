@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from redpaxos.errors import OutcomeUnknownError
-from redpaxos.locks.holding import Holding
+from redpaxos.locks.requests import ClaimRequests
 from redpaxos.paxos.machines.kv.claims import FreeWatch, SparingWatches
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.recipes import EmptyError
@@ -98,7 +98,7 @@ def test_a_worker_that_polls_an_empty_queue_writes_only_once(cluster, commands):
 
 
 def test_a_worker_whose_session_has_ended_claims_again(cluster, monkeypatch):
-    call, errors = vars(Holding)["_call"], [OutcomeUnknownError("the session has ended", "")]
+    call, errors = ClaimRequests.execute, [OutcomeUnknownError("the session has ended", "")]
 
     async def end_session(claim, pending, deadline):
         if errors:
@@ -106,5 +106,5 @@ def test_a_worker_whose_session_has_ended_claims_again(cluster, monkeypatch):
         return await call(claim, pending, deadline)
 
     cluster.queue("q").put("a")
-    monkeypatch.setattr(Holding, "_call", end_session)
+    monkeypatch.setattr(ClaimRequests, "execute", end_session)
     assert (cluster.queue("q").get().value, errors) == (b"a", [])

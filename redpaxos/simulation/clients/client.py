@@ -101,7 +101,7 @@ class SimulatedClient:
 
     def _turn(self, *acts: Callable[[], object]) -> None:
         """Run the engine, and plan its next turn. Close it when the last lane is done."""
-        due = self.engine.turn(self._world.now, acts)
+        due = self.engine.run_pass(self._world.now, acts)
         if self._lanes and self.is_done:
             self._lanes = []
             self.engine.close()

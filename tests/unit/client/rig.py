@@ -41,31 +41,31 @@ class Rig:
         sent, self._sent = self._sent, []
         return sent
 
-    def turn(self, *acts):
-        self.due = self.engine.turn(self.now, acts)
+    def run_pass(self, *acts):
+        self.due = self.engine.run_pass(self.now, acts)
 
     def start(self, work):
         """Start a coroutine, and return its reply."""
         task = Reply()
-        self.turn(lambda: self.engine.loop.start(work, task))
+        self.run_pass(lambda: self.engine.loop.start(work, task))
         return task
 
     def hear(self, node, message, group=LOG):
         """Deliver a node's message."""
         channel = Channels("test").outgoing("client-1", node)
         envelope = Envelope("test", node, "", "", 1, next(self._numbers), (Letter(group, message),), offer=RELEASE)
-        self.turn(lambda: self.engine.connection.hear(channel, CODEC.encode(envelope, channel)))
+        self.run_pass(lambda: self.engine.connection.hear(channel, CODEC.encode(envelope, channel)))
 
     def names(self, node, leader, incarnation=1, members=()):
         """Let a node say which node it takes for the leader."""
         self.hear(node, LeaderInfo(leader, incarnation, members))
 
     def wait(self, seconds):
-        """Let time pass, with a turn whenever one is due."""
+        """Let time pass, with a pass whenever one is due."""
         until = self.now + seconds
         while self.now < until:
             self.now = min(self.due, until)
-            self.turn()
+            self.run_pass()
 
     def wait_to_send(self):
         """Let time pass until the engine sends, and return how long that took."""
@@ -73,7 +73,7 @@ class Rig:
         while not self._sent:
             assert self.due < began + 3600, "it sends nothing"
             self.now = self.due
-            self.turn()
+            self.run_pass()
         return round(self.now - began, 6)
 
 

@@ -33,7 +33,7 @@ class SessionRig(Rig):
     def submit(self, *tickets, body=b"x", machines=None, timeout=inf):
         for ticket, machine in zip(tickets, machines or ["kv"] * len(tickets), strict=True):
             self.operations[ticket] = PendingOperation(machine, body, timeout=timeout)
-        self.turn(*(partial(self.session.submit, self.operations[ticket]) for ticket in tickets))
+        self.run_pass(*(partial(self.session.submit, self.operations[ticket]) for ticket in tickets))
         return self.calls()
 
     def lead(self, node="p1", incarnation=3):

@@ -7,11 +7,11 @@ from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Loop, cancel_timer
 
 
-def test_an_answer_counts_more_than_a_deadline_that_has_passed_in_the_same_turn():
+def test_an_answer_counts_more_than_a_deadline_that_has_passed_in_the_same_pass():
     loop, reply = Loop(0.0), Reply()
     task = loop.start(loop.wait(reply, 1.0))
-    assert loop.turn(0.0) == 1.0
-    loop.turn(5.0, [reply.finish])
+    assert loop.run_pass(0.0) == 1.0
+    loop.run_pass(5.0, [reply.finish])
     assert task.take() is True
 
 
@@ -25,7 +25,7 @@ def test_closing_lets_a_task_say_what_became_of_it_also_if_another_task_has_just
             return "unknown"
 
     task = loop.start(explain(loop.start(loop.sleep(1.0))))
-    loop.turn(loop.now)
+    loop.run_pass(loop.now)
     loop.close()
     assert task.take() == "unknown"
     with pytest.raises(NotDoneError, match="closed"):
@@ -39,7 +39,7 @@ def test_a_timer_that_exits_is_logged_and_the_others_run(caplog):
     loop, rung = Loop(1.0), Reply()
     loop.at(0.0, leave)
     loop.at(0.0, rung.finish)
-    loop.turn(loop.now)
+    loop.run_pass(loop.now)
     assert rung.done()
     assert "SystemExit: 3" in caplog.text
 
@@ -50,4 +50,4 @@ def test_cancelled_timers_do_not_pile_up_behind_one_that_runs():
     for _ in range(10_000):
         cancel_timer(loop.at(2.0, lambda: None))
     assert len(loop._timers) < 2000  # noqa: SLF001 - nothing else shows them.
-    assert loop.turn(0.0) == 1.0
+    assert loop.run_pass(0.0) == 1.0

@@ -258,7 +258,7 @@ def test_an_answer_during_a_search_ends_the_request():
 @pytest.mark.parametrize("ending", ["timeout", "cancel"])
 def test_a_repetition_is_not_called_not_done_while_an_earlier_call_is_unknown(ending):
     call = Call()
-    call.wait(TIMEOUT) if ending == "timeout" else call.turn(lambda: call.engine.loop.cancel(call.task))
+    call.wait(TIMEOUT) if ending == "timeout" else call.run_pass(lambda: call.engine.loop.cancel(call.task))
     call.failure = TransportDownError("no way")
     call.begin()
     assert call.error() is OutcomeUnknownError
@@ -268,6 +268,6 @@ def test_a_repetition_is_not_called_not_done_while_an_earlier_call_is_unknown(en
 @pytest.mark.parametrize(("leader", "error"), [("n1", OutcomeUnknownError), ("", NotDoneError)])
 def test_closing_ends_a_request_as_unknown_if_it_was_sent(leader, error):
     call = Call(leader)
-    call.turn(call.engine.close)
+    call.run_pass(call.engine.close)
     assert call.task.done()
     assert call.error() is error

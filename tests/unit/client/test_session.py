@@ -223,7 +223,7 @@ def test_each_operation_ends_at_its_own_deadline():
 def test_an_operation_is_withdrawn_only_if_it_was_certainly_not_executed():
     rig = opened(window_count=1)
     rig.submit(2)
-    rig.turn(*(partial(rig.session.withdraw, rig.operations[ticket]) for ticket in (1, 2, 2)))
+    rig.run_pass(*(partial(rig.session.withdraw, rig.operations[ticket]) for ticket in (1, 2, 2)))
     assert (rig.outcomes(), rig.engine.sessions.open_count) == ([(2, NOT_DONE)], 1)
 
 
@@ -259,7 +259,7 @@ def test_not_done_has_no_reason_of_nodes_that_do_not_lead():
 
 def test_close_ends_the_session_if_there_is_one():
     for rig, actions in ((idle(), [CloseSession(SESSION)]), (located(), [])):
-        rig.turn(rig.session.close, rig.session.close)
+        rig.run_pass(rig.session.close, rig.session.close)
         assert (actions_in(rig.calls()), rig.due) == (actions, inf)
 
 
@@ -267,7 +267,7 @@ def test_without_a_leader_close_leaves_the_session_to_expire():
     rig = idle()
     rig.submit(2)
     rig.seconds_to_search()
-    rig.turn(rig.session.close)
+    rig.run_pass(rig.session.close)
     assert (rig.calls(), rig.outcomes()) == ([], [(2, UNKNOWN)])
 
 
@@ -275,7 +275,7 @@ def test_an_idle_session_that_is_one_too_many_is_closed_when_a_leader_is_known_a
     rig = idle()
     rig.decline(rig.submit(2, timeout=0.125))
     rig.after(0.125)
-    rig.turn(*(partial(rig.engine.sessions.use, ttl) for ttl in range(1, 10)))
+    rig.run_pass(*(partial(rig.engine.sessions.use, ttl) for ttl in range(1, 10)))
     assert rig.calls() == rig.lead("p2") == []
     assert actions_in(rig.after(1.0)) == [CloseSession(SESSION)]
 
@@ -308,7 +308,7 @@ def test_without_a_leader_only_one_keep_alive_waits():
     rig = idle(keeps=True)
     rig.submit(2, timeout=1.0)
     rig.after(100.0)
-    assert len(rig.session._waiting) == 1  # noqa: SLF001 - nothing else shows a keep-alive that was not sent.
+    assert len(rig.session._window.waiting) == 1  # noqa: SLF001 - nothing else shows a keep-alive that was not sent.
 
 
 def test_operations_that_an_ended_session_did_not_execute_move_to_the_next():

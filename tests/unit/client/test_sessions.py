@@ -22,7 +22,7 @@ class Served(Rig):
 
     def submit(self, body=b"x", *, ttl=60.0, timeout=10.0, keeps=False):
         reply = Reply()
-        self.turn(lambda: self.engine.sessions.submit(ttl, PendingOperation("kv", body, bytes, reply, timeout, keeps)))
+        self.run_pass(lambda: self.engine.sessions.submit(ttl, PendingOperation("kv", body, bytes, reply, timeout, keeps)))
         return reply
 
     def serve(self):
@@ -100,7 +100,7 @@ def test_sessions_stay_few_for_any_number_of_ttls_and_one_that_keeps_something_s
         assert reply.take() == b"x"
         assert len(rig.open) <= 10
     assert 1 in rig.open
-    rig.turn(rig.engine.close)
+    rig.run_pass(rig.engine.close)
     rig.serve()
     assert (rig.open, rig.due) == (set(), math.inf)
 
@@ -113,7 +113,7 @@ def test_a_ttl_below_the_resolution_of_the_clock_does_not_stop_time(rig):
     assert rig.due > rig.now
 
 
-def test_what_waits_in_one_session_still_counts_after_a_turn_of_another(rig):
+def test_what_waits_in_one_session_still_counts_after_a_pass_for_another(rig):
     rig.submit(b"abc", ttl=1.0)
     rig.submit(b"de", ttl=2.0, timeout=1.0)
     sessions = rig.engine.sessions

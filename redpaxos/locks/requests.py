@@ -1,0 +1,133 @@
+"""Send the requests that make one claim, wait until the claim is first, and remove the claim.
+
+A *claim* is the key that holds or waits for a lock, a permit, a place or a queue item. It *is first* when no earlier
+claim is in its way (claims.py). All of this runs on the client's thread, and holding.py decides when.
+"""
+
+import math
+from typing import Any
+
+from msgspec.structs import replace
+
+from redpaxos.errors import CLOSED, NotDoneError, OtherClusterError, OutcomeUnknownError
+from redpaxos.kv import Append, Branch, Delete, Found, Item, Range, Transaction, appended_key
+from redpaxos.locks.claims import Line, await_change, read
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Claimed, ClaimedKey, ClaimFree, KeyValueCommand
+from redpaxos.rpc.connection import PAUSE_SECONDS
+from redpaxos.rpc.handles import SessionHandle
+from redpaxos.rpc.kv_messages import decode_answer, encode_query, expect
+from redpaxos.rpc.sessions import ClientSession, PendingOperation
+
+PLACE_LOST = "the caller lost its place"
+
+
+class ClaimRequests:
+    """The requests for one claim in one line, which go through the session with the claim's `ttl`."""
+
+    def __init__(self, session: SessionHandle, line: Line) -> None:
+        # The last operation that makes the claim. Its result names the claim's key, which the removal needs.
+        self.making: PendingOperation | None = None
+        self._line = line
+        self._ttl = session.ttl
+        self._thread = session.thread
+        self._engine = session.thread.engine
+
+    async def queue_up(self, deadline: float, timeout: float, end: float) -> Item | None:
+        """Enter the queue, and return the claim once it is first, or None if it is not by the `deadline`.
+
+        Each answer may take `timeout` seconds, but has to come by `end`. Raises OutcomeUnknownError if the claim has
+        lost its place, because its session has ended or an operator has removed it.
+        """
+        engine = self._engine
+        loop = engine.loop
+        line = self._line
+        # One transaction appends the claim and reads the queue's tail: the new claim, and then the claims ahead of it.
+        tail = Range(line.prefix, limit=1 + line.lookahead, descending=True)
+        self.making = operation(Transaction((), (Append(line.prefix, line.value, ephemeral=True), tail), ()))
+        entered: Branch = await self.execute(self.making, min(end, loop.now + timeout))
+        page = expect(entered.results[1], Found)
+        key = appended_key(line.prefix, entered.revision)
+        while page.items and page.items[0].key == key:
+            claim = page.items[0]
+            is_alone = len(page.items) == 1 and not page.more
+            if is_alone or not line.lookahead:
+                return claim
+            try:
+                obstacle = await line.obstacle_in(engine, page, 1, min(end, loop.now + timeout))
+                if obstacle is None:
+                    return claim
+                if loop.now >= deadline:
+                    return None
+                await await_change(engine, obstacle, page.revision, deadline - loop.now, only_removal=True)
+                up_to_claim = replace(tail, end=appended_key(line.prefix, entered.revision + 1))
+                page = await read(engine, up_to_claim, min(end, loop.now + timeout))
+            except NotDoneError as error:
+                # Until the deadline, wait for the cluster to come back, unless another cluster has replaced it.
+                is_hopeless = self._thread.is_closed or isinstance(error, OtherClusterError)
+                if is_hopeless or loop.now >= deadline:
+                    raise
+                await loop.sleep(loop.now + PAUSE_SECONDS)
+        raise OutcomeUnknownError(PLACE_LOST, "")
+
+    async def search(self, command: ClaimFree, deadline: float) -> ClaimedKey | None:
+        """Claim the first free key, and return it; None if none is free.
+
+        Raises OutcomeUnknownError if the session has ended.
+        """
+        self.making = operation(command)
+        claimed = expect(await self.execute(self.making, deadline), Claimed)
+        return claimed.keys[0] if claimed.keys else None
+
+    async def remove(self, making: PendingOperation, session: ClientSession) -> bool:
+        """Remove the claim that this operation has made, however long that takes. Return whether the claim was there.
+
+        Raises OutcomeUnknownError if the claim is gone, but may have been there until now.
+        """
+        loop = self._engine.loop
+        if not making.reply.outcomes:
+            # An operation that was sent may still make the claim, so only its outcome tells what to remove.
+            session.withdraw(making)
+            await loop.wait(making.reply)
+        made, _error = making.reply.outcomes[0]
+        if type(made) is Branch:
+            key = appended_key(self._line.prefix, made.revision)
+        elif type(made) is Claimed and made.keys:
+            key = made.keys[0].claim.key
+        else:
+            return False  # The claim was never made, or has ended with its session.
+        doubt: OutcomeUnknownError | None = None
+        while True:
+            try:
+                deleted = await self.execute(operation(Delete(key)), math.inf)
+            except OutcomeUnknownError as error:
+                doubt = error  # The session has ended. Delete again, because a claim with a time limit outlasts it.
+            except NotDoneError:
+                if self._thread.is_closed:
+                    raise
+                await loop.sleep(loop.now + PAUSE_SECONDS)
+            else:
+                if doubt is not None and not deleted.count:
+                    raise doubt  # Either the earlier Delete has removed the claim, or the claim was lost before.
+                return bool(deleted.count)
+
+    async def execute(self, pending: PendingOperation, deadline: float) -> Any:
+        """Have an operation executed, and return its result.
+
+        Raises NotDoneError at the deadline or if the client is closed, and OutcomeUnknownError if the session has
+        ended. NotDoneError speaks of the caller's lock: a claim that the operation makes later is removed again.
+        """
+        engine = self._engine
+        began = engine.loop.now
+        session = engine.sessions.use(self._ttl)
+        session.submit(pending)
+        if not await engine.loop.wait(pending.reply, deadline):
+            session.withdraw(pending)
+            raise engine.connection.silence(f"no answer within {deadline - began:.1f} s")
+        if self._thread.is_closed and isinstance(pending.reply.outcomes[0][1], OutcomeUnknownError):
+            raise NotDoneError(CLOSED)
+        return pending.reply.take()
+
+
+def operation(command: KeyValueCommand) -> PendingOperation:
+    """Return the operation for a command to the key-value store. It has no time limit of its own."""
+    return PendingOperation(KEY_VALUE, encode_query(command), decode_answer)

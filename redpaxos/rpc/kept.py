@@ -1,0 +1,66 @@
+"""Keep track of a client's locks, so that the end of the client or its process can give them up.
+
+A *claim* is the key in the cluster that holds or waits for a lock, a permit, a place or a queue item; see
+redpaxos/locks/. A *removal* is the task that deletes a claim after its caller has given it up.
+"""
+
+from typing import Any, NamedTuple, Protocol
+from weakref import WeakValueDictionary
+
+from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.loop import Loop
+
+
+class Kept(Protocol):
+    """A claim that the client keeps in the cluster for a caller."""
+
+    def set(self) -> object:
+        """Set the event of the claim's loss, which tells the caller to stop."""
+        ...
+
+    def leave_at_exit(self) -> None:
+        """Give the claim up if its caller can do so no more, because the process ends."""
+        ...
+
+
+class Removal(NamedTuple):
+    """The removal of one claim."""
+
+    prefix: str  # Of the claim's key.
+    lingers_until: float  # Until when the end of the client or its process waits for the removal.
+
+
+class ClientLocks:
+    """What all locks of one client share."""
+
+    def __init__(self, loop: Loop) -> None:
+        self._loop = loop
+        # Only the client's thread uses these two.
+        self.kept: dict[Kept, None] = {}
+        self.removals: dict[Reply[Any], Removal] = {}  # Those under way, by the reply that gets their outcome.
+        # Callers use these two.
+        self.reentrant_tables: WeakValueDictionary[Any, Any] = WeakValueDictionary()
+        self.has_advised = False  # Whether a warning has explained the `timeout` of acquire().
+
+    async def finish_removals(self, prefix: str = "", deadline: float | None = None) -> bool:
+        """Wait for the removals with this prefix that are under way now, and return whether these have all ended.
+
+        Without a `deadline`, wait for each removal as long as it lingers.
+        """
+        present = {reply: removal for reply, removal in self.removals.items() if removal.prefix.startswith(prefix)}
+        for reply, removal in present.items():
+            await self._loop.wait(reply, removal.lingers_until if deadline is None else deadline)
+        return all(reply.done() for reply in present)
+
+    async def prepare_close(self) -> None:
+        """Tell all holders that their claims are lost, and wait for the removals that are under way."""
+        for kept in list(self.kept):
+            kept.set()
+        await self.finish_removals()
+
+    async def prepare_exit(self, *, is_last: bool) -> None:
+        """Wait for the removals that are under way. At the last chance, first give up for callers that cannot."""
+        if is_last:
+            for kept in list(self.kept):
+                kept.leave_at_exit()
+        await self.finish_removals()

@@ -1,0 +1,43 @@
+"""Give up the operations of a session whose time is over.
+
+One timer serves all operations, so that an operation which ends in time costs no timer.
+"""
+
+from collections.abc import Callable
+from math import inf
+
+from redpaxos.rpc.loop import Loop, Timer, cancel_timer
+from redpaxos.rpc.sessions.window import PendingOperation, Window
+
+_PAUSE_PER_OPERATION_SECONDS = 2e-6
+"""A check reads all operations. The least pause between checks grows with their number, so checks stay cheap."""
+
+
+class DeadlineTimer:
+    """Calls `give_up` for each operation in the window whose deadline has come."""
+
+    def __init__(self, loop: Loop, window: Window, give_up: Callable[[PendingOperation], object]) -> None:
+        self.next_check_at = inf
+        self._loop = loop
+        self._window = window
+        self._give_up = give_up
+        self._timer: Timer | None = None
+
+    def check_at(self, due: float) -> None:
+        """Move the next check to this time. Infinity means no check."""
+        cancel_timer(self._timer)
+        self.next_check_at = due
+        self._timer = self._loop.at(due, self._give_up_overdue) if due < inf else None
+
+    def stop(self) -> None:
+        """Cancel the timer."""
+        cancel_timer(self._timer)
+
+    def _give_up_overdue(self) -> None:
+        now = self._loop.now
+        operations = self._window.operations()
+        for pending in operations:
+            if pending.deadline <= now:
+                self._give_up(pending)
+        next_deadline = min((pending.deadline for pending in operations if pending.deadline > now), default=inf)
+        self.check_at(max(next_deadline, now + _PAUSE_PER_OPERATION_SECONDS * len(operations)))

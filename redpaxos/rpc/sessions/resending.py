@@ -1,0 +1,64 @@
+"""Decide when a session sends an operation again.
+
+One timer serves all operations, and runs in rounds. An operation is *late* once it was unanswered for a whole round.
+The length of a round, the *patience*, grows while the leader is slow, and shrinks while answers are in time.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from redpaxos.paxos.settings import CallSettings
+from redpaxos.rpc.loop import Loop, Timer, cancel_timer
+from redpaxos.rpc.sessions.window import PendingOperation
+
+
+class EndedRound(NamedTuple):
+    """What one round of the resend timer has shown."""
+
+    late: list[PendingOperation]
+    is_leader_silent: bool  # Whether an answer was due, and the leader has answered nothing at all.
+
+
+class ResendTimer:
+    """The resend timer of one session. It calls `on_due` when a round is over, and `on_due` calls end_round()."""
+
+    def __init__(self, loop: Loop, settings: CallSettings, on_due: Callable[[], object]) -> None:
+        self.timer: Timer | None = None  # None between rounds.
+        self.round = 0
+        # The session sets these two at each answer.
+        self.has_progressed = False  # Whether the leader has answered in this round.
+        self.last_answered = 0  # The highest number of an operation that has an answer.
+        self._loop = loop
+        self._settings = settings
+        self._on_due = on_due
+        self._patience_seconds = settings.first_patience_seconds
+
+    def start(self) -> None:
+        """Begin a round, unless one is running."""
+        if self.timer is None:
+            self.has_progressed = False
+            self.round += 1
+            self.timer = self._loop.at(self._loop.now + self._patience_seconds, self._on_due)
+
+    def stop(self) -> None:
+        """Cancel the round that is running, if there is one."""
+        cancel_timer(self.timer)
+        self.timer = None
+
+    def end_round(self, unanswered: Iterable[PendingOperation], *, is_opening: bool) -> EndedRound:
+        """Return which operations are late, and choose the next round's length.
+
+        `is_opening` says that the request for a session has no answer yet.
+        """
+        self.timer = None
+        late = [pending for pending in unanswered if pending.resend_round < self.round]
+        was_answer_due = bool(late) or is_opening
+        is_leader_silent = was_answer_due and not self.has_progressed
+        # If a later operation has an answer, the late ones were lost. Otherwise they may be in the leader's queue.
+        may_be_queued = bool(late) and late[-1].number > self.last_answered
+        if may_be_queued or is_leader_silent:
+            # Wait longer, because each repetition makes that queue longer: what is sent twice is in the log twice.
+            self._patience_seconds = min(2 * self._patience_seconds, self._settings.last_patience_seconds)
+        else:
+            self._patience_seconds = max(0.75 * self._patience_seconds, self._settings.first_patience_seconds)
+        return EndedRound(late, is_leader_silent)

@@ -1,0 +1,411 @@
+"""Open a session at the leader, send its operations, and decide how each one has ended.
+
+Operations travel in Calls, and each Call has a number of its own: its *attempt*. An attempt is *open* until the client
+knows that no node will execute it. An operation ends in one of three ways:
+
+- done: the leader has sent its result;
+- not done: it has no open attempt, so it was not executed and never will be;
+- unknown: it has an open attempt, and the client waits no longer.
+
+Operations that are under way together may be executed in any order.
+"""
+
+from collections.abc import Hashable
+from math import inf
+from typing import Any, Protocol
+
+from redpaxos.errors import CLOSED, CommandRaisedError, NotDoneError, RejectedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
+from redpaxos.paxos.settings import CallSettings
+from redpaxos.paxos.values import MAX_OPERATION_COUNT, CloseSession, OpenSession, Operations
+from redpaxos.rpc.connection import Connection
+from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, leads
+from redpaxos.rpc.sessions.deadlines import DeadlineTimer
+from redpaxos.rpc.sessions.keep_alive import KeepAlive
+from redpaxos.rpc.sessions.resending import ResendTimer
+from redpaxos.rpc.sessions.window import PendingOperation, Window
+
+_LONGEST_SEARCH_SECONDS = 1.0
+"""Searches need not be frequent, because a new leader tells the clients that have asked."""
+_UNKNOWN = "no answer came in time: the operation may have been executed, or may be later"
+# Python 3.11 is slow to find the members of an enum.
+_OPENED = ResultKind.OPENED
+_EXPIRED = ResultKind.EXPIRED
+_DONE_KINDS = (ResultKind.DONE, ResultKind.ALIVE)
+
+
+class SessionTable(Protocol):
+    """What all sessions of one client share; see table.py."""
+
+    connection: Connection
+    leaders: LeaderFinder
+    settings: CallSettings
+    open_count: int
+    open_bytes: int
+    is_closed: bool
+
+
+class ClientSession:
+    """A client's session, which the cluster ends after `ttl` seconds of silence. The next operation opens a new one."""
+
+    def __init__(self, sessions: SessionTable, ttl: float) -> None:
+        # Stand for what the cluster keeps while the session lasts, such as claims. An idle session without any expires.
+        self.ephemerals: set[Hashable] = set()
+        self.number = 0  # The cluster's number for the session; 0 while none is open.
+        self._nonce = 0  # Names the request for a session; 0 while none is under way.
+        self._sessions = sessions
+        self._settings = sessions.settings
+        self._connection = sessions.connection
+        self._loop = sessions.connection.loop
+        self._ttl = ttl
+
+        self._window = Window(self._settings)
+        self._resending = ResendTimer(self._loop, self._settings, self._resend_late)
+        self._keep_alive = KeepAlive(self._loop, ttl, self._renew_or_expire)
+        self._deadlines = DeadlineTimer(self._loop, self._window, self._give_up)
+        self._is_flush_due = False
+
+        self._leader = sessions.leaders.leader
+        self._is_searching = False
+        self._pause_seconds = 0.0  # How long to wait before the next search for a leader.
+        self._refusal_count = 0  # Of the attempts that have failed since the last result.
+        self._refusal = ""  # Why the leader declined the last attempt; empty after any answer.
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no operation is waiting or under way, and the cluster keeps nothing for the session."""
+        return self._window.is_empty and not self.ephemerals
+
+    @property
+    def can_close(self) -> bool:
+        """Whether close() would leave no session in the cluster: none is open, or there is a leader to tell."""
+        return not self.number or self._leader is not None
+
+    def heard_at(self, session: int) -> float:
+        """Return the time from which the session with this number lasts its whole `ttl`; minus infinity if it ended.
+
+        Any thread may call this. The time is read before the number, so that it is never the time of a later session.
+        """
+        heard_at = self._keep_alive.heard_at
+        return heard_at if session == self.number else -inf
+
+    def submit(self, pending: PendingOperation) -> None:
+        """Add an operation. All that are added in one pass of the loop are sent together."""
+        sessions = self._sessions
+        loop = self._loop
+        sessions.open_count += 1
+        sessions.open_bytes += len(pending.body)
+        pending.deadline = loop.now + pending.timeout
+        self._window.waiting[pending] = None
+        if pending.is_ephemeral:
+            self.ephemerals.add(pending.machine)
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            loop.soon(self._flush)
+        if sessions.is_closed or pending.deadline <= loop.now:
+            self._give_up(pending)
+        elif pending.deadline < self._deadlines.next_check_at:
+            self._deadlines.check_at(pending.deadline)
+
+    def withdraw(self, pending: PendingOperation) -> None:
+        """End an operation as not done if it has no open attempt. Otherwise it goes on until its outcome is known."""
+        if not pending.attempts and pending in self._window:
+            self._give_up(pending)
+
+    def follow(self, leader: ProposerId) -> None:
+        """Send everything that is under way to this leader, unless the session follows that leader already."""
+        if leader == self._leader:
+            return
+        self._leader = leader
+        if self._nonce:
+            self._open(leader)
+        else:
+            self._send_operations(leader, list(self._window.unanswered.values()))
+            self._flush()
+
+    def close(self) -> None:
+        """End all operations, and ask the leader to close the session. If that message is lost, the session expires."""
+        for pending in self._window.operations():
+            self._give_up(pending)
+        self._resending.stop()
+        self._keep_alive.stop()
+        self._deadlines.stop()
+        number = self.number
+        self.number = 0
+        self._nonce = 0
+        if number and self._leader is not None:
+            self._send(self._leader, (CloseSession(number),), next(self._connection.numbers))
+
+    # ---- sending -----------------------------------------------------------------------------------------------------
+
+    def _flush(self) -> None:
+        """Send the waiting operations that fit the window. Before that, find the leader and open a session."""
+        self._is_flush_due = False
+        window = self._window
+        if not window.waiting:
+            return
+        if self._leader is None:
+            self._start_search()
+        elif not self.number:
+            if not self._nonce:
+                self._open(self._leader)
+        elif self._keep_alive.is_in_doubt():
+            self._confirm(self._leader)
+        else:
+            self._send_operations(self._leader, window.admit(window.waiting, self._loop.now))
+
+    def _confirm(self, leader: ProposerId) -> None:
+        """Ask with a keep-alive whether the session has outlasted a silence, such as a pause of this process.
+
+        The callers' operations wait for the answer. If one were sent twice to a session that has ended, its outcome
+        would be unknown although it was never executed.
+        """
+        window = self._window
+        is_asking = any(pending.is_internal for pending in reversed(window.unanswered.values()))
+        if not is_asking:
+            keep_alive = PendingOperation(is_internal=True)
+            window.waiting[keep_alive] = None
+            self._send_operations(leader, window.admit([keep_alive], self._loop.now))
+
+    def _open(self, leader: ProposerId) -> None:
+        """Ask the leader for a session. A repetition has the same nonce, so the answer to either request will do."""
+        self._nonce = self._nonce or next(self._connection.numbers)
+        self._resending.start()
+        request = OpenSession(self._connection.name, self._nonce, int(self._ttl * 1000))
+        self._send(leader, (request,), next(self._connection.numbers))
+
+    def _send_operations(self, leader: ProposerId, batch: list[PendingOperation]) -> None:
+        """Send these numbered operations, in as few Calls as their size allows."""
+        sent_count = 0
+        while sent_count < len(batch):
+            attempt = next(self._connection.numbers)
+            # The client has the results below this number, so the cluster may forget those.
+            first_unanswered = next(iter(self._window.unanswered))
+            call_bytes = 0
+            runs: list[Operations] = []  # A run is one action: operations for one machine, with consecutive numbers.
+            run = None
+            for pending in batch[sent_count : sent_count + MAX_OPERATION_COUNT]:
+                call_bytes += len(pending.body)
+                if runs and call_bytes > self._settings.call_bytes:
+                    break
+                continues_run = (
+                    run is not None
+                    and run.machine == pending.machine
+                    and run.number + len(run.bodies) == pending.number
+                )
+                if not continues_run:
+                    bodies: Any = []  # The field is a tuple, but a list can grow and is encoded alike.
+                    run = Operations(self.number, pending.number, first_unanswered, pending.machine, bodies)
+                    runs.append(run)
+                bodies.append(pending.body)
+                pending.attempts += (attempt,)
+                pending.resend_round = self._resending.round
+                sent_count += 1
+            self._send(leader, tuple(runs), attempt)
+        is_answer_due = batch and self._leader is not None  # _send() leaves a leader that it cannot reach.
+        if is_answer_due and self._resending.timer is None:
+            self._resending.start()
+
+    def _send(
+        self, leader: ProposerId, actions: tuple[OpenSession | Operations | CloseSession, ...], attempt: int
+    ) -> None:
+        """Send one Call. If the Call has certainly not left, close its attempt."""
+        if not self._connection.send(leader.node, LOG, Call(actions, attempt, leader.incarnation)):
+            self._close_attempt(attempt, leader.node)
+
+    def _resend_late(self) -> None:
+        """Send again what was unanswered for a whole round of the resend timer, or leave a leader that is silent."""
+        unanswered = self._window.unanswered
+        late, is_leader_silent = self._resending.end_round(unanswered.values(), is_opening=bool(self._nonce))
+        is_under_way = unanswered or self._nonce
+        if self._leader is None or not is_under_way:
+            return
+        if is_leader_silent:
+            self._leave_leader(0.0)
+        elif late:
+            self._send_operations(self._leader, late)
+        else:
+            self._resending.start()
+
+    def _renew_or_expire(self) -> None:
+        """Send a keep-alive if the session has ephemerals and no other operation. Let an idle session expire."""
+        if self.is_idle and self._keep_alive.is_in_doubt():
+            self.number = 0
+        if not self.number:
+            return
+        if self.ephemerals and self._window.is_empty:
+            self._window.waiting[PendingOperation(is_internal=True)] = None
+        self._flush()
+        self._keep_alive.start()
+
+    # ---- changing the leader -----------------------------------------------------------------------------------------
+
+    def take_refusal(self, source: str, message: CallDeclined) -> None:
+        """Note that a node has declined an attempt."""
+        # Only the leader's own reason matters. Another node only names the leader.
+        self._refusal = message.reason if source == message.leader else ""
+        self._close_attempt(message.attempt, source)
+
+    def _close_attempt(self, attempt: int, node: str) -> None:
+        """Note that an attempt has no effect and never will, and stop following the node that did not take it.
+
+        The pause before the next search doubles each time, so that a cluster without a leader is not flooded.
+        """
+        self._window.close_attempt(attempt)
+        if self._leader is not None and self._leader.node == node:
+            seconds = self._settings.first_pause_seconds * 2 ** min(self._refusal_count, 30)
+            self._refusal_count += 1
+            self._leave_leader(min(seconds, self._settings.last_pause_seconds))
+
+    def _leave_leader(self, pause_seconds: float) -> None:
+        """Stop sending to the present leader, and search for the leader again after this pause."""
+        self._sessions.leaders.doubt(self._leader)
+        self._resending.stop()
+        self._leader = None
+        self._pause_seconds = pause_seconds
+        self._start_search()
+
+    def _start_search(self) -> None:
+        if not self._is_searching and not self._window.is_empty:
+            self._is_searching = True
+            self._loop.start(self._search())
+
+    async def _search(self) -> None:
+        """Search until the session has a leader or no operations. follow() may name a leader meanwhile."""
+        loop = self._loop
+        seconds = SEARCH_SECONDS
+        found = None
+        await loop.sleep(loop.now + self._pause_seconds)
+        while self._leader is None and not self._window.is_empty:
+            found = await self._sessions.leaders.search(leads, loop.now + seconds)
+            if found is not None:
+                break
+            seconds = min(2 * seconds, _LONGEST_SEARCH_SECONDS)
+        self._is_searching = False
+        if found is not None:
+            self.follow(found)
+
+    # ---- done, not done and unknown ----------------------------------------------------------------------------------
+
+    def take_results(self, message: Results) -> None:
+        """End the operations that have a result, and send those for which the window has room now."""
+        self._refusal = ""
+        expired: set[int] = set()
+        for result in message.results:
+            if result.kind is _OPENED:
+                self._note_opened(result)
+            elif result.session != self.number:
+                continue
+            elif result.kind is _EXPIRED:
+                numbers = range(result.number, result.number + len(result.bodies))
+                expired |= self._window.unanswered.keys() & numbers
+            else:
+                self._end_answered(result)
+        if expired:
+            self._note_ended(expired)
+        if self._window.waiting:
+            self._flush()
+
+    def _end_answered(self, result: Result) -> None:
+        """End the operations of this result that are still unanswered, and note that the session is alive."""
+        is_done = result.kind in _DONE_KINDS
+        resending = self._resending
+        keep_alive = self._keep_alive
+        for number, body in enumerate(result.bodies, result.number):
+            pending = self._window.unanswered.get(number)
+            if pending is None:
+                continue
+            self._refusal_count = 0
+            resending.has_progressed = True
+            if number > resending.last_answered:  # noqa: PLR1730 - max() would be a call for each operation.
+                resending.last_answered = number
+            if pending.is_internal:
+                keep_alive.confirmed_at = self._loop.now
+            if is_done:
+                if pending.numbered_at > keep_alive.heard_at:  # noqa: PLR1730 - as above.
+                    keep_alive.heard_at = pending.numbered_at
+                self._end(pending, body)
+            else:
+                self._end_failed(pending, result.kind, body)
+
+    def _end_failed(self, pending: PendingOperation, kind: ResultKind, reason: bytes) -> None:
+        """End an operation that has a reason in place of a result, unless another attempt may still succeed."""
+        raised = Raised.in_reason(reason)
+        if raised is not None:
+            # The machine has executed the operation, so its exception is the result of every attempt.
+            self._end(pending, CommandRaisedError(raised.reason.decode(), raised.type_name, raised.text))
+        elif kind is ResultKind.REFUSED:
+            self._end(pending, self._not_done(pending, reason.decode(errors="replace")))
+        elif len(pending.attempts) == 1:
+            # A rejection speaks of one attempt only: a leader whose settings allow more may have accepted another.
+            # So an operation with several attempts is sent again until its time is over.
+            self._end(pending, RejectedError(reason.decode(errors="replace")))
+
+    def _note_opened(self, result: Result) -> None:
+        """Use the session that the leader has opened, if it is the first answer to the present request."""
+        if result.number == self._nonce and not self.number:
+            self.number = result.session
+            self._nonce = 0
+            self._resending.has_progressed = True
+            self._keep_alive.confirmed_at = self._loop.now
+            self._keep_alive.start()
+
+    def _note_ended(self, expired: set[int]) -> None:
+        """Note that the cluster has ended the session. `expired` are the operations that the leader refused for that.
+
+        The cluster has forgotten the session's results, so the next session would execute a repeated operation again.
+        Therefore only operations that are certainly not done move to the next session. The others end as unknown.
+        """
+        self.number = 0
+        for pending in list(self._window.unanswered.values()):
+            if pending.is_internal or not _is_certainly_not_done(pending, expired):
+                self._end(pending, self._connection.doubt(_UNKNOWN))
+        self._window.start_over()
+
+    def _give_up(self, pending: PendingOperation) -> None:
+        """End an operation without an answer: as unknown if it has an open attempt, and otherwise as not done."""
+        if pending.attempts:
+            self._end(pending, self._connection.doubt(_UNKNOWN))
+        else:
+            reason = f"the last answer was: {self._refusal}" if self._refusal else ""
+            self._end(pending, self._not_done(pending, reason))
+
+    def _not_done(self, pending: PendingOperation, reason: str) -> NotDoneError:
+        """Return the error for an operation that is not done. An empty reason means that no leader has given one."""
+        if self._sessions.is_closed:
+            return NotDoneError(CLOSED)
+        if reason:
+            return NotDoneError(reason)
+        return self._connection.silence(f"no leader accepted it within {pending.timeout} s")
+
+    def _end(self, pending: PendingOperation, outcome: bytes | Exception) -> None:
+        """Take an operation out of the window, and give its caller the decoded result or the error."""
+        self._window.remove(pending)
+        if pending.is_internal:
+            return
+        self._sessions.open_count -= 1
+        self._sessions.open_bytes -= len(pending.body)
+        if isinstance(outcome, Exception):
+            pending.reply.finish(None, outcome)
+            return
+        try:
+            result = pending.decode(outcome)
+        except Exception as error:
+            pending.reply.finish(None, error)
+        else:
+            pending.reply.finish(result)
+
+
+def _is_certainly_not_done(pending: PendingOperation, expired: set[int]) -> bool:
+    """Return whether a session that has ended has certainly not executed this operation.
+
+    `expired` are the numbers of the operations that the leader has just refused, because the session had ended.
+    """
+    if pending.number in expired:
+        # The refusal speaks of one attempt, so it settles only an operation that was sent once. Another attempt may
+        # have been executed while the session still lasted.
+        return len(pending.attempts) == 1
+    # The leader has said nothing of this operation, so any open attempt may have been executed.
+    return not pending.attempts

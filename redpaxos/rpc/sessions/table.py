@@ -1,0 +1,102 @@
+"""Keep the sessions of one client, and pass each answer to its session.
+
+A session has one time to live (`ttl`), so a client has one session for each `ttl` that its callers use.
+"""
+
+from operator import attrgetter
+
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.wire import Call, CallDeclined, ResultKind, Results, WireMessage
+from redpaxos.paxos.settings import CallSettings
+from redpaxos.paxos.values import CloseSession
+from redpaxos.rpc.connection import RESULTS, Connection
+from redpaxos.rpc.leaders import LeaderFinder, ProposerId
+from redpaxos.rpc.loop import Timer, cancel_timer
+from redpaxos.rpc.sessions.session import ClientSession
+from redpaxos.rpc.sessions.window import PendingOperation
+
+_IDLE_COUNT = 8
+"""A client keeps only this many idle sessions, so a program may compute a new `ttl` for each lock."""
+_IDLE_CHECK_SECONDS = 1.0
+_OPENED = ResultKind.OPENED  # Python 3.11 is slow to find the members of an enum.
+_session_of = attrgetter("session")
+
+
+class ClientSessions:
+    """The sessions of one client."""
+
+    def __init__(self, connection: Connection, leaders: LeaderFinder, settings: CallSettings) -> None:
+        self.connection = connection
+        self.leaders = leaders
+        self.settings = settings
+        # The number and size of the callers' operations that have not ended, in all sessions.
+        self.open_count = 0
+        self.open_bytes = 0
+        self.is_closed = False
+        self._by_ttl: dict[float, ClientSession] = {}  # The session that was used last comes last.
+        self._idle_timer: Timer | None = None
+        connection.listen(RESULTS, self._hear)
+        leaders.on_leader = self._follow
+
+    def use(self, ttl: float) -> ClientSession:
+        """Return the session that ends after `ttl` seconds of silence. Its first operation opens it in the cluster."""
+        known = self._by_ttl.pop(ttl, None)
+        session = known or ClientSession(self, ttl)
+        self._by_ttl[ttl] = session
+        if known is None:
+            self._close_idle()
+        return session
+
+    def submit(self, ttl: float, pending: PendingOperation) -> None:
+        """Start an operation. Its `reply` gets the result, or at the latest after its `timeout` an error."""
+        self.use(ttl).submit(pending)
+
+    def close(self) -> None:
+        """End all operations as not done or unknown, and close the sessions."""
+        self.is_closed = True
+        cancel_timer(self._idle_timer)
+        while self._by_ttl:
+            _, session = self._by_ttl.popitem()
+            session.close()
+
+    def _close_idle(self) -> None:
+        """Close the idle sessions but for those that were used last. While many sessions remain, check again later."""
+        cancel_timer(self._idle_timer)
+        idle_ttls = [ttl for ttl, session in self._by_ttl.items() if session.is_idle]
+        for ttl in idle_ttls[:-_IDLE_COUNT]:
+            if self._by_ttl[ttl].can_close:
+                self._by_ttl.pop(ttl).close()
+        if len(self._by_ttl) > _IDLE_COUNT:
+            loop = self.connection.loop
+            self._idle_timer = loop.at(loop.now + _IDLE_CHECK_SECONDS, self._close_idle)
+
+    def _hear(self, source: str, message: WireMessage) -> None:
+        """Pass a node's results, or its refusal of a Call, to the sessions that the message may concern."""
+        if isinstance(message, Results):
+            self.connection.seen_slot = max(self.connection.seen_slot, message.end_slot)
+            numbers = {0, *map(_session_of, message.results)}  # A session that is being opened has the number 0.
+            for session in self._by_ttl.values():
+                if session.number in numbers:
+                    session.take_results(message)
+            for result in message.results:
+                if result.kind is _OPENED:
+                    self._close_surplus(result.session)
+        elif isinstance(message, CallDeclined):
+            for session in self._by_ttl.values():
+                session.take_refusal(source, message)
+
+    def _close_surplus(self, number: int) -> None:
+        """Close a session that the cluster has just opened, unless the client uses it.
+
+        Each repetition of a request for a session opens another one, and the client uses only the first.
+        """
+        leader = self.leaders.leader
+        if leader is None or any(session.number == number for session in self._by_ttl.values()):
+            return
+        call = Call((CloseSession(number),), next(self.connection.numbers), leader.incarnation)
+        self.connection.send(leader.node, LOG, call)
+
+    def _follow(self, leader: ProposerId) -> None:
+        """Tell every session which proposer leads."""
+        for session in self._by_ttl.values():
+            session.follow(leader)
