@@ -1,6 +1,7 @@
-"""Read options and secrets for clients, nodes and the command line. A variable, such as REDPAXOS_CLUSTER, overrides the file.
+"""Read options and secrets for clients, nodes and the command line.
 
-The configuration file is TOML with the command line's long option names, with dashes or underscores, and a table of settings.
+A variable, such as REDPAXOS_CLUSTER, overrides the configuration file. That file is TOML with the command line's long
+option names, with dashes or underscores, and a table of settings.
 
     cluster = "demo"
     members = ["n1", "n2", "n3"]
@@ -9,7 +10,8 @@ The configuration file is TOML with the command line's long option names, with d
     [settings]
     heartbeat_seconds = 0.2
 
-One file serves nodes and clients, which take only the keys that concern them. An unknown key is an error, because it is usually misspelled.
+One file serves nodes and clients, which take only the keys that concern them. An unknown key is an error, because it is
+usually misspelled.
 """
 
 import logging
@@ -28,14 +30,15 @@ from redpaxos.invalid import why_invalid
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
-from redpaxos.text import decode_text, is_marked, read_file
+from redpaxos.text import decode_text, has_byte_order_mark, read_file
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.open import Servers
 
 # The words for a flag in a variable, which are those of click.
-_FLAGS = dict.fromkeys(("1", "true", "t", "yes", "y", "on"), True) | dict.fromkeys(
-    ("0", "false", "f", "no", "n", "off"), False
-)
+_FLAGS = {
+    **dict.fromkeys(("1", "true", "t", "yes", "y", "on"), True),
+    **dict.fromkeys(("0", "false", "f", "no", "n", "off"), False),
+}
 
 LOGIN_OPTIONS = ("login_file", "login_command")
 
@@ -85,7 +88,10 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
 
 
 def read_options(file: str | None = None) -> dict[str, Any]:
-    """Return the options in the environment, and else in this file or the one that it names. An empty variable counts as not set."""
+    """Return the options in the environment, and else in this file or the one that it names.
+
+    An empty variable counts as not set.
+    """
     file = file or os.environ.get(variable_of("config"))
     try:
         config = read_config(Path(expand_home(file))) if file else ConfigFile()
@@ -96,9 +102,14 @@ def read_options(file: str | None = None) -> dict[str, Any]:
 
 
 def with_arguments(options: dict[str, Any], arguments: dict[str, Any]) -> dict[str, Any]:
-    """Return the options with a function's arguments over them. None counts as left out, and one source of a login replaces the other."""
+    """Return the options with a function's arguments over them.
+
+    None counts as left out, and one source of a login replaces the other.
+    """
     given = {name: value for name, value in arguments.items() if value is not None}
-    return options | (dict.fromkeys(LOGIN_OPTIONS, "") if given.keys() & LOGIN_OPTIONS else {}) | given
+    if given.keys() & LOGIN_OPTIONS:
+        options = options | dict.fromkeys(LOGIN_OPTIONS, "")
+    return options | given
 
 
 def variable_of(option: str) -> str:
@@ -117,22 +128,29 @@ def parsed_option(key: str, value: Any) -> Any:
 
 def secret_in(options: dict[str, Any]) -> Secret:
     """Return the secret that the options give as bytes or else as a file, with the second one if there is one."""
-    first, second = _key_in(options, "secret"), _key_in(options, "second_secret")
+    first = _key_in(options, "secret")
+    second = _key_in(options, "second_secret")
     if second and not first:
         raise ConfigurationError("a second secret needs a first one, which signs: give --secret-file too")
     return (first, second) if second else first
 
 
 def _key_in(options: dict[str, Any], name: str) -> bytes:
-    if (key := options.get(name)) is None:
-        return read_secret(expand_home(options[f"{name}_file"])) if f"{name}_file" in options else b""
+    """Return the key in the option `name`, or else in the file that `name`_file names; empty if there is neither."""
+    key = options.get(name)
+    if key is None:
+        file_option = f"{name}_file"
+        return read_secret(expand_home(options[file_option])) if file_option in options else b""
     if not isinstance(key, bytes):
         raise RejectedError(f"the {name.replace('_', ' ')} must be bytes, found {type(key).__name__}")
     return key
 
 
 def servers_in(options: dict[str, Any], servers: "Servers") -> "Servers":
-    """Return the servers, with the source of their login if the options name one. Its paths hold from any working directory."""
+    """Return the servers, with the source of their login if the options name one.
+
+    Its paths hold from any working directory.
+    """
     file, command = (options.get(name) for name in LOGIN_OPTIONS)
     if file and command:
         raise ConfigurationError("use either --login-file or --login-command; an empty value turns one off")
@@ -151,13 +169,16 @@ def _words_of(command: Any) -> tuple[str, ...]:
         raise ConfigurationError(
             "--login-command must be a program and its arguments: text with closed quotes, or a list of texts"
         ) from None
-    return os.path.abspath(os.path.expanduser(program)) if os.sep in program else program, *arguments
+    if os.sep in program:  # A path has to hold from any working directory. A bare name is looked up in PATH.
+        program = os.path.abspath(os.path.expanduser(program))
+    return program, *arguments
 
 
 def timeout_in(options: dict[str, Any], default_seconds: float) -> float:
     """Return the time limit that the options give. Raises ConfigurationError if it is none."""
+    given = options.get("timeout", default_seconds)
     try:
-        seconds = float(given := options.get("timeout", default_seconds))
+        seconds = float(given)
     except ValueError:
         seconds = math.nan
     if not 0 < seconds < math.inf:
@@ -168,7 +189,10 @@ def timeout_in(options: dict[str, Any], default_seconds: float) -> float:
 
 
 def read_config(path: Path) -> ConfigFile:
-    """Return the content of the file. Raises ConfigurationError, with a message of one line, if anything is wrong with it."""
+    """Return the content of the file.
+
+    Raises ConfigurationError, with a message of one line, if anything is wrong with it.
+    """
     try:
         # TOML knows no carriage return without a line feed, with which some editors end lines.
         table = tomllib.loads(decode_text(read_file(path)).replace("\r\n", "\n").replace("\r", "\n"))
@@ -180,7 +204,8 @@ def read_config(path: Path) -> ConfigFile:
     settings = table.get("settings", {})
     if not isinstance(settings, dict):
         raise ConfigurationError(f"{path}: settings = {settings!r} should be a table, [settings]")
-    table["settings"] = settings = _with_underscores(f"{path}: [settings] ", settings)
+    settings = _with_underscores(f"{path}: [settings] ", settings)
+    table["settings"] = settings
     _check(f"{path}: [settings] ", settings, Settings)
     _check(f"{path}: ", table, ConfigFile)
     try:
@@ -191,14 +216,19 @@ def read_config(path: Path) -> ConfigFile:
 
 
 def expand_home(given: str | os.PathLike[str]) -> str:
-    """Return the path, in which ~ is the home directory. Release 1 took ~ for a name, so a file or a store that is there stays in use."""
+    """Return the path with the home directory in place of ~.
+
+    Release 1 took ~ for a directory's name. If a file or a store is in such a directory, that path stays in use.
+    """
     path = os.fspath(given)
     expanded = os.path.expanduser(path)
-    if path == expanded or not (os.path.isfile(path) or any(Path(path).glob("*.sqlite3"))):
+    if path == expanded:
+        return path
+    is_in_use = os.path.isfile(path) or any(Path(path).glob("*.sqlite3"))
+    if not is_in_use:
         return expanded
-    _log.warning(
-        "%s exists and stays in use; to use %s, stop the node and move it there", Path(path).absolute(), expanded
-    )
+    warning = "%s exists and stays in use; to use %s, stop the node and move it there"
+    _log.warning(warning, Path(path).absolute(), expanded)
     return path
 
 
@@ -210,9 +240,10 @@ def read_secret(file: str) -> bytes:
         raise ConfigurationError(f"cannot read the secret file {file}: {error.strerror}") from error
     if not secret:
         raise ConfigurationError(f"the secret file {file} is empty")
-    if is_marked(secret):
+    if has_byte_order_mark(secret):
         _log.warning(
-            "%s begins with a byte order mark, which is a part of the secret: every node and client needs the same file",
+            "%s begins with a byte order mark, which is a part of the secret: "
+            "every node and client needs the same file",
             file,
         )
     return secret
@@ -233,6 +264,7 @@ def _check(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Sett
             raise ConfigurationError(f"{where}unknown key {key!r}; the keys are {', '.join(kind.__struct_fields__)}")
         if reason := why_invalid(key, value, kind.__annotations__[key]):
             # A list of URLs or of a command's arguments may have passwords.
-            is_hidden = key in ("redis", "login_command") and isinstance(value, list | dict)
-            reason = f"{key} must be text, or a list of texts" if is_hidden else reason.rpartition(", found ")[0]
-            raise ConfigurationError(f"{where}{key} = {'…' if is_hidden else repr(value)}: {reason}")
+            if key in ("redis", "login_command") and isinstance(value, list | dict):
+                raise ConfigurationError(f"{where}{key} = …: {key} must be text, or a list of texts")
+            expectation, _, _found = reason.rpartition(", found ")
+            raise ConfigurationError(f"{where}{key} = {value!r}: {expectation}")

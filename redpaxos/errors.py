@@ -17,7 +17,8 @@
      +- LockLostError         the lock was lost while it was needed, and others may have held it since
      +- NodeFailedError       the node stopped because it could not go on safely
 
-After NotDoneError every request may be repeated. After OutcomeUnknownError repeat it with the same id, or it may be done twice.
+After NotDoneError every request may be repeated. After OutcomeUnknownError repeat it with the same id, or it may be
+done twice.
 """
 
 from typing import TYPE_CHECKING
@@ -28,7 +29,10 @@ if TYPE_CHECKING:
     from redpaxos.decisions import Decision
 
 CHECK_NAME_AND_SECRET = "compare the cluster's name, Redis and secret with those of the nodes"
-"""Ends messages about missing answers, because nodes ignore clients with another cluster name or secret. Releases may be mixed."""
+"""Ends messages about missing answers, because nodes ignore clients with another cluster name or secret.
+
+Releases may be mixed.
+"""
 
 CLOSED = "the client is closed"
 FORKED = "the client was made before this process was forked from another: connect in the process that uses it"
@@ -39,7 +43,10 @@ class RedpaxosError(Exception):
 
 
 class RejectedError(RedpaxosError):
-    """The request was not done, and never will be as it was asked: an argument is invalid, or the cluster refuses it."""
+    """The request was not done, and never will be as it was asked.
+
+    An argument is invalid, or the cluster refuses the request.
+    """
 
 
 class IdUsedError(RejectedError):
@@ -73,7 +80,10 @@ class TrimmedError(HistoryLostError):
 
 
 class ForgottenError(RejectedError):
-    """The decree was decided, and then forgotten on purpose. Its name is never decided again, and it is unknown whose value won."""
+    """The decree was decided, and then forgotten on purpose.
+
+    Its name is never decided again, and it is unknown whose value won.
+    """
 
 
 class AddressError(RejectedError, ConfigurationError):
@@ -87,8 +97,8 @@ class NotAwaitedError(RejectedError, AttributeError):
 class NotDoneError(RedpaxosError):
     """The request was not carried out, and never will be.
 
-    An earlier request with the same id may still have been done. If this client remembers one with an unknown outcome, it raises
-    OutcomeUnknownError instead. A client of a restarted program remembers none.
+    An earlier request with the same id may still have been done. If this client remembers one with an unknown outcome,
+    it raises OutcomeUnknownError instead. A client of a restarted program remembers none.
     """
 
 
@@ -97,7 +107,9 @@ class LockTimeoutError(NotDoneError, TimeoutError):
 
 
 class OtherClusterError(NotDoneError):
-    """Only another cluster of this name answers, such as one that began on emptied disks. The client works again when its own is back.
+    """Only another cluster of this name answers, such as one that began on emptied disks.
+
+    The client works again when its own is back.
 
     Revisions, tokens and ids of one cluster mean nothing in another. To use the other cluster, connect again.
     """
@@ -106,7 +118,8 @@ class OtherClusterError(NotDoneError):
 class OutcomeUnknownError(RedpaxosError):
     """The request may have been carried out, or may be later.
 
-    Repeat it with `request_id` as its `id` to find out; it is not done twice. `request_id` is empty if the request takes no id.
+    Repeat it with `request_id` as its `id` to find out; it is not done twice. `request_id` is empty if the request
+    takes no id.
     """
 
     def __init__(self, message: str, request_id: str) -> None:
@@ -118,7 +131,9 @@ class OutcomeUnknownError(RedpaxosError):
 
 
 class CommandRaisedError(RedpaxosError):
-    """Your state machine raised an exception for this command. The command ran once, and what it changed until then stays.
+    """Your state machine raised an exception for this command.
+
+    The command ran once, and what it changed until then stays.
 
     `type_name` is the name of the exception's class, such as "ValueError". `text` is its text, cut to 1,000 characters.
     """

@@ -25,30 +25,40 @@ _LIMITS = {"gt": "above {}", "ge": "from {} on", "le": "up to {}", "max_length":
 
 
 def why_invalid(name: str, value: Any, kind: Any, *, strict: bool = True) -> str:
-    """Return the first reason why the value is not of this type, such as "members[1] must be text, found 2", or else nothing.
+    """Return the first reason why the value is not of this type, or the empty text if it is.
 
-    A mapping may stand for a struct that is not encoded as an array.
+    A reason reads like "members[1] must be text, found 2". A mapping may stand for a struct that is not encoded as an
+    array.
     """
     options = _options(kind)
     for option in options:
         if (parts := _parts(name, value, option)) is not None:
-            return next(filter(None, (why_invalid(*part, strict=strict) for part in parts)), "")
-    if any(_is_struct(option) for option in options) or not _converts(value, kind, strict):
-        *others, last = map(_describe, options)
-        return f"{name} must be {' or '.join(filter(None, (', '.join(others), last)))}, found {reprlib.repr(value)}"
-    return ""
+            # The value has the right shape, so the fault can only be in a field or an element.
+            reasons = (why_invalid(*part, strict=strict) for part in parts)
+            return next(filter(None, reasons), "")
+    expects_struct = any(_is_struct(option) for option in options)
+    if not expects_struct and _converts(value, kind, strict):
+        return ""
+    *others, last = map(_describe, options)
+    expected = f"{', '.join(others)} or {last}" if others else last
+    return f"{name} must be {expected}, found {reprlib.repr(value)}"
 
 
 def struct_from_json(content: bytes, kind: type[S], dec_hook: Callable[[type, Any], Any] | None = None) -> S:
-    """Return the struct that the JSON describes. Raise ValueError, which names the place or the field, if it describes none."""
+    """Return the struct that the JSON describes.
+
+    Raise ValueError, which names the place or the field, if it describes none.
+    """
     try:
         return msgspec.json.decode(content, type=kind, dec_hook=dec_hook)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         # The cause is what the struct's own __post_init__ has raised.
-        raise ValueError(why_not_json(content) or error.__cause__ or _why_no_struct(content, kind, dec_hook)) from error
+        reason = why_not_json(content) or error.__cause__ or _why_no_struct(content, kind, dec_hook)
+        raise ValueError(reason) from error
 
 
 def _why_no_struct(content: bytes, kind: type[Struct], dec_hook: Callable[[type, Any], Any] | None) -> str:
+    """Return why valid JSON does not describe the struct: the first field that is wrong, missing or unknown."""
     fields = {field.encode_name: field for field in msgspec.structs.fields(kind)}
     expected = f"expected an object with the keys {', '.join(fields)}"
     if not content.lstrip().startswith(b"{"):
@@ -59,16 +69,21 @@ def _why_no_struct(content: bytes, kind: type[Struct], dec_hook: Callable[[type,
             try:
                 msgspec.json.decode(found[name], type=field.type, dec_hook=dec_hook)
             except msgspec.ValidationError:
-                return f"{name} cannot be {reprlib.repr(bytes(found[name]).decode())[1:-1]}"
+                quoted = reprlib.repr(bytes(found[name]).decode())  # Short, and with control characters escaped.
+                return f"{name} cannot be {quoted[1:-1]}"
         elif field.required:
             return f"{name} is missing"
-    return next((f"unknown key {reprlib.repr(name)}; {expected}" for name in found if name not in fields), expected)
+    for name in found:
+        if name not in fields:
+            return f"unknown key {reprlib.repr(name)}; {expected}"
+    return expected
 
 
 def _options(kind: Any) -> list[Any]:
-    return (
-        [each for each in get_args(kind) if each is not UnsetType] if get_origin(kind) in (Union, UnionType) else [kind]
-    )
+    """Return the types that a union allows, or else the type itself."""
+    if get_origin(kind) in (Union, UnionType):
+        return [each for each in get_args(kind) if each is not UnsetType]
+    return [kind]
 
 
 def _is_struct(kind: Any) -> bool:
@@ -76,23 +91,28 @@ def _is_struct(kind: Any) -> bool:
 
 
 def _parts(name: str, value: Any, kind: Any) -> list[tuple[str, Any, Any]] | None:
-    """Return the name, value and type of each field or element, if the value is such a struct or list."""
+    """Return the name, value and type of each field or element; None if the value is no struct or list of this kind."""
     if get_origin(kind) is Annotated:
         kind, limits = get_args(kind)[:2]
-        if isinstance(value, list | tuple) and len(value) > (limits.max_length or len(value)):
-            return None
+        has_limit = isinstance(value, list | tuple) and limits.max_length
+        if has_limit and len(value) > limits.max_length:
+            return None  # The fault is the length, and not an element.
     if get_origin(kind) in (list, tuple, frozenset) and isinstance(value, list | tuple | set | frozenset):
         return [(f"{name}[{index}]", element, get_args(kind)[0]) for index, element in enumerate(value)]
-    if _is_struct(kind) and (
-        isinstance(value, kind) or (isinstance(value, Mapping) and not kind.__struct_config__.array_like)
-    ):
-        given = value if isinstance(value, Mapping) else msgspec.structs.asdict(value)
-        fields = [field for field in msgspec.structs.fields(kind) if field.name in given]
-        return [(f"{name}.{field.name}".lstrip("."), given[field.name], field.type) for field in fields]
-    return None
+    if not _is_struct(kind):
+        return None
+    if isinstance(value, kind):
+        given = msgspec.structs.asdict(value)
+    elif isinstance(value, Mapping) and not kind.__struct_config__.array_like:
+        given = dict(value)
+    else:
+        return None
+    fields = [field for field in msgspec.structs.fields(kind) if field.name in given]
+    return [(f"{name}.{field.name}".lstrip("."), given[field.name], field.type) for field in fields]
 
 
 def _converts(value: Any, kind: Any, strict: bool) -> bool:
+    """Return whether msgspec accepts the value as this type, and can encode it."""
     try:
         msgspec.convert(value, kind, strict=strict, builtin_types=(bytes,))
         msgspec.msgpack.encode(value)
@@ -102,7 +122,9 @@ def _converts(value: Any, kind: Any, strict: bool) -> bool:
 
 
 def _describe(kind: Any) -> str:
-    origin, arguments = get_origin(kind), get_args(kind)
+    """Return a type in plain words, such as "a whole number from 1 on"."""
+    origin = get_origin(kind)
+    arguments = get_args(kind)
     if origin is Annotated:
         limits = (
             words.format(limit)
@@ -114,8 +136,9 @@ def _describe(kind: Any) -> str:
         return f"one of {', '.join(map(repr, arguments))}"
     if isinstance(kind, type) and issubclass(kind, Enum):
         return f"one of {', '.join(f'{kind.__name__}.{member.name}' for member in kind)}"
-    return (
-        "a list"
-        if origin is not None
-        else _NOUNS.get(kind) or f"{'an' if kind.__name__[0] in 'AEIOU' else 'a'} {kind.__name__}"
-    )
+    if origin is not None:
+        return "a list"
+    if kind in _NOUNS:
+        return _NOUNS[kind]
+    article = "an" if kind.__name__[0] in "AEIOU" else "a"
+    return f"{article} {kind.__name__}"

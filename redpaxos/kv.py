@@ -7,8 +7,9 @@
 - Any number of threads may share the store, and requests that they make at the same time are sent together.
 - Keys are text of at most 1024 characters. Values are bytes; text is stored as UTF-8, and comes back as bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 and so on, over all keys.
-- A write is executed only once, whatever is lost or repeated on the way. It raises RejectedError if it is invalid, NotDoneError if it
-  was not done, and OutcomeUnknownError if it may have been, the last two within `timeout` seconds. A failed comparison is no error.
+- A write is executed only once, whatever is lost or repeated on the way. It raises RejectedError if it is invalid,
+  NotDoneError if it was not done, and OutcomeUnknownError if it may have been, the last two within `timeout` seconds. A
+  failed comparison is no error.
 - A read raises RejectedError if it is invalid, and NotDoneError if there is no answer within `timeout` seconds.
 - Without a `timeout`, a call has the time limit of its client.
 """
@@ -139,15 +140,14 @@ def _advising(method: F) -> F:
 
 
 class AdvisesOnNames:
-    """Makes both stores, for threads and for asyncio, answer an unknown method with an error that says what to write instead."""
+    """Makes the stores for threads and for asyncio answer an unknown method with advice on what to write instead."""
 
     if not TYPE_CHECKING:  # A type checker would accept every name.
 
         def __getattr__(self, name: str) -> Any:
             advice = f": write {_METHODS[name]}" if name in _METHODS else ""
-            raise AttributeError(
-                f"{type(self).__name__!r} object has no attribute {name!r}{advice}", name=name, obj=self
-            )
+            message = f"{type(self).__name__!r} object has no attribute {name!r}{advice}"
+            raise AttributeError(message, name=name, obj=self)
 
 
 class Swap(Struct, frozen=True):
@@ -175,7 +175,7 @@ class KeyValueStore(AdvisesOnNames):
         self.seconds = session.thread.seconds  # Returns a call's time limit: its own `timeout`, or else the client's.
         self._query_client = questions
 
-    # ---- writing -----------------------------------------------------------------------------------------------------------------
+    # ---- writing -----------------------------------------------------------------------------------------------------
 
     @_advising
     def put(
@@ -188,16 +188,22 @@ class KeyValueStore(AdvisesOnNames):
         ttl: float | timedelta | None = None,
         timeout: float = CLIENT_TIMEOUT,
     ) -> Written:
-        """Write a value, and return the revision of the write. With `previous`, the result also has what the key had before.
+        """Write a value, and return the revision of the write.
 
-        An `ephemeral` key is removed when the client that wrote it last is closed, or has not been heard from for a minute. With `ttl`
-        the key is removed after that many seconds, and never earlier. Each write replaces the key's time to live, or takes it away.
+        With `previous`, the result also has what the key had before.
+
+        An `ephemeral` key is removed when the client that wrote it last is closed, or has not been heard from for a
+        minute. With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's
+        time to live, or takes it away.
         """
         command = Put(checked_key(key), checked_value(value), previous, ephemeral)
         return expect(self.call(command if ttl is None else with_ttl(command, ttl), timeout), Written)
 
     def delete(self, key: str, *, previous: bool = False, timeout: float = CLIENT_TIMEOUT) -> Deleted:
-        """Remove a key. `count` of the result is 0 if it did not exist. With `previous`, the result also has what the key had."""
+        """Remove a key.
+
+        `count` of the result is 0 if it did not exist. With `previous`, the result also has what the key had.
+        """
         return expect(self.call(Delete(checked_key(key), previous=previous), timeout), Deleted)
 
     def delete_prefix(self, prefix: str, *, timeout: float = CLIENT_TIMEOUT) -> Deleted:
@@ -241,8 +247,8 @@ class KeyValueStore(AdvisesOnNames):
     ) -> Branch:
         """Carry out `then` if all conditions are true, and `otherwise` if not, in one step.
 
-        Each list has at most 128 entries. A transaction reads at most 2 MiB: a result beyond that has no items, and `more` is true.
-        `Expiring(Put(key, value), ttl=30)` writes a key with a time to live, here and in submit().
+        Each list has at most 128 entries. A transaction reads at most 2 MiB: a result beyond that has no items, and
+        `more` is true. `Expiring(Put(key, value), ttl=30)` writes a key with a time to live, here and in submit().
         """
         for name, entries in (("conditions", conditions), ("then", then), ("otherwise", otherwise)):
             if not isinstance(entries, Sized):
@@ -252,19 +258,20 @@ class KeyValueStore(AdvisesOnNames):
         for condition in conditions:
             if not isinstance(condition, Condition):
                 raise WrongTypeError(f"each of the conditions must be a Condition, found {reprlib.repr(condition)}")
-            if condition.subject in _SUBJECTS and isinstance(condition.operand, int) == (
-                condition.subject == Subject.VALUE
-            ):
-                raise RejectedError(
-                    f"a key's {Subject(condition.subject).name.lower()} cannot be compared with {condition.operand!r}"
-                )
+            # A value is compared with bytes, and all else with a number. The encoder reports an unknown subject.
+            needs_number = condition.subject != Subject.VALUE
+            has_number = isinstance(condition.operand, int)
+            if condition.subject in _SUBJECTS and has_number != needs_number:
+                subject = Subject(condition.subject).name.lower()
+                raise RejectedError(f"a key's {subject} cannot be compared with {condition.operand!r}")
         return expect(self.call(Transaction(tuple(conditions), tuple(then), tuple(otherwise)), timeout), Branch)
 
     def submit(self, command: KeyValueCommand, *, timeout: float = CLIENT_TIMEOUT) -> "Future[KeyValueResult]":
-        """Start a command, and return a future with its result (Written, Deleted, Refused, Found or Branch) or its error.
+        """Start a command, and return a future with its result or its error.
 
-        One thread may have thousands of commands under way, which may be executed in any order. If too many wait, this waits for room, and
-        raises NotDoneError if there is none within `timeout` seconds.
+        The result is a Written, Deleted, Refused, Found or Branch. One thread may have thousands of commands under way,
+        which may be executed in any order. If too many wait, this waits for room, and raises NotDoneError if there is
+        none within `timeout` seconds.
         """
         seconds = self.seconds(timeout)
         self.session.await_room(seconds)
@@ -280,9 +287,13 @@ class KeyValueStore(AdvisesOnNames):
         return self._start(command, FOREVER_SECONDS, InterruptibleFuture())
 
     def keep_alive(self, *, timeout: float) -> "Future[None]":
-        """Tell the cluster that this client is alive. Its ephemeral keys then last for their whole time, counted from this call."""
+        """Tell the cluster that this client is alive.
+
+        Its ephemeral keys then last for their whole time, counted from this call.
+        """
         self.session.await_room(timeout)
-        self.session.submit(PendingOperation(decode=lambda _: None, reply=(reply := InterruptibleFuture[None]())))
+        reply = InterruptibleFuture[None]()
+        self.session.submit(PendingOperation(decode=lambda _: None, reply=reply))
         return reply
 
     @property
@@ -299,14 +310,15 @@ class KeyValueStore(AdvisesOnNames):
         """Return why there is no answer: the error of the connection, or the advice if there is none."""
         return self.session.thread.engine.connection.last_error or advice
 
-    # ---- reading -----------------------------------------------------------------------------------------------------------------
+    # ---- reading -----------------------------------------------------------------------------------------------------
 
     def get(
         self, key: str, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT
     ) -> Item | None:
         """Return a key's value and revisions, or None if the key does not exist.
 
-        By default the result reflects every write that was done before the call, whether the leader answers or `node`; see Consistency.
+        By default the result reflects every write that was done before the call, whether the leader answers or `node`;
+        see Consistency.
         """
         found = expect(self._ask(Get(checked_key(key)), consistency, node, timeout), Found)
         return found.items[0] if found.items else None
@@ -326,7 +338,8 @@ class KeyValueStore(AdvisesOnNames):
         """Return a page of the keys that begin with `prefix`, in code point order, as of one moment.
 
         - With `end`, it has the keys from `prefix` up to, not including, `end`.
-        - A page has at most `limit` items, never over 1000 or about 256 KiB. If `more` is true, pass the last key as `after` to go on.
+        - A page has at most `limit` items, never over 1000 or about 256 KiB. If `more` is true, pass the last key as
+          `after` to go on.
         - With `descending` the last key comes first. For the next page, pass the last key as `end`.
         - `revision` is that of the store: watch(prefix, revision + 1) yields what has changed since.
         """
@@ -351,13 +364,17 @@ class KeyValueStore(AdvisesOnNames):
         node: str = "",
         timeout: float = CLIENT_TIMEOUT,
     ) -> Iterator[Item]:
-        """Yield every key that begins with `prefix`, in code point order. They are read in pages, each as of its own moment."""
+        """Yield every key that begins with `prefix`, in code point order.
+
+        They are read in pages, each as of its own moment.
+        """
         after: str | None = None
-        more = True
-        while more:
+        while True:
             page = self.ls(prefix, after=after, consistency=consistency, node=node, timeout=timeout)
             yield from page.items
-            after, more = page.items[-1].key if page.items else None, page.more
+            if not page.more:
+                return
+            after = page.items[-1].key if page.items else None
 
     def watch(
         self, prefix: str = "", from_revision: int | None = None, *, node: str = "", timeout: float | None = None
@@ -367,43 +384,46 @@ class KeyValueStore(AdvisesOnNames):
         - It begins at `from_revision`, or with the first change after the call.
         - It waits for further changes, for ever or until there was none for `timeout` seconds.
 
-        Raises HistoryLostError if changes from that revision on are no longer kept. Raises NotDoneError if the cluster does not answer when
-        the time is over, up to three seconds later.
+        Raises HistoryLostError if changes from that revision on are no longer kept. Raises NotDoneError if the cluster
+        does not answer when the time is over, up to three seconds later.
         """
         key = checked_key(prefix)
         check_type("from_revision", from_revision, int | None)
         check_type("node", node or "", str)
-        begin_seconds = (
-            CLIENT_TIMEOUT if timeout is None else max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
-        )
-        revision = self.ls(key, limit=0, timeout=begin_seconds).revision + 1 if from_revision is None else from_revision
-        return self._watch(key, max(1, revision), node, timeout)
+        begin_seconds = CLIENT_TIMEOUT
+        if timeout is not None:
+            begin_seconds = max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
+        if from_revision is None:
+            # The revision is read now, and not in the generator, so that no change after this call is missed.
+            from_revision = self.ls(key, limit=0, timeout=begin_seconds).revision + 1
+        return self._watch(key, max(1, from_revision), node, timeout)
 
     def _watch(self, prefix: str, revision: int, node: str, timeout: float | None) -> Iterator[Change]:
+        """Yield the changes from this revision on, until there was none for `timeout` seconds."""
         position = Changes(prefix, revision)
         patience_ends = time.monotonic() + (FOREVER_SECONDS if timeout is None else timeout)
         while True:
-            if (left := patience_ends - time.monotonic()) <= 0:
-                page = expect(
-                    self._ask(position, "linearizable", node, _LAST_QUERY_SECONDS), Changed
-                )  # Perhaps no node could answer.
-            elif body := self._query_client.watch(KEY_VALUE, encode_query(position), node=node, timeout=left):
-                page = expect(decode_answer(body), Changed)
+            left = patience_ends - time.monotonic()
+            is_time_over = left <= 0
+            if is_time_over:
+                # Silence may mean that no node could answer. So a last read has to confirm that nothing has changed.
+                page = expect(self._ask(position, "linearizable", node, _LAST_QUERY_SECONDS), Changed)
             else:
-                continue
+                body = self._query_client.watch(KEY_VALUE, encode_query(position), node=node, timeout=left)
+                if not body:
+                    continue
+                page = expect(decode_answer(body), Changed)
             if page.lost:
-                lost = position.first_revision
-                raise HistoryLostError(
-                    f"changes of revision {lost} are not kept any more: read the keys, then watch from there on"
-                )
+                problem = f"changes of revision {position.first_revision} are not kept any more"
+                raise HistoryLostError(f"{problem}: read the keys, then watch from there on")
             yield from page.changes
-            if left <= 0 and not page.changes:
+            if is_time_over and not page.changes:
                 return
             position = Changes(prefix, page.next_revision, page.next_skip)
             if page.changes and timeout is not None:
                 patience_ends = time.monotonic() + timeout
 
-    # ---- sending commands and queries --------------------------------------------------------------------------------------------
+    # ---- sending commands and queries --------------------------------------------------------------------------------
 
     def call(self, command: KeyValueCommand, timeout: float) -> KeyValueResult:
         """Have a command executed, and return its result."""
@@ -411,18 +431,20 @@ class KeyValueStore(AdvisesOnNames):
         return self.session.thread.result_of(self._start(command, self.seconds(timeout), reply))
 
     def _start(self, command: KeyValueCommand, seconds: float, reply: R) -> R:
-        """Start a command. First wait until the cluster runs as a release that has it."""
-        body, thread = encode_command(command), self.session.thread
-        if (release := thread.engine.connection.release) < CLAIM_RELEASE and (needed := needed_release(command))[
-            0
-        ] > release:
-            began = time.monotonic()
-            thread.require_release(*needed, seconds)
-            seconds = max(0.0, round(seconds - (time.monotonic() - began), 1))
+        """Start a command, whose outcome `reply` gets. First wait until the cluster's release has the command."""
+        body = encode_command(command)
+        thread = self.session.thread
+        release = thread.engine.connection.release
+        if release < CLAIM_RELEASE:  # From that release on, the cluster has every command.
+            needed, feature = needed_release(command)
+            if needed > release:
+                began = time.monotonic()
+                thread.require_release(needed, feature, seconds)
+                waited_seconds = time.monotonic() - began
+                seconds = max(0.0, round(seconds - waited_seconds, 1))
         self.session.submit(PendingOperation(KEY_VALUE, body, decode_answer, reply, seconds, is_ephemeral(command)))
         return reply
 
     def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float) -> KeyValueResult:
-        return decode_answer(
-            self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout)
-        )
+        body = self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout)
+        return decode_answer(body)

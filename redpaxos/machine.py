@@ -9,8 +9,8 @@ A machine with the six methods of the port takes bytes that only it understands:
     votes.call(b"ann")                      # executed once, in the same order on every node
     votes.ask(b"ann")                       # linearizable, from any node, without a write
 
-call() raises the same errors as writes to the key-value store, and ask() the same as reads (redpaxos/kv.py). If the machine itself
-raises, call() raises CommandRaisedError, and ask() raises RejectedError.
+call() raises the same errors as writes to the key-value store, and ask() the same as reads (redpaxos/kv.py). If the
+machine itself raises, call() raises CommandRaisedError, and ask() raises RejectedError.
 """
 
 import builtins
@@ -53,12 +53,14 @@ class MachineClient:
         self._query_client = questions
 
     def call(self, command: bytes, *, timeout: float = CLIENT_TIMEOUT) -> bytes:
-        """Have the machine execute a command once, and return its result. Raises CommandRaisedError if the machine raised."""
+        """Have the machine execute a command once, and return its result.
+
+        Raises CommandRaisedError if the machine raised.
+        """
         thread = self._session.thread
         # The machine may hold something that lasts as long as the session.
-        self._session.submit(
-            pending := PendingOperation(self._name, _bytes(command), timeout=thread.seconds(timeout), is_ephemeral=True)
-        )
+        pending = PendingOperation(self._name, _bytes(command), timeout=thread.seconds(timeout), is_ephemeral=True)
+        self._session.submit(pending)
         return cast(bytes, thread.result_of(pending.reply))
 
     def ask(
@@ -69,22 +71,27 @@ class MachineClient:
         node: str = "",
         timeout: float = CLIENT_TIMEOUT,
     ) -> bytes:
-        """Return the machine's answer to a question. By default it reflects every call that was done before; see Consistency."""
+        """Return the machine's answer to a question.
+
+        By default it reflects every call that was done before; see Consistency.
+        """
         return self._query_client.ask(self._name, _bytes(question), consistency, node=node, timeout=timeout)
 
     def proxy(self, kind: type[T], *, consistency: Consistency = "linearizable", timeout: float = CLIENT_TIMEOUT) -> T:
         """Return an object with the public methods of a replicated class. Threads may share it. It has no fields.
 
-        `consistency` is that of the reads. Arguments that do not fit their annotations raise RejectedError, which is also a TypeError.
+        `consistency` is that of the reads. Arguments that do not fit their annotations raise RejectedError, which is
+        also a TypeError.
         """
 
         def call(command: bytes) -> bytes:
-            # Before the turn, an exception of a method would stop every node.
+            # Until the cluster has turned to that release, an exception of a method would stop every node.
             thread = self._session.thread
             thread.require_release(RAISED_RELEASE, "a replicated class", thread.seconds(timeout))
             return self.call(command, timeout=timeout)
 
-        return cast(T, Proxy(kind, _Caller(kind, partial(self.ask, consistency=consistency, timeout=timeout), call)))
+        ask = partial(self.ask, consistency=consistency, timeout=timeout)
+        return cast(T, Proxy(kind, _Caller(kind, ask, call)))
 
 
 class Proxy:
@@ -98,7 +105,8 @@ class Proxy:
     __slots__ = ("__kind", "__methods", "__send")
 
     def __init__(self, kind: type, send: Callable[[Method, bytes], object]) -> None:
-        self.__kind, self.__send = kind, send
+        self.__kind = kind
+        self.__send = send
         try:
             self.__methods = methods_of(kind)
         except (TypeError, NameError, AttributeError) as error:
@@ -119,9 +127,8 @@ class Proxy:
         try:
             body = method.encode(*args, **kwargs)
         except TypeError as error:
-            raise _also(
-                TypeError, RejectedError(f"{self.__kind.__name__}.{method.name}() was not called: {error}")
-            ) from None
+            message = f"{self.__kind.__name__}.{method.name}() was not called: {error}"
+            raise _also(TypeError, RejectedError(message)) from None
         return self.__send(method, body)
 
 
@@ -129,15 +136,19 @@ class _Caller:
     """Sends the calls of one proxy, and turns the answers into results and exceptions."""
 
     def __init__(self, kind: type, ask: Callable[[bytes], bytes], call: Callable[[bytes], bytes]) -> None:
-        self._kind, self._ask, self._call = kind, ask, call
+        self._kind = kind
+        self._ask = ask
+        self._call = call
         # The commands that a node has said it knows.
         self._known: set[str] = set()
 
     def __call__(self, method: Method, body: bytes) -> object:
+        """Have the nodes run the method with the encoded arguments in `body`, and return its result."""
         if method.is_read:
             return self._result(method, self._ask(body))
         if method.name not in self._known:
-            # A command that the nodes refuse must stay out of the log, because their next version would execute it in a replay.
+            # Sent as a question, a command is only checked. A command that the nodes refuse must stay out of the log,
+            # because a later version of the class would execute it in a replay.
             self._encoded_result(method, self._ask(body))
             self._known.add(method.name)
         try:
@@ -146,16 +157,22 @@ class _Caller:
             raise _also(self._exception_named(error.type_name), error) from None
 
     def _result(self, method: Method, answer: bytes) -> object:
+        """Return the method's result in the nodes' answer, as the type that the method's annotation names."""
         encoded = self._encoded_result(method, answer)
         try:
             return method.result.decode(encoded)
         except TypeError as error:
             message = f"{method.name}() ran, but the nodes have another version of the class: {error}"
-            raise (
-                RejectedError(message) if method.is_read else CommandRaisedError(message, "TypeError", str(error))
-            ) from None
+            if method.is_read:
+                raise RejectedError(message) from None
+            # The command was executed, so the error must not say that it was not done.
+            raise CommandRaisedError(message, "TypeError", str(error)) from None
 
     def _encoded_result(self, method: Method, encoded: bytes) -> bytes:
+        """Return the result in the nodes' answer, still encoded. Raises RejectedError if the answer has no result.
+
+        If the method has raised, the error is also an instance of the exception's class.
+        """
         answer: Answer = NoResult("the machine of this name is no replicated class")
         with suppress(msgspec.MsgspecError, UnicodeDecodeError):
             answer = _decode_answer(encoded)
@@ -168,11 +185,17 @@ class _Caller:
         raise _also(self._exception_named(answer.raised.type_name), error)
 
     def _exception_named(self, name: str) -> type[Exception]:
-        """Return the exception of this name in the class, its bases, their modules or the builtins; or else Exception. Imports nothing."""
+        """Return the exception of this name in the class, its bases, their modules or the builtins; or else Exception.
+
+        Imports nothing.
+        """
         bases = self._kind.__mro__
-        for place in (*bases, *(sys.modules.get(base.__module__) for base in bases), builtins):
+        modules = [sys.modules.get(base.__module__) for base in bases]
+        for place in (*bases, *modules, builtins):
             found = getattr(place, "__dict__", {}).get(name)
-            if isinstance(found, type) and issubclass(found, Exception) and not issubclass(found, _NEVER_MATCHED):
+            if not isinstance(found, type):
+                continue
+            if issubclass(found, Exception) and not issubclass(found, _NEVER_MATCHED):
                 return found
         return Exception
 
@@ -181,24 +204,35 @@ _decode_answer: Callable[[bytes], Answer] = msgspec.msgpack.Decoder(Answer).deco
 
 
 def _also(kind: type, error: RedpaxosError) -> RedpaxosError:
-    """Return the error as one that `except kind` catches too. The constructor of `kind` is not called, since its arguments are unknown."""
+    """Return the error as one that `except kind` catches too.
+
+    The constructor of `kind` is not called, since its arguments are unknown.
+    """
     ours: type = type(error)
     try:
         joined = _subclass(ours, kind)
-        both: RedpaxosError = (OSError if issubclass(kind, OSError) else Exception).__new__(joined)
+        # An OSError has fields of its own, for which only its own `__new__` makes room.
+        builtin = OSError if issubclass(kind, OSError) else Exception
+        both: RedpaxosError = builtin.__new__(joined)
     except TypeError:  # Python cannot join the two classes.
         return error
-    both.args, both.__dict__ = error.args, vars(error)
+    both.args = error.args
+    both.__dict__ = vars(error)
     return both
 
 
 @cache
 def _subclass(ours: type, theirs: type) -> Any:
+    """Return a class that inherits from an error of redpaxos and from a program's exception, whose name it takes."""
     if issubclass(ours, theirs):
         return ours
-    # Pickle cannot find this class by its name, so another process gets the error of redpaxos alone.
-    members = {"__str__": lambda error: str(error.args[0]), "__reduce__": lambda error: (ours, error.args, vars(error))}
-    return type(theirs.__name__, (ours, theirs), members | {"__module__": theirs.__module__})
+    members = {
+        "__module__": theirs.__module__,
+        "__str__": lambda error: str(error.args[0]),
+        # Pickle cannot find this class by its name, so another process gets the error of redpaxos alone.
+        "__reduce__": lambda error: (ours, error.args, vars(error)),
+    }
+    return type(theirs.__name__, (ours, theirs), members)
 
 
 def _bytes(body: bytes) -> bytes:

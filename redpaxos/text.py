@@ -8,13 +8,16 @@ import json
 from pathlib import Path
 from typing import BinaryIO
 
-_MARK = "\ufeff"
+_BYTE_ORDER_MARK = "\ufeff"
 # The largest value that any cluster takes fits, even in UTF-32 or with every character escaped.
 _INPUT_BYTES = 64 * 1024 * 1024
 
 
 def read_all(stream: BinaryIO) -> bytes:
-    """Return the rest of a buffered stream. Raise OSError with EFBIG once it is too long for any use, before it fills the memory."""
+    """Return the rest of a buffered stream.
+
+    Raise OSError with EFBIG once it is too long for any use, before it fills the memory.
+    """
     content = stream.read(_INPUT_BYTES + 1)
     if len(content) > _INPUT_BYTES:
         raise OSError(errno.EFBIG, f"it has more than {_INPUT_BYTES >> 20} MiB")
@@ -27,14 +30,17 @@ def read_file(path: str | Path) -> bytes:
         return read_all(file)
 
 
-def is_marked(content: bytes) -> bool:
+def has_byte_order_mark(content: bytes) -> bool:
     """Return whether the content begins with a byte order mark."""
     return json.detect_encoding(content) in ("utf-8-sig", "utf-16", "utf-32")
 
 
 def decode_text(content: bytes) -> str:
-    """Return the text in the encoding that its byte order mark names, or else in UTF-8. Raise ValueError with the cause if that fails."""
-    if b"\0" in content and not is_marked(content):
+    """Return the text in the encoding that its byte order mark names, or else in UTF-8.
+
+    Raise ValueError with the cause if that fails.
+    """
+    if b"\0" in content and not has_byte_order_mark(content):
         raise ValueError("it has zero bytes, like UTF-16 without a byte order mark: save it as UTF-8")
     encoding = json.detect_encoding(content)
     try:
@@ -46,16 +52,19 @@ def decode_text(content: bytes) -> str:
 
 def trimmed(text: str) -> str:
     """Return the text without the byte order mark and the carriage return that `$(cat FILE)` leaves at its ends."""
-    return text.lstrip(_MARK).removesuffix("\r")
+    return text.lstrip(_BYTE_ORDER_MARK).removesuffix("\r")
 
 
 def shortened(text: str, count: int = 60) -> str:
-    """Return the text, or else its two ends with `count` characters together, so that a message echoes little of a large input."""
+    """Return the text, or else its two ends with `count` characters together.
+
+    So a message echoes little of a large input.
+    """
     return text if len(text) <= count else f"{text[: count // 2]}…{text[-(count // 2) :]}"
 
 
 def printable(text: str, *, keep: str = "") -> str:
-    """Escape characters that would control the terminal, except those to keep, since any client may have written them."""
+    """Escape characters that would control the terminal, except those to keep. Any client may have written the text."""
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() or each in keep else f"\\x{ord(each):02x}" for each in text)

@@ -6,7 +6,6 @@ shared       keeps the clients that the parts of a process share
 
 import secrets
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from functools import partial
 from typing import Any, Self, Unpack
 
@@ -50,8 +49,10 @@ class Client:
 
     - Any number of threads may share it. A forked process cannot use it, and has to connect itself.
     - A call without a `timeout` of its own waits for the cluster as long as the client's `timeout` says.
-    - The client closes `transport`, which belongs to it alone. With `node`, it proposes only to that node and reads the log only there.
-    - If nothing refers to the client any more, nor to its `kv`, locks and machines, it is closed with a ResourceWarning.
+    - The client closes `transport`, which belongs to it alone. With `node`, it proposes only to that node and reads the
+      log only there.
+    - If nothing refers to the client any more, nor to its `kv`, locks and machines, it is closed with a
+      ResourceWarning.
     """
 
     def __init__(
@@ -65,7 +66,8 @@ class Client:
         cluster_id: str = "",
     ) -> None:
         try:
-            cluster_id, transport = checked_cluster_id(cluster_id), completed(transport)
+            cluster_id = checked_cluster_id(cluster_id)
+            transport = completed(transport)
         except (ConfigurationError, IncompleteTransportError) as error:
             raise AddressError(str(error)) from error
         self._thread = ClientThread(transport, cluster, secret, node, timeout, cluster_id=cluster_id)
@@ -80,7 +82,10 @@ class Client:
 
     @property
     def cluster_id(self) -> str:
-        """Return the id of the only cluster that this client trusts: the one given, or else the first that answered; empty until then."""
+        """Return the id of the only cluster that this client trusts.
+
+        It is the id that was given, or else that of the first cluster that answered; empty until then.
+        """
         return self._thread.engine.connection.cluster_id
 
     def __enter__(self) -> Self:
@@ -92,7 +97,7 @@ class Client:
     def close(self) -> None:
         """Close the client and its transport; idempotent. Any thread, signal handler or finalizer may call this.
 
-        - It first stops the client's leaders, and waits a limited time for releases that are under way.
+        - It first stops the client's leaders, and waits a limited time for unlocks that are under way.
         - Other requests under way end with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
         - In a forked process this does nothing, because the transport belongs to the parent.
         """
@@ -102,7 +107,8 @@ class Client:
         """Return the key-value store, with the session whose ephemeral keys last for `ttl` seconds."""
         return KeyValueStore(SessionHandle(self._thread, ttl), self._query_client)
 
-    # ---- keys, locks and recipes. The methods that make one ask the cluster nothing, and raise RejectedError for a bad argument. -----
+    # ---- keys, locks and recipes -------------------------------------------------------------------------------------
+    # The methods that make one ask the cluster nothing, and raise RejectedError for a bad argument.
 
     @property
     def kv(self) -> KeyValueStore:
@@ -113,38 +119,44 @@ class Client:
         """Return the lock of this name, not acquired yet.
 
         - `holder` is what others see as the lock's holder, by default HOST:PID.
-        - The lock is lost when the client is closed, or when the cluster has not heard from it for `ttl` seconds (at most 86,400).
-        - Locks with the same `ttl` share a session. The first lock with another `ttl` opens one, which costs a round trip.
-        - `wait`, `blocking`, `blocking_timeout`, `on_lost`, `reentrant` and `confirm_release` are described in LockOptions.
+        - The lock is lost when the client is closed, or when the cluster has not heard from it for `ttl` seconds (at
+          most 86,400).
+        - Locks with the same `ttl` share a session. The first lock with another `ttl` opens one, which costs a round
+          trip.
+        - `wait`, `blocking`, `blocking_timeout`, `on_lost`, `reentrant` and `confirm_release` are described in
+          LockOptions.
 
         Raises RejectedError if an argument is invalid.
         """
         if "timeout" in options:
-            raise RejectedError(
-                "a lock has no timeout: write ttl= for how long it outlasts a dead holder, or wait= for how long to wait"
-            )
+            advice = "write ttl= for how long it outlasts a dead holder, or wait= for how long to wait"
+            raise RejectedError(f"a lock has no timeout: {advice}")
         return Lock(self._store(ttl), name, holder, **options)
 
     def guard(self, name: str, token: int, *, timeout: float = CLIENT_TIMEOUT) -> Condition:
         """Return a condition for `kv.txn()` that is true while a lock is held with this token.
 
-        Use it if another process holds the lock, as `redpaxos lock run` does for its command; the holder itself has `lock.guard`. Raises
-        LockLostError if the lock is not held with this token, and NotDoneError if there is no answer within `timeout` seconds.
+        Use it if another process holds the lock, as `redpaxos lock run` does for its command; the holder itself has
+        `lock.guard`. Raises LockLostError if the lock is not held with this token, and NotDoneError if there is no
+        answer within `timeout` seconds.
         """
         return guard_of(self.kv, name, token, timeout=timeout)
 
     def lead(self, name: str, work: Callable[[Term], object], *, holder: str = "", ttl: float = 10.0) -> Leader:
-        """Campaign for leadership in the background, and run `work(term)` on a thread whenever this process leads. Returns at once.
+        """Campaign for leadership in the background, and run `work(term)` on a thread whenever this process leads.
 
-        `work` has to return soon after `term.stop` is set. The leader holds the lock `name`; `holder` and `ttl` are as in lock().
-        Raises RejectedError if an argument is invalid.
+        Returns at once.
+
+        `work` has to return soon after `term.stop` is set. The leader holds the lock `name`; `holder` and `ttl` are as
+        in lock(). Raises RejectedError if an argument is invalid.
         """
         return Leader(self._store(ttl), name, work, holder).start()
 
     def observe(self, name: str, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
-        """Yield the claim of the leader or lock holder of this name, or None if there is none: first the present one, then each change.
+        """Yield the claim of the leader or lock holder of this name, or None if there is none.
 
-        Raises NotDoneError if the first answer takes `timeout` seconds, and when the client is closed.
+        The present claim comes first, and then each change. Raises NotDoneError if the first answer takes `timeout`
+        seconds, and when the client is closed.
         """
         return ClaimQueue(self.kv, name).observe(timeout=timeout)
 
@@ -158,17 +170,26 @@ class Client:
     def semaphore(
         self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
     ) -> Semaphore:
-        """Return the semaphore of this name, which admits `permits` holders at a time. The other arguments are those of lock()."""
+        """Return the semaphore of this name, which admits `permits` holders at a time.
+
+        The other arguments are those of lock().
+        """
         return Semaphore(self._store(ttl), name, permits, holder, **options)
 
     def read_write_lock(
         self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
     ) -> ReadWriteLock:
-        """Return the lock of this name for many readers or one writer. The arguments are those of lock(), and hold for both sides."""
+        """Return the lock of this name for many readers or one writer.
+
+        The arguments are those of lock(), and hold for both sides.
+        """
         return ReadWriteLock(self._store(ttl), name, holder, **options)
 
     def queue(self, name: str, *, ttl: float = 10.0) -> Queue:
-        """Return the queue of this name. Claimed items return to the queue if this client is silent for `ttl` seconds."""
+        """Return the queue of this name.
+
+        Claimed items return to the queue if this client is silent for `ttl` seconds.
+        """
         return Queue(self._store(ttl), name)
 
     def counter(self, name: str) -> Counter:
@@ -180,38 +201,45 @@ class Client:
         return Ids(self.kv, name)
 
     def barrier(self, name: str, parties: int, *, ttl: float = 10.0) -> Barrier:
-        """Return the barrier of this name for `parties` callers. A caller that is silent for `ttl` seconds stops counting."""
+        """Return the barrier of this name for `parties` callers.
+
+        A caller that is silent for `ttl` seconds stops counting.
+        """
         return Barrier(self._store(ttl), name, parties)
 
     def party(self, name: str, *, holder: str = "", ttl: float = 10.0) -> Party:
-        """Return the party of this name, not joined yet. `holder` is what the others see of this member, by default HOST:PID."""
+        """Return the party of this name, not joined yet.
+
+        `holder` is what the others see of this member, by default HOST:PID.
+        """
         return Party(self._store(ttl), name, holder)
 
-    # ---- proposing, deciding and reading the log ---------------------------------------------------------------------------------
+    # ---- proposing, deciding and reading the log ---------------------------------------------------------------------
 
     def propose(self, value: Any, *, id: str | None = None, timeout: float = CLIENT_TIMEOUT) -> Decision:
-        """Append a JSON value to the log, and return its entry. With an `id`, it is appended only once, however often it is proposed.
+        """Append a JSON value to the log, and return its entry.
+
+        With an `id`, it is appended only once, however often it is proposed.
 
         Raises
 
         - IdUsedError if the log has another value under this id,
         - RejectedError if the value or the id is invalid,
-        - NotDoneError if the value was not appended, and OutcomeUnknownError if it may have been, both within `timeout` seconds.
+        - NotDoneError if the value was not appended, and OutcomeUnknownError if it may have been, both within `timeout`
+          seconds.
         """
         request_id = checked_id(id)
         decision = self.carry_out(LOG, request_id, Command(request_id, to_json(value)), timeout)
         if not decision.mine:
-            raise IdUsedError(
-                f"id {request_id!r} was used before, for another value: the log has that, and nothing was appended",
-                decision,
-            )
+            problem = f"id {request_id!r} was used before, for another value"
+            raise IdUsedError(f"{problem}: the log has that, and nothing was appended", decision)
         return decision
 
     def decide(self, name: str, value: Any, *, id: str | None = None, timeout: float = CLIENT_TIMEOUT) -> Decision:
         """Propose a JSON value for a decree, and return the value that was chosen.
 
-        A decree is a name that gets one value, once and for all. So every caller gets the same value, and `mine` says whether it is this
-        one's. Raises RejectedError, NotDoneError or OutcomeUnknownError, as propose() does.
+        A decree is a name that gets one value, once and for all. So every caller gets the same value, and `mine` says
+        whether it is this one's. Raises RejectedError, NotDoneError or OutcomeUnknownError, as propose() does.
         """
         request_id = checked_id(id)
         command = Command(request_id, to_json(value))
@@ -220,8 +248,8 @@ class Client:
     def decision(self, name: str, *, timeout: float = CLIENT_TIMEOUT) -> Decision:
         """Ask a quorum for the value of a decree, and return it.
 
-        Raises UndecidedError if the decree has no value yet, RejectedError if the name is invalid, and NotDoneError if there is no answer
-        within `timeout` seconds.
+        Raises UndecidedError if the decree has no value yet, RejectedError if the name is invalid, and NotDoneError if
+        there is no answer within `timeout` seconds.
         """
         return self.carry_out(checked(check_decree, name), secrets.token_hex(16), None, timeout)
 
@@ -231,11 +259,11 @@ class Client:
         """Yield the log from a revision on, in order, with nothing missing and nothing twice.
 
         - With `follow`, it waits for further entries, for ever.
-        - With `node`, it reads from this node, which may lag behind. Otherwise it reads from any node that has every revision which this
-          client knows of.
+        - With `node`, it reads from this node, which may lag behind. Otherwise it reads from any node that has every
+          revision which this client knows of.
 
-        Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for `timeout` seconds no
-        node answers, or the one that answers lags behind.
+        Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for
+        `timeout` seconds no node answers, or the one that answers lags behind.
         """
         for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout):
             yield to_decision(entry, mine=False)
@@ -245,16 +273,16 @@ class Client:
     ) -> Iterator[Entry]:
         """Yield the log as log() does, but each value as the JSON text that was proposed."""
         # A generator of its own keeps a reference to the client, which would otherwise be closed during the reading.
-        yield from self._log_reader.entries(
-            from_revision, follow=follow, node=node, timeout=self._thread.seconds(timeout)
-        )
+        seconds = self._thread.seconds(timeout)
+        yield from self._log_reader.entries(from_revision, follow=follow, node=node, timeout=seconds)
 
     def slots(
         self, from_slot: int = 0, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT
     ) -> Iterator[LoggedSlot]:
-        """Yield every slot that is still kept, from a slot on: the log, and recent operations on the key-value store and other machines.
+        """Yield every slot that is still kept, from a slot on.
 
-        With `node` it reads from this node, otherwise from any. With `follow` it waits for further slots, for ever. Raises RejectedError if
+        The slots have the log, and recent operations on the key-value store and other machines. With `node` it reads
+        from this node, otherwise from any. With `follow` it waits for further slots, for ever. Raises RejectedError if
         the slot is below 0, and NotDoneError if no node answers for `timeout` seconds.
         """
         yield from self._log_reader.slots(from_slot, follow=follow, node=node, timeout=self._thread.seconds(timeout))
@@ -272,14 +300,17 @@ class Client:
         return to_decision(entry, mine=False) if entry is not None else None
 
     def end_revision(self, *, node: str = "", timeout: float = CLIENT_TIMEOUT) -> int:
-        """Return the revision of the next entry to come, as `node`, or any node, knows it. Raises NotDoneError as log() does."""
+        """Return the revision of the next entry to come, as `node`, or any node, knows it.
+
+        Raises NotDoneError as log() does.
+        """
         return self._log_reader.end_revision(node=node, timeout=self._thread.seconds(timeout))
 
     def transfer_lead(self, node: str, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Make a node the leader of the log, and return once it leads.
 
-        Raises RejectedError if the node can never lead, NotDoneError if the present leader stays, and OutcomeUnknownError if the node may
-        still take over.
+        Raises RejectedError if the node can never lead, NotDoneError if the present leader stays, and
+        OutcomeUnknownError if the node may still take over.
         """
         try:
             check_name("node", node)
@@ -305,7 +336,7 @@ class Client:
         """
         yield from RollCall().ask(self._thread, node or EVERYONE, checked_seconds("timeout", timeout))
 
-    # ---- letting go --------------------------------------------------------------------------------------------------------------
+    # ---- letting go --------------------------------------------------------------------------------------------------
 
     def first_revision(self, *, node: str = "", timeout: float = CLIENT_TIMEOUT) -> int:
         """Return the revision at which the log begins: 1 unless it is trimmed. Raises NotDoneError as log() does."""
@@ -314,20 +345,26 @@ class Client:
     def trim(self, before: int, *, timeout: float = CLIENT_TIMEOUT) -> int:
         """Forget the values of the entries below a revision, on every node and for good. Return where the log begins.
 
-        Their ids stay used for `kept_id_days`, a setting of the nodes. Raises RejectedError if the log has not reached that revision.
+        Their ids stay used for `kept_id_days`, a setting of the nodes. Raises RejectedError if the log has not reached
+        that revision.
         """
-        first = self._log_reader.trimmed_end = self._thread.run(
-            trim_log, self._thread.engine, before, self._thread.seconds(timeout)
-        )
+        first = self._thread.run(trim_log, self._thread.engine, before, self._thread.seconds(timeout))
+        self._log_reader.trimmed_end = first
         return first
 
     def begin_log_at(self, revision: int, *, timeout: float = CLIENT_TIMEOUT) -> None:
-        """Let a log that has no entry yet begin at this revision, as a restore does. Raises RejectedError if it has one."""
+        """Let a log that has no entry yet begin at this revision, as a restore does.
+
+        Raises RejectedError if it has one.
+        """
         begin = partial(trim_log, self._thread.engine, revision, self._thread.seconds(timeout), is_beginning=True)
         self._log_reader.trimmed_end = self._thread.run(begin)
 
     def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float = CLIENT_TIMEOUT) -> Iterator[str]:
-        """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order. A quorum answers for each page."""
+        """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order.
+
+        A quorum answers for each page.
+        """
         timeout = self._thread.seconds(timeout)
         if prefix != "":
             checked(check_decree, prefix)
@@ -337,35 +374,39 @@ class Client:
     def forget(self, name: str, *, prefix: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
         """Forget the value of a decree for good, and return how many decrees lost their value.
 
-        A forgotten name is never decided again, and raises ForgottenError. With `prefix`, this forgets every decree whose name begins with
-        `name`, and `timeout` applies to each page of names.
+        A forgotten name is never decided again, and raises ForgottenError. With `prefix`, this forgets every decree
+        whose name begins with `name`, and `timeout` applies to each page of names.
 
-        Raises UndecidedError if the decree has no value, and NotDoneError unless every member is up. Raises OutcomeUnknownError if some
-        nodes may still have a value: then call it again.
+        Raises UndecidedError if the decree has no value, and NotDoneError unless every member is up. Raises
+        OutcomeUnknownError if some nodes may still have a value: then call it again.
         """
-        budget, found = TimeBudget(self._thread.seconds(timeout)), {}
+        budget = TimeBudget(self._thread.seconds(timeout))
         checked(check_decree, name)
+        # Names that are forgotten already are sent too, because an earlier call may not have reached every node.
+        was_forgotten: dict[str, bool] = {}
         if prefix:
-            listed = list_decrees(
-                self._thread, name, lambda each, **_: self.decision(each, timeout=budget.left), budget.timeout
-            )
-            for each, is_forgotten in listed:
-                found[each] = is_forgotten
-                if len(found) % NAME_COUNT == 0:
+
+            def find(decree: str, **_: object) -> Decision:
+                return self.decision(decree, timeout=budget.left)
+
+            for decree, is_forgotten in list_decrees(self._thread, name, find, budget.timeout):
+                was_forgotten[decree] = is_forgotten
+                if len(was_forgotten) % NAME_COUNT == 0:  # A page of names is complete.
                     budget.renew()
         else:
-            found[name] = True
-            with suppress(ForgottenError):
+            try:
                 self.decision(name, timeout=budget.timeout)
-                found[name] = False
-        forget_decrees(self._thread, list(found), self.status(timeout=min(budget.left, _STATUS_SECONDS)), budget)
-        return len(found) - sum(found.values())
+                was_forgotten[name] = False
+            except ForgottenError:
+                was_forgotten[name] = True
+        reports = self.status(timeout=min(budget.left, _STATUS_SECONDS))
+        forget_decrees(self._thread, list(was_forgotten), reports, budget)
+        return list(was_forgotten.values()).count(False)
 
     def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
         """Have a command chosen in a group. Without a command, return what was chosen. Callers check the arguments."""
-        entry = self._thread.run(
-            self._thread.engine.carry_out, group, request_id, command, self._thread.seconds(timeout)
-        )
+        thread = self._thread
+        entry = thread.run(thread.engine.carry_out, group, request_id, command, thread.seconds(timeout))
         return to_decision(entry, mine=is_proposed(command, entry))
 
 

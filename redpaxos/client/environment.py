@@ -1,4 +1,7 @@
-"""Find the cluster that a client connects to: by its arguments, the environment, the configuration file or the default, in this order."""
+"""Find the cluster that a client connects to.
+
+Arguments come first, then the environment, then the configuration file, and last the defaults.
+"""
 
 from collections.abc import Callable
 from contextlib import ExitStack, closing
@@ -45,9 +48,8 @@ class Target(NamedTuple):
             cluster = options["cluster"] if cluster is None else cluster
             check_name("cluster", cluster)
             # The id in the environment belongs to the name in the environment.
-            cluster_id = checked_cluster_id(
-                options.get("cluster_id", "") if options.get("cluster", cluster) == cluster else ""
-            )
+            is_same_cluster = options.get("cluster", cluster) == cluster
+            cluster_id = checked_cluster_id(options.get("cluster_id", "") if is_same_cluster else "")
             keys = secret_in(options if secret is None else options | {"secret": secret})
             timeout = timeout_in(options, TIMEOUT_SECONDS) if timeout is None else timeout
             servers = servers_in(options, options.get("redis", _DEFAULT_REDIS) if url is None else url)
@@ -64,17 +66,17 @@ class Target(NamedTuple):
 def connect_over(
     open_transport: Callable[[], Transport], cluster: str, secret: Secret, timeout: float, cluster_id: str
 ) -> Client:
-    """Return a client over a new transport. Raises AddressError if its URL is invalid, and NotDoneError if it refuses the client."""
+    """Return a client over a new transport.
+
+    Raises AddressError if its URL is invalid, and NotDoneError if it refuses the client.
+    """
     try:
         with ExitStack() as undo:
-            client = Client(
-                undo.enter_context(closing(open_transport())),
-                cluster,
-                secret=secret,
-                timeout=timeout,
-                cluster_id=cluster_id,
-            )
-            undo.pop_all()
+            transport = undo.enter_context(closing(open_transport()))
+            client = Client(transport, cluster, secret=secret, timeout=timeout, cluster_id=cluster_id)
+            undo.pop_all()  # From now on the client closes the transport.
+    except TransportUrlError as error:
+        raise AddressError(str(error)) from error
     except TransportError as error:
-        raise (AddressError if isinstance(error, TransportUrlError) else NotDoneError)(str(error)) from error
+        raise NotDoneError(str(error)) from error
     return client

@@ -2,14 +2,14 @@
 
 import pytest
 
-from redpaxos.text import decode_text, is_marked, trimmed
+from redpaxos.text import decode_text, has_byte_order_mark, trimmed
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_the_same_text_is_read_from_each_encoding(encoding):
     content = "grün 😀".encode(encoding)
     assert decode_text(content) == "grün 😀"
-    assert is_marked(content) == (encoding != "utf-8")
+    assert has_byte_order_mark(content) == (encoding != "utf-8")
 
 
 @pytest.mark.parametrize(

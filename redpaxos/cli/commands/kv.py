@@ -14,7 +14,7 @@ from redpaxos.cli.input import bytes_of, text_of
 from redpaxos.cli.options import Cluster, Position, SynonymGroup, Text, output_option, with_cluster
 from redpaxos.cli.output import numbered, print_json, print_line, print_raw, print_result, print_value
 from redpaxos.errors import NotDoneError
-from redpaxos.text import is_marked, shortened
+from redpaxos.text import has_byte_order_mark, shortened
 
 if TYPE_CHECKING:
     from redpaxos.client import Client
@@ -209,7 +209,7 @@ def _warn_of_later_revision(client: "Client", revision: int, node: str) -> None:
 def _bytes_of(value: str) -> bytes:
     """Return the bytes of an argument, or for - those of standard input; text loses the line end that editors and shells add."""
     content = bytes_of(value, sys.stdin.buffer, name="VALUE")
-    if is_marked(content):
+    if has_byte_order_mark(content):
         say("VALUE begins with a byte order mark, and is stored with it; if it is text, write it again without the mark")
     if value != "-":
         return content.removesuffix(b"\r")  # The shell's "$(cat FILE)" removes only a part of a Windows line end.
