@@ -133,7 +133,7 @@ class Proxy:
 
 
 class _Caller:
-    """Sends the calls of one proxy, and turns the answers into results and exceptions."""
+    """Sends the calls of one proxy, and makes results and exceptions of the answers."""
 
     def __init__(self, kind: type, ask: Callable[[bytes], bytes], call: Callable[[bytes], bytes]) -> None:
         self._kind = kind

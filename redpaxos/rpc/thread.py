@@ -265,7 +265,10 @@ class ClientThread:
     # ---- on the client's thread --------------------------------------------------------------------------------------
 
     def turn(self) -> float:
-        """Run one pass: do what was posted or is due. Return the seconds until the next pass; 0 or less for at once."""
+        """Run one pass: do what was posted or is due. Return the seconds until the next pass; 0 or less for at once.
+
+        A transport that hosts the client calls this method and end(); see Guest in transport/base.py.
+        """
         loop = self.engine.loop
         inbox = self.inbox
         has_new_operations = self.posted_bytes > 0

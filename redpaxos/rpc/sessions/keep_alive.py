@@ -14,7 +14,7 @@ _LEAST_INTERVAL_SECONDS = 0.001
 """However small a `ttl` is: a timer that is due at once, and starts itself again, would never end the loop's pass."""
 
 
-class KeepAlive:
+class KeepAliveTimer:
     """The keep-alive timer of one session, and the times from which the session's life counts."""
 
     def __init__(self, loop: Loop, ttl: float, on_due: Callable[[], object]) -> None:

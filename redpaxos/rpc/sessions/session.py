@@ -23,7 +23,7 @@ from redpaxos.paxos.values import MAX_OPERATION_COUNT, CloseSession, OpenSession
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, leads
 from redpaxos.rpc.sessions.deadlines import DeadlineTimer
-from redpaxos.rpc.sessions.keep_alive import KeepAlive
+from redpaxos.rpc.sessions.keep_alive import KeepAliveTimer
 from redpaxos.rpc.sessions.resending import ResendTimer
 from redpaxos.rpc.sessions.window import PendingOperation, Window
 
@@ -63,7 +63,7 @@ class ClientSession:
 
         self._window = Window(self._settings)
         self._resending = ResendTimer(self._loop, self._settings, self._resend_late)
-        self._keep_alive = KeepAlive(self._loop, ttl, self._renew_or_expire)
+        self._keep_alive = KeepAliveTimer(self._loop, ttl, self._renew_or_expire)
         self._deadlines = DeadlineTimer(self._loop, self._window, self._give_up)
         self._is_flush_due = False
 
