@@ -24,11 +24,17 @@ class Backlog:
     def __init__(self, timetable: Callable[[], Timetable]) -> None:
         self._timetable = timetable
         self.listed_at = datetime.now(UTC)
-        self.has_met_another = False  # Whether another scheduler has reserved one of the listed jobs. It may leave that job unclaimed.
+        self.has_met_another = (
+            False  # Whether another scheduler has reserved one of the listed jobs. It may leave that job unclaimed.
+        )
         self._untried: deque[Due] = deque()
-        self._reserved: dict[Due, str] = {}  # The batch that this scheduler tries now or next, with the key of each reservation.
+        self._reserved: dict[
+            Due, str
+        ] = {}  # The batch that this scheduler tries now or next, with the key of each reservation.
         self._await_read: Callable[[], list[Stored]] = list  # Returns the jobs of that batch.
-        self._skipped: dict[Due, Callable[[], object]] = {}  # Jobs that it could not start, each with a test of whether it can now.
+        self._skipped: dict[
+            Due, Callable[[], object]
+        ] = {}  # Jobs that it could not start, each with a test of whether it can now.
         self._refused_until: dict[str, float] = {}  # By job id.
 
     def __bool__(self) -> bool:
@@ -38,13 +44,17 @@ class Backlog:
         """List the jobs that are due."""
         self._untried, self.listed_at, self.has_met_another = deque(self._timetable().due(now)), now, False
         self._skipped = {due: self._skipped[due] for due in self._untried if due in self._skipped}
-        self._refused_until = {job_id: until for job_id, until in self._refused_until.items() if until > time.monotonic()}
+        self._refused_until = {
+            job_id: until for job_id, until in self._refused_until.items() if until > time.monotonic()
+        }
 
     def batch(self, count: int) -> list[tuple[Due, Stored]]:
         """Return the jobs that are reserved for this scheduler. If there are none, reserve up to `count` first."""
         if not self._reserved:
             self.start_reserving(count)()
-        return list(zip(self._reserved, self._await_read(), strict=False))  # Of large jobs, one answer has only the first few.
+        return list(
+            zip(self._reserved, self._await_read(), strict=False)
+        )  # Of large jobs, one answer has only the first few.
 
     def start_reserving(self, count: int) -> Callable[[], None]:
         """Ask for up to `count` jobs. The returned function waits for the answer, makes them the batch, and begins to read them."""
@@ -57,7 +67,9 @@ class Backlog:
         def finish() -> None:
             self._reserved, tried_count = await_reserved()
             self.has_met_another |= tried_count > len(self._reserved)
-            for _ in range(min(tried_count, len(self._untried))):  # A signal handler may have called shutdown() meanwhile.
+            for _ in range(
+                min(tried_count, len(self._untried))
+            ):  # A signal handler may have called shutdown() meanwhile.
                 self._untried.popleft()
             self._await_read = self._timetable().start_reading([due.id for due in self._reserved])
 

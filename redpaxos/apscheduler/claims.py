@@ -55,9 +55,15 @@ class Claims:
         self._name = token_hex(8)
         self._backlog = Backlog(timetable)
         self._looking = Streak(_BREAK_SECONDS)
-        self._batch_count = BATCH_COUNT  # Each failed claim halves it, so that a job that is edited all the time holds up no other.
-        self._unanswered: tuple[list[_Claim], Receipt] | None = None  # The batch that the cluster has not confirmed or refused yet.
-        self._claimed: deque[_Claim] = deque()  # The confirmed batch, until each claim is with an executor or given back.
+        self._batch_count = (
+            BATCH_COUNT  # Each failed claim halves it, so that a job that is edited all the time holds up no other.
+        )
+        self._unanswered: tuple[list[_Claim], Receipt] | None = (
+            None  # The batch that the cluster has not confirmed or refused yet.
+        )
+        self._claimed: deque[_Claim] = (
+            deque()
+        )  # The confirmed batch, until each claim is with an executor or given back.
         self._claimed_at = 0.0
         self._last_batch: Counter[str] = Counter()  # How many jobs it had for each executor.
         self._has_failed = False  # Whether the last look's claim failed, so that its jobs have to be listed again.
@@ -197,7 +203,9 @@ class Claims:
 
         There is room for one job for each free worker, and for two more for each job of the last batch that has ended quickly.
         """
-        ended_count = max(0, self._last_batch[job.executor] - self._host.unfinished_count(job)) if self._are_jobs_quick() else 0
+        ended_count = (
+            max(0, self._last_batch[job.executor] - self._host.unfinished_count(job)) if self._are_jobs_quick() else 0
+        )
         return count == 0 or count < self._host.free_workers(job) + 2 * ended_count
 
     def _are_jobs_quick(self) -> bool:
@@ -270,7 +278,11 @@ class Claims:
             return
         if was_asked:
             # The earlier request may be what has changed the job, and then a job of its own would run twice.
-            _log.error("the run of job %.100r at %s may be left out: the cluster did not answer its return", job.id, claim.move.last_run)
+            _log.error(
+                "the run of job %.100r at %s may be left out: the cluster did not answer its return",
+                job.id,
+                claim.move.last_run,
+            )
             return
         claim.may_be_undone = False
         state = claim.move.stored.value.state() if claim.move.stored.value else {}

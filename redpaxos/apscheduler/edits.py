@@ -28,14 +28,18 @@ def without_claimed_runs(job: Job, stored: Stored, set_at: float) -> Value | Non
         return Value.of(state, set_at)
     if isinstance(job.trigger, DateTrigger) and following != last:
         return Value.of(state, set_at)  # Another date is another run, even if it is an earlier one.
-    following = job.trigger.get_next_fire_time(last.astimezone(job.next_run_time.tzinfo), max(now, last + timedelta.resolution))
+    following = job.trigger.get_next_fire_time(
+        last.astimezone(job.next_run_time.tzinfo), max(now, last + timedelta.resolution)
+    )
     return Value.of({**state, "next_run_time": following}) if following else None
 
 
 def with_stored_schedule(job: Job, value: Value) -> Value | None:
     """Return the job's value with the trigger and the next run of the stored one, or None if this process cannot read those."""
     former = _readable_state(value)
-    return former and Value.of({**job.__getstate__(), "trigger": former["trigger"], "next_run_time": former["next_run_time"]}, value.set_at)
+    return former and Value.of(
+        {**job.__getstate__(), "trigger": former["trigger"], "next_run_time": former["next_run_time"]}, value.set_at
+    )
 
 
 def has_same_schedule(job: Job, stored: Stored, made_after: float) -> bool:
@@ -69,7 +73,9 @@ def _are_alike(new: Any, old: Any, made_after: float) -> bool:
             keys = new.keys() - {"start_date"} if _has_default_start(new, made_after) else new.keys()
             return new.keys() == old.keys() and all(_are_alike(new[key], old[key], made_after) for key in keys)
         case list() | tuple():
-            return len(new) == len(old) and all(_are_alike(one, other, made_after) for one, other in zip(new, old, strict=True))
+            return len(new) == len(old) and all(
+                _are_alike(one, other, made_after) for one, other in zip(new, old, strict=True)
+            )
         case BaseField() | tzinfo():
             return str(new) == str(old)
         case _:
@@ -89,8 +95,14 @@ def _follows_trigger(job: Job) -> bool:
     """Return whether the job's next run is the one that its trigger names, and not a `next_run_time` that the program chose."""
     trigger, jitter = _without_jitter(job.trigger)
     run = job.next_run_time.astimezone(UTC)
-    earliest, latest = (trigger.get_next_fire_time(None, time) for time in (run - jitter - _ROUNDING, datetime.now(UTC)))
-    return earliest is not None and earliest - _ROUNDING <= run and (latest is None or run <= latest.astimezone(UTC) + jitter + _ROUNDING)
+    earliest, latest = (
+        trigger.get_next_fire_time(None, time) for time in (run - jitter - _ROUNDING, datetime.now(UTC))
+    )
+    return (
+        earliest is not None
+        and earliest - _ROUNDING <= run
+        and (latest is None or run <= latest.astimezone(UTC) + jitter + _ROUNDING)
+    )
 
 
 def _without_jitter(trigger: Any) -> tuple[Any, timedelta]:

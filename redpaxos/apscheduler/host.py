@@ -65,7 +65,9 @@ class SchedulerHost:
         self._scheduler: Any = None
         self._alias = ""
         self._is_ending = False
-        self._logged: dict[str, int] = {}  # The keys of the jobs that leave() has logged, each with the revision that created it.
+        self._logged: dict[
+            str, int
+        ] = {}  # The keys of the jobs that leave() has logged, each with the revision that created it.
 
     def start(self, scheduler: Any, alias: str) -> None:
         """Begin to serve this scheduler, which knows the job store by this alias."""
@@ -144,7 +146,9 @@ class SchedulerHost:
 
     def _free_in_pool(self, executor: Any) -> float:
         pool = getattr(executor, "_pool", None)
-        if not isinstance(pool, concurrent.futures.thread.ThreadPoolExecutor | concurrent.futures.process.ProcessPoolExecutor):
+        if not isinstance(
+            pool, concurrent.futures.thread.ThreadPoolExecutor | concurrent.futures.process.ProcessPoolExecutor
+        ):
             return inf
         return 0 if self._is_ending else int(vars(pool)["_max_workers"]) - _unfinished_count(executor)
 

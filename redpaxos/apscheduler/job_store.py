@@ -45,8 +45,12 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._made_at = time.time()
         # A program that adds many jobs for "now" waits for the store between them. They all count as added when the series began.
         self._busy = Streak(_BREAK_SECONDS)
-        self._looked_up: tuple[Any, ...] = ()  # The job that lookup_job() returned last, with the trigger and next run that it had then.
-        self._conflicting: Job | None = None  # The job that add_job() refused last. With replace_existing, update_job() gets it next.
+        self._looked_up: tuple[
+            Any, ...
+        ] = ()  # The job that lookup_job() returned last, with the trigger and next run that it had then.
+        self._conflicting: Job | None = (
+            None  # The job that add_job() refused last. With replace_existing, update_job() gets it next.
+        )
         self._host = SchedulerHost(on_end=self.shutdown, on_fork=self._forget_claims)
         self._forget_claims()
 
@@ -98,7 +102,11 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         with self._calling():
             while True:
                 stored = self._timetable().read(job.id)
-                kept = with_stored_schedule(job, stored.value) if stored.value and self._keeps_schedule(job, stored) else None
+                kept = (
+                    with_stored_schedule(job, stored.value)
+                    if stored.value and self._keeps_schedule(job, stored)
+                    else None
+                )
                 value = kept or without_claimed_runs(job, stored, self._busy.since)
                 if stored.job is None and value is not None and job is not self._conflicting:
                     raise JobLookupError(job.id)
@@ -134,8 +142,14 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         """Return whether the job is added again with the same trigger, or modified in something other than its schedule."""
         if job is self._conflicting:
             # A scheduler that is starting adds the jobs that the program has given it at any time since it made the store.
-            return has_same_schedule(job, stored, (self._made_at if self._host.is_stopped else self._busy.since) - _TRIGGER_AGE_SECONDS)
-        return bool(self._looked_up) and self._looked_up[0] is job and self._looked_up[1:] == (job.trigger, job.next_run_time)
+            return has_same_schedule(
+                job, stored, (self._made_at if self._host.is_stopped else self._busy.since) - _TRIGGER_AGE_SECONDS
+            )
+        return (
+            bool(self._looked_up)
+            and self._looked_up[0] is job
+            and self._looked_up[1:] == (job.trigger, job.next_run_time)
+        )
 
     def _remove(self, job_id: str) -> bool:
         with self._calling():

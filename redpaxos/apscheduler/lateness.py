@@ -42,7 +42,9 @@ def is_missed(job: ClaimedJob, looking_since: float) -> bool:
 def extend_grace_time(job: ClaimedJob, looking_since: float) -> None:
     """Add the time that the job has waited for the store to its grace time. This changes only the copy that the executor gets."""
     if is_coroutine(job) and not is_missed(job, looking_since):
-        job.misfire_grace_time = None  # No sum would be enough: the store may block the event loop again before the task begins.
+        job.misfire_grace_time = (
+            None  # No sum would be enough: the store may block the event loop again before the task begins.
+        )
     elif job.misfire_grace_time is not None:
         job.misfire_grace_time += max(0.0, time.time() - _waiting_since(job, looking_since))
 

@@ -19,9 +19,29 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from redpaxos.kv import Branch, Condition, Delete, Expiring, Found, Get, Item, KeyValueStore, Operation, Put, Subject, Transaction
+from redpaxos.kv import (
+    Branch,
+    Condition,
+    Delete,
+    Expiring,
+    Found,
+    Get,
+    Item,
+    KeyValueStore,
+    Operation,
+    Put,
+    Subject,
+    Transaction,
+)
 from redpaxos.paxos.machines.kv.claims import claimed_key
-from redpaxos.paxos.machines.kv.messages import CLAIM_RELEASE, CLAIMABLE_LENGTH, OPERATION_COUNT, Claimed, ClaimFree, Free
+from redpaxos.paxos.machines.kv.messages import (
+    CLAIM_RELEASE,
+    CLAIMABLE_LENGTH,
+    OPERATION_COUNT,
+    Claimed,
+    ClaimFree,
+    Free,
+)
 from redpaxos.rpc.kv_messages import expect
 
 BATCH_COUNT = 30
@@ -45,7 +65,11 @@ class Value(Struct, frozen=True):
     @classmethod
     def of(cls, state: dict[str, Any], set_at: float = 0.0) -> "Value":
         """Return the value for the state of a job."""
-        return cls(text_of(state["next_run_time"]) if state["next_run_time"] else "", pickle.dumps(state, _PICKLE_PROTOCOL), set_at)
+        return cls(
+            text_of(state["next_run_time"]) if state["next_run_time"] else "",
+            pickle.dumps(state, _PICKLE_PROTOCOL),
+            set_at,
+        )
 
     def state(self) -> Any:
         """Return the state of the job. This may import modules, and raise anything."""
@@ -99,7 +123,9 @@ class Timetable:
 
     def __init__(self, store: KeyValueStore, name: str) -> None:
         self._store = store
-        self._jobs, self._due, self._last, self._receipts = (f"apscheduler/{name}/{part}/" for part in ("job", "due", "last", "receipt"))
+        self._jobs, self._due, self._last, self._receipts = (
+            f"apscheduler/{name}/{part}/" for part in ("job", "due", "last", "receipt")
+        )
 
     def read(self, job_id: str) -> Stored:
         """Return what the store has of a job. If the job changes between the two reads, a write that builds on them fails."""
@@ -136,7 +162,9 @@ class Timetable:
             if not page.more:
                 break
         # A reservation from the future is from a host whose clock is wrong.
-        self.release([item.key for item in items if item.value and abs(time.time() - float(item.value)) > _RESERVATION_SECONDS])
+        self.release(
+            [item.key for item in items if item.value and abs(time.time() - float(item.value)) > _RESERVATION_SECONDS]
+        )
         return [self._due_of(item) for item in items if not item.value]
 
     def start_reserving(self, offer: Sequence[Due], count: int) -> Callable[[], tuple[dict[Due, str], int]]:
@@ -150,7 +178,9 @@ class Timetable:
         first, last = (f"{self._due}{due.time}/{due.id}" for due in (offer[0], offer[-1]))
         if not _is_reservable(first):  # The cluster passes over such a job, so it is the first of a later offer.
             return lambda: ({offer[0]: ""}, 1)
-        answer = self._store.submit(ClaimFree(Free(first, f"{last[:CLAIMABLE_LENGTH]}\0", count), str(time.time()).encode()))
+        answer = self._store.submit(
+            ClaimFree(Free(first, f"{last[:CLAIMABLE_LENGTH]}\0", count), str(time.time()).encode())
+        )
 
         def finish() -> tuple[dict[Due, str], int]:
             reserved = {self._due_of(one.item): one.claim.key for one in expect(answer.result(), Claimed).keys}
@@ -185,9 +215,14 @@ class Timetable:
         key, text = self._receipts + host, msgspec.msgpack.encode(receipt)
         writes: list[Operation] = [Expiring(Put(key, text), _RECEIPT_SECONDS)]
         for move in moves:
-            writes += [*self._writes(move.stored.id, move.stored.value, move.following), self._note(move.stored.id, move.last_run)]
+            writes += [
+                *self._writes(move.stored.id, move.stored.value, move.following),
+                self._note(move.stored.id, move.last_run),
+            ]
         # Every write of last/ID also writes or deletes job/ID, so that key alone tells whether another scheduler was faster.
-        branch = self._store.txn([_is_as_read(self._jobs + move.stored.id, move.stored.job) for move in moves], writes, [Get(key)])
+        branch = self._store.txn(
+            [_is_as_read(self._jobs + move.stored.id, move.stored.job) for move in moves], writes, [Get(key)]
+        )
         if branch.succeeded:
             return branch.revision
         return next((item.revision for item in expect(branch.results[0], Found).items if item.value == text), 0)
@@ -204,7 +239,9 @@ class Timetable:
         return Due(due_time, job_id, item.created)
 
     def _writes(self, job_id: str, former: Value | None, value: Value | None) -> list[Operation]:
-        writes: list[Operation] = [Put(self._jobs + job_id, msgspec.msgpack.encode(value)) if value else Delete(self._jobs + job_id)]
+        writes: list[Operation] = [
+            Put(self._jobs + job_id, msgspec.msgpack.encode(value)) if value else Delete(self._jobs + job_id)
+        ]
         if former and former.due:
             writes.append(Delete(f"{self._due}{former.due}/{job_id}"))
         if value and value.due:

@@ -82,7 +82,9 @@ class MachineClient(AsyncWrapper[machine.MachineClient]):
     call = AsyncMethod(machine.MachineClient.call)
     ask = AsyncMethod(machine.MachineClient.ask)
 
-    def proxy(self, kind: type[S], *, consistency: Consistency = "linearizable", timeout: float = CLIENT_TIMEOUT) -> AsyncProxy[S]:
+    def proxy(
+        self, kind: type[S], *, consistency: Consistency = "linearizable", timeout: float = CLIENT_TIMEOUT
+    ) -> AsyncProxy[S]:
         """Return an object with the public methods of a replicated class, to be awaited."""
         return AsyncProxy(self._wrapped.proxy(kind, consistency=consistency, timeout=timeout))
 
@@ -133,7 +135,9 @@ class Client(RecipeFactories):
         """Return the lock of this name, not acquired yet. See client.Client.lock()."""
         return Lock(self._wrapped.lock(name, holder=holder, ttl=ttl, **options))
 
-    def lead(self, name: str, work: Callable[[Term], Awaitable[object]], *, holder: str = "", ttl: float = 10.0) -> Leader:
+    def lead(
+        self, name: str, work: Callable[[Term], Awaitable[object]], *, holder: str = "", ttl: float = 10.0
+    ) -> Leader:
         """Campaign for leadership in a task, and run `work(term)` whenever this process leads. At a loss the work is cancelled."""
         return Leader(self._wrapped._store(ttl), name, work, holder)  # noqa: SLF001 - the client that this wraps.
 
@@ -177,7 +181,9 @@ class _Connecting:
         client = await self
         if self._client is not None:
             await client.close()
-            raise RejectedError("another `async with` uses this connect(): call connect() for each of them, or share one client")
+            raise RejectedError(
+                "another `async with` uses this connect(): call connect() for each of them, or share one client"
+            )
         self._client = client
         return client
 
@@ -205,8 +211,18 @@ def connect(
 
         cluster = await redpaxos.asyncio.connect()
     """
-    connect = partial(redpaxos.connect, url, cluster=cluster, secret=secret, timeout=timeout, cluster_id=cluster_id, transport=transport)
-    return _Connecting(partial(connect, second_secret=second_secret, login_file=login_file, login_command=login_command))
+    connect = partial(
+        redpaxos.connect,
+        url,
+        cluster=cluster,
+        secret=secret,
+        timeout=timeout,
+        cluster_id=cluster_id,
+        transport=transport,
+    )
+    return _Connecting(
+        partial(connect, second_secret=second_secret, login_file=login_file, login_command=login_command)
+    )
 
 
 def serve(name: str | None = None, **options: Unpack["NodeOptions"]) -> Node[_Connecting]:

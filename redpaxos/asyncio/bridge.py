@@ -133,9 +133,15 @@ class AsyncMethod(Generic[S, P, T]):
         self._call = call
         self.__doc__ = method.__doc__
 
-    def __get__(self, wrapper: AsyncWrapper[S] | None, kind: type[AsyncWrapper[S]]) -> Callable[P, Coroutine[Any, Any, T]]:
+    def __get__(
+        self, wrapper: AsyncWrapper[S] | None, kind: type[AsyncWrapper[S]]
+    ) -> Callable[P, Coroutine[Any, Any, T]]:
         # Looked up on the class, as mocks with a spec do, this is the function.
-        return cast(Callable[P, Coroutine[Any, Any, T]], self._call) if wrapper is None else MethodType(self._call, wrapper)
+        return (
+            cast(Callable[P, Coroutine[Any, Any, T]], self._call)
+            if wrapper is None
+            else MethodType(self._call, wrapper)
+        )
 
 
 class AsyncProxy(AsyncWrapper[S]):

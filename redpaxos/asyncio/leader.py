@@ -48,7 +48,9 @@ class Leader(AsyncWrapper[locks.Leader]):
     stop = AsyncMethod(locks.Leader.stop)
     observe = AsyncIteration(locks.Leader.observe)
 
-    def __init__(self, store: KeyValueStore, name: str, work: Callable[[Term], Awaitable[object]], holder: str = "") -> None:
+    def __init__(
+        self, store: KeyValueStore, name: str, work: Callable[[Term], Awaitable[object]], holder: str = ""
+    ) -> None:
         if not callable(work):
             raise RejectedError(f"work must be a coroutine function that takes a term, found {reprlib.repr(work)}")
         self._loop = asyncio.get_running_loop()
@@ -76,7 +78,9 @@ class Leader(AsyncWrapper[locks.Leader]):
     __aenter__ = aenter_held
 
     @ends_block
-    async def __aexit__(self, kind: type[BaseException] | None = None, *error: object, block: Block | None = None) -> None:
+    async def __aexit__(
+        self, kind: type[BaseException] | None = None, *error: object, block: Block | None = None
+    ) -> None:
         if kind is GeneratorExit:  # A coroutine that is closed cannot wait.
             self._wrapped.stop(0)
             return
@@ -130,4 +134,6 @@ class Leader(AsyncWrapper[locks.Leader]):
         if not task.cancelled():
             task.result()
         elif not term.stop.is_set():
-            raise RuntimeError("the work was cancelled, though it still led: it may have awaited a task that was cancelled")
+            raise RuntimeError(
+                "the work was cancelled, though it still led: it may have awaited a task that was cancelled"
+            )

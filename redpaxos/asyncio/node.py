@@ -28,7 +28,9 @@ class Node(Generic[Connecting]):
     It has threads of its own, so a busy loop does not stop it.
     """
 
-    def __init__(self, serve: Callable[[], "node.Node"], connecting: Callable[[Callable[[], Client]], Connecting]) -> None:
+    def __init__(
+        self, serve: Callable[[], "node.Node"], connecting: Callable[[Callable[[], Client]], Connecting]
+    ) -> None:
         self._serve = serve
         self._connecting = connecting
         self._started: node.Node | None = None

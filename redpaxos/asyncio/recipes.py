@@ -77,7 +77,13 @@ class QueueItem(AsyncWrapper[recipes.QueueItem]):
     def __init__(self, behind: recipes.QueueItem) -> None:
         super().__init__(behind)
         self._abandon = behind._abandon  # noqa: SLF001 - its twin.
-        self.id, self.value, self.attempt, self.token, self.guard = behind.id, behind.value, behind.attempt, behind.token, behind.guard
+        self.id, self.value, self.attempt, self.token, self.guard = (
+            behind.id,
+            behind.value,
+            behind.attempt,
+            behind.token,
+            behind.guard,
+        )
 
     @property
     def lost(self) -> Event:
@@ -200,11 +206,15 @@ class Party(AsyncWrapper[recipes.Party]):
 class RecipeFactories(AsyncWrapper[client.Client]):
     """The methods of a client for tasks that make recipes, with the arguments that they have in the client for threads."""
 
-    def semaphore(self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> Semaphore:
+    def semaphore(
+        self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
+    ) -> Semaphore:
         """Return the semaphore of this name, which admits `permits` holders at a time."""
         return Semaphore(self._wrapped.semaphore(name, permits, holder=holder, ttl=ttl, **options))
 
-    def read_write_lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> ReadWriteLock:
+    def read_write_lock(
+        self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
+    ) -> ReadWriteLock:
         """Return the lock of this name for many readers or one writer."""
         return ReadWriteLock(self._wrapped.read_write_lock(name, holder=holder, ttl=ttl, **options))
 

@@ -21,7 +21,9 @@ _FAILED_SECONDS = 10.0
 class Agenda:
     """When to ask each entry of a schedule whether it is due. Of the entries that are due at first, the longest unsent comes first."""
 
-    def __init__(self, schedule: dict[Any, Any], is_due: Callable[[Any], Any], now: datetime, failures: Failures) -> None:
+    def __init__(
+        self, schedule: dict[Any, Any], is_due: Callable[[Any], Any], now: datetime, failures: Failures
+    ) -> None:
         self._is_due = is_due
         self._failures = failures
         self._numbers = count()  # Names may be of any type, so the heap must not compare them.

@@ -43,7 +43,11 @@ class DatabaseScheduler(Scheduler):
     def install_default_entries(self, data: Any) -> None:
         """Write Celery's own task into its row, as django-celery-beat does."""
         if self.app.conf.result_expires:
-            cleanup = {"task": "celery.backend_cleanup", "schedule": crontab("0", "4"), "options": {"expire_seconds": 12 * 3600}}
+            cleanup = {
+                "task": "celery.backend_cleanup",
+                "schedule": crontab("0", "4"),
+                "options": {"expire_seconds": 12 * 3600},
+            }
             self.update_from_dict({"celery.backend_cleanup": cleanup})
 
     def update_from_dict(self, tasks: dict[str, Any]) -> None:

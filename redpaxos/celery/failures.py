@@ -29,6 +29,13 @@ class Failures:
                 self._logged[name, outcome] = digest(error)
                 # The last line of a traceback has the error's text as it is, so only the frames follow.
                 frames = "".join(format_tb(error.__traceback__))
-                _log.error("task %.100s %s: %s: %s\n%s", one_line(name), outcome, type(error).__name__, one_line(error), frames.rstrip())
+                _log.error(
+                    "task %.100s %s: %s: %s\n%s",
+                    one_line(name),
+                    outcome,
+                    type(error).__name__,
+                    one_line(error),
+                    frames.rstrip(),
+                )
         else:
             self._logged.pop((name, outcome), None)

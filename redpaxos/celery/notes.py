@@ -43,7 +43,10 @@ class Notes:
     def write(self, notes: dict[str, bytes]) -> bool:
         """Write these notes, and delete those that are empty. Returns False if the lock was lost."""
         operations: list[Operation] = [Put(key, value) if value else Delete(key) for key, value in notes.items()]
-        return all(self._write_together(operations[start : start + _NOTE_COUNT]) for start in range(0, len(operations), _NOTE_COUNT))
+        return all(
+            self._write_together(operations[start : start + _NOTE_COUNT])
+            for start in range(0, len(operations), _NOTE_COUNT)
+        )
 
     def _write_together(self, operations: list[Operation]) -> bool:
         while True:
@@ -79,7 +82,9 @@ class TaskNotes:
             with self._failures.contain(name, "is left out, because its time cannot be computed"):
                 current[key_of_timetables] = timetable_of(entry, zone)
                 # Release 1 notes no timetables, so a task that has none is not new.
-                is_new = key_of_timetables in former and current[key_of_timetables] not in _recent(former[key_of_timetables], now)
+                is_new = key_of_timetables in former and current[key_of_timetables] not in _recent(
+                    former[key_of_timetables], now
+                )
                 noted = _time_in(found.get(key, b""))
                 entry.last_run_at = (noted or aware(entry.last_run_at)).astimezone(zone_of(entry, zone))
                 if is_ahead(name, entry.last_run_at, now) or (is_new and is_due(entry)):
@@ -109,7 +114,11 @@ class TaskNotes:
 
 def _recent(timetables: _Timetables, now: datetime) -> _Timetables:
     """Return the timetables that other hosts may still have. A time in the future is that of a wrong clock."""
-    return {timetable: gone_at for timetable, gone_at in timetables.items() if gone_at is None or abs(now - gone_at) < _DEPLOYMENT}
+    return {
+        timetable: gone_at
+        for timetable, gone_at in timetables.items()
+        if gone_at is None or abs(now - gone_at) < _DEPLOYMENT
+    }
 
 
 def _after_takeover(timetables: _Timetables, current: str | None, now: datetime) -> _Timetables:

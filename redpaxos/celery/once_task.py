@@ -102,7 +102,9 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         records = list(filter(has_fields, classes))  # If Celery can write one of them, that one may convert the others.
         if records and not any(map(self._is_fine_for_celery, records)) and not _dumps_models(self.run):
             advice = "return a dict, or a model of pydantic with the option pydantic=True"
-            raise RejectedError(f"the result of {self.name} has the class {records[0].__name__}, which Celery cannot store: {advice}")
+            raise RejectedError(
+                f"the result of {self.name} has the class {records[0].__name__}, which Celery cannot store: {advice}"
+            )
         # Celery's own backend would change a result in the same way.
         return ResultCodec(_encode, json.loads, ExactJson(classes), may_change=True)
 
@@ -162,7 +164,9 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
                 registry.dumps(self.backend.prepare_value(result), _serializer_of(self.backend))  # type: ignore[no-untyped-call]
             for following in (*(request.callbacks or ()), *(request.chain or ())[-1:]):
                 if not following.get("immutable"):
-                    default = getattr(self.app.tasks.get(following["task"]), "serializer", self.app.conf.task_serializer)
+                    default = getattr(
+                        self.app.tasks.get(following["task"]), "serializer", self.app.conf.task_serializer
+                    )
                     registry.dumps(result, following.get("options", {}).get("serializer") or default)  # type: ignore[no-untyped-call]
         except EncodeError as error:
             return self._stand_in(f"the task is done, but Celery cannot write its result: {error!a:.200}")
@@ -175,7 +179,9 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     def _stores_result(self) -> bool:
         """Return whether Celery stores the result of this delivery."""
         ignores_result = vars(self.request).get("ignore_result")  # The sender's choice comes before the task's.
-        return not (self.ignore_result if ignores_result is None else ignores_result) and not isinstance(self.backend, DisabledBackend)
+        return not (self.ignore_result if ignores_result is None else ignores_result) and not isinstance(
+            self.backend, DisabledBackend
+        )
 
     def _within_time_limit(self, seconds: float) -> float:
         """Return how long this delivery may wait: these seconds, or less if it has a time limit."""
@@ -192,7 +198,9 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
 def _comes_again(job: Job | None, error: Exception) -> bool:
     """Return whether the error says nothing about the job's outcome, so that the next delivery has to find it out."""
     if job is None or not job.has_started:
-        return isinstance(error, NotDoneError | OutcomeUnknownError | SoftTimeLimitExceeded) and not isinstance(error, WorkerDiedError)
+        return isinstance(error, NotDoneError | OutcomeUnknownError | SoftTimeLimitExceeded) and not isinstance(
+            error, WorkerDiedError
+        )
     # The successor of a worker that was replaced may have succeeded. A retry has sent its own message.
     return job.has_finished or (job.was_replaced and not isinstance(error, TaskPredicate))
 
@@ -200,7 +208,9 @@ def _comes_again(job: Job | None, error: Exception) -> bool:
 def _serializer_of(backend: Any) -> str:
     """Return the serializer by which a backend stores results, or pickle, which writes nearly anything, if that is not one of kombu's."""
     # Before Celery 5.7 the backend for SQLAlchemy pickles results, whatever its setting says. Importing it would need SQLAlchemy.
-    is_database = VERSION < (5, 7) and any(kind.__module__ == "celery.backends.database" for kind in type(backend).__mro__)
+    is_database = VERSION < (5, 7) and any(
+        kind.__module__ == "celery.backends.database" for kind in type(backend).__mro__
+    )
     return "pickle" if is_database or backend.serializer not in registry.name_to_type else str(backend.serializer)
 
 

@@ -63,7 +63,9 @@ class _Note(msgspec.Struct, frozen=True):
     """What beat knows of a row."""
 
     timetable: str  # A digest; empty while the row is disabled.
-    since: datetime | None  # When the row was last sent, or got its timetable. None for an interval that waits for its start.
+    since: (
+        datetime | None
+    )  # When the row was last sent, or got its timetable. None for an interval that waits for its start.
     is_spent: bool = False  # Whether the row is one-off and was sent, so that beat has only to disable it.
 
 
@@ -75,12 +77,15 @@ class RowNotes:
         self._failures = failures
         self._prefix = f"{notes.prefix}#row/"
         self._known = {
-            int(key.removeprefix(self._prefix)): msgspec.json.decode(value, type=_Note) for key, value in notes.read(self._prefix).items()
+            int(key.removeprefix(self._prefix)): msgspec.json.decode(value, type=_Note)
+            for key, value in notes.read(self._prefix).items()
         }
         self._before_sending: dict[int, _Note | None] = {}
         self._key_of_reading = f"{notes.prefix}#tables"
         # Release 3 notes no reading.
-        self._reading = msgspec.json.decode(notes.read(self._key_of_reading).get(self._key_of_reading, b"null"), type=Reading | None)
+        self._reading = msgspec.json.decode(
+            notes.read(self._key_of_reading).get(self._key_of_reading, b"null"), type=Reading | None
+        )
 
     def resume(self, rows: list[Row], reading: Reading, app: Any, now: datetime) -> dict[str, RowEntry] | None:
         """Return the entries of the enabled rows, whose times count from their notes, and note what has changed.
@@ -131,7 +136,11 @@ class RowNotes:
         if self._reading and row.changed_at > self._reading.edited_at:
             return row.changed_at
         # The edit was one of its timetable, or an action of Django's admin. Those leave only the time of the last edit of any table.
-        return None if self._reading and self._reading.edited_at == reading.edited_at else max(reading.edited_at, row.changed_at)
+        return (
+            None
+            if self._reading and self._reading.edited_at == reading.edited_at
+            else max(reading.edited_at, row.changed_at)
+        )
 
     def _is_back(self, row: Row) -> bool:
         """Return whether an enabled row was one-off and disabled before."""
@@ -146,7 +155,10 @@ class RowNotes:
         known = None if is_back else self._known.get(row.id)
         timetable = digest((timetable_of(entry, zone), row.starts_at and row.starts_at.timestamp(), row.is_one_off))
         # Django's own scheduler may have sent the row, before this one or in between.
-        times = [known.since if known else None, row.last_run_at if row.last_run_at and row.last_run_at <= now + CLOCK_ERROR else None]
+        times = [
+            known.since if known else None,
+            row.last_run_at if row.last_run_at and row.last_run_at <= now + CLOCK_ERROR else None,
+        ]
         since = max(filter(None, times), default=None)
         if since is None and not (row.starts_at and hasattr(entry.schedule, "run_every")):
             since = row.changed_at

@@ -54,7 +54,9 @@ class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
     def __init__(self, *arguments: Any, retry_at: float = 0.0, **named: Any) -> None:
         super().__init__(*arguments, **named)
         self.options: dict[str, Any] = {**self.options, "retry": False}
-        self.retry_at = retry_at  # The task is not due before this time of the monotonic clock, as after the broker has refused it.
+        self.retry_at = (
+            retry_at  # The task is not due before this time of the monotonic clock, as after the broker has refused it.
+        )
 
     def is_due(self) -> Any:
         """Return whether to send the task now, and after how many seconds to ask again."""
@@ -200,7 +202,9 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     def _was_refused(self, error: BaseException | None) -> bool:
         """Return whether the broker was not there, or has answered with an error. Otherwise it may have got the task."""
         while error is not None:
-            is_answer = isinstance(error, self.connection.channel_errors) and not isinstance(error, self.connection.connection_errors)
+            is_answer = isinstance(error, self.connection.channel_errors) and not isinstance(
+                error, self.connection.connection_errors
+            )
             if is_answer or isinstance(error, ConnectionRefusedError):
                 return True
             error = error.__cause__ or error.__context__

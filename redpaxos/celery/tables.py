@@ -10,7 +10,15 @@ from logging import getLogger
 from typing import Any
 
 from django.conf import settings
-from django.db import Error, InterfaceError, InternalError, OperationalError, ProgrammingError, close_old_connections, connections
+from django.db import (
+    Error,
+    InterfaceError,
+    InternalError,
+    OperationalError,
+    ProgrammingError,
+    close_old_connections,
+    connections,
+)
 from django.db.models import F, Max
 from django.utils import timezone
 from django_celery_beat.models import PeriodicTask, PeriodicTasks
@@ -57,13 +65,17 @@ def add(name: str, fields: dict[str, Any], app: Any, failures: Failures) -> None
 
 def read(app: Any, failures: Failures) -> list[Row]:
     """Return all rows but the one-off rows that are disabled, which pile up. A row that cannot be read is logged, and has no task."""
-    models = PeriodicTask.objects.exclude(one_off=True, enabled=False).select_related("interval", "crontab", "solar", "clocked")
+    models = PeriodicTask.objects.exclude(one_off=True, enabled=False).select_related(
+        "interval", "crontab", "solar", "clocked"
+    )
     return _rows_of(models.order_by("pk"), app, failures)
 
 
 def count_run(row: Row, sent_at: datetime) -> None:
     """Show in the row that it was sent."""
-    PeriodicTask.objects.filter(pk=row.id).update(last_run_at=_stored(sent_at), total_run_count=F("total_run_count") + 1)
+    PeriodicTask.objects.filter(pk=row.id).update(
+        last_run_at=_stored(sent_at), total_run_count=F("total_run_count") + 1
+    )
 
 
 def disable_spent(row: Row, sent_at: datetime | None) -> bool:
@@ -91,7 +103,9 @@ def _rows_of(models: Any, app: Any, failures: Failures) -> list[Row]:
     if len(found) <= 1:
         return [Row(id=row_id, changed_at=_NEVER) for row_id, _ in found]
     middle = found[len(found) // 2][0]
-    return _rows_of(models.filter(pk__lt=middle), app, failures) + _rows_of(models.filter(pk__gte=middle), app, failures)
+    return _rows_of(models.filter(pk__lt=middle), app, failures) + _rows_of(
+        models.filter(pk__gte=middle), app, failures
+    )
 
 
 def _row_of(model: Any, app: Any, failures: Failures) -> Row:

@@ -33,7 +33,9 @@ def is_ahead(name: Any, sent_at: datetime, now: datetime) -> bool:
     """Return whether the note is from a host whose clock was wrong, and log that."""
     is_in_future = sent_at.astimezone(UTC) > now + CLOCK_ERROR
     if is_in_future:
-        _log.warning("task %.100s was last sent at %s, which is in the future: it counts as sent now", one_line(name), sent_at)
+        _log.warning(
+            "task %.100s was last sent at %s, which is in the future: it counts as sent now", one_line(name), sent_at
+        )
     return is_in_future
 
 

@@ -55,7 +55,9 @@ class ExactJson:
         kind = dict if isinstance(value, dict) and type(value) not in _DICTS else type(value)
         content = self._content_of(value, kind)
         if self._class_named(_name_of(kind)) is not kind:
-            raise UnstorableError(f"other processes cannot find the class {kind.__name__}: name it in the return annotation")
+            raise UnstorableError(
+                f"other processes cannot find the class {kind.__name__}: name it in the return annotation"
+            )
         return [_name_of(kind), content]
 
     def _content_of(self, value: Any, kind: type) -> Any:
@@ -120,5 +122,7 @@ def _fields_of(kind: type) -> Iterable[str] | None:
 
 
 def _name_of(kind: type) -> str:
-    module = "pathlib" if kind.__module__.startswith("pathlib.") else kind.__module__  # Python 3.13 has its paths in a submodule.
+    module = (
+        "pathlib" if kind.__module__.startswith("pathlib.") else kind.__module__
+    )  # Python 3.13 has its paths in a submodule.
     return f"{module}:{kind.__qualname__}"

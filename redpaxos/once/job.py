@@ -90,7 +90,9 @@ class Rules:
         if self.if_died not in get_args(IfDied):
             raise RejectedError(f'if_died must be "repeat" or "raise", found {reprlib.repr(self.if_died)}')
         if self.keep is not None and checked_seconds("keep", self.keep) and self.keep > LONGEST_TTL_SECONDS:
-            raise RejectedError(f"keep must be a number of seconds up to 100 years, or None for ever, found {self.keep}")
+            raise RejectedError(
+                f"keep must be a number of seconds up to 100 years, or None for ever, found {self.keep}"
+            )
         checked_seconds("wait", self.wait)
         checked_seconds("ttl", self.ttl)
 
@@ -121,7 +123,9 @@ class Job:
                 result = work()
                 if inspect.iscoroutine(result):
                     result.close()
-                    raise RejectedError(f"the function of {self._key!r} returned a coroutine: put `once` directly above the `async def`")
+                    raise RejectedError(
+                        f"the function of {self._key!r} returned a coroutine: put `once` directly above the `async def`"
+                    )
                 self._leave_work()
             except BaseException as error:
                 if self._leave_work(error):
@@ -189,7 +193,9 @@ class Job:
             if self._note.is_unchanged():
                 self._note.release()
                 keys = " and ".join(["that key", *map(repr, self._note.keys[1:])])
-                raise WorkerDiedError(f"a worker started {self._key!r} and left no result: delete {keys} to run the job again", "")
+                raise WorkerDiedError(
+                    f"a worker started {self._key!r} and left no result: delete {keys} to run the job again", ""
+                )
             return False
         self._start = Note("started", self._note.token)
         # This note must outlast any work. Its ttl only lets a cluster that is too old for `keep` refuse before the work.
@@ -205,7 +211,9 @@ class Job:
             return result  # The job is its parent's.
         for note in self._codec.notes_with(result, Note("done", self._note.token, message=self._message)):
             if not note.has_result:
-                _log.error("%.200r is done, but other callers will not get its result: %s", self._key, note.why_not_stored)
+                _log.error(
+                    "%.200r is done, but other callers will not get its result: %s", self._key, note.why_not_stored
+                )
                 self._end(note)
                 break
             with suppress(RejectedError):  # It is too large.
@@ -227,7 +235,9 @@ class Job:
         self._note.release()
         if self._note.known != last:
             self.was_replaced = True
-            raise LockLostError(f"the lock of {self._key!r} was lost, and another caller took the job over: this result is dropped")
+            raise LockLostError(
+                f"the lock of {self._key!r} was lost, and another caller took the job over: this result is dropped"
+            )
 
     def _result_in(self, note: Note) -> Any:
         try:

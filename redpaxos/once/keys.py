@@ -25,7 +25,9 @@ _ADDRESS = "a memory address"
 _VAGUE = {
     _ADDRESS: re.compile(r" at 0x[0-9a-f]+>"),
     "a model that is not saved": re.compile(r" object \(None\)"),  # As Django prints it.
-    "a collection that is cut short": re.compile(r"\s\.\.\.[\s,]|\(remaining elements truncated\)"),  # As NumPy, pandas and Django do.
+    "a collection that is cut short": re.compile(
+        r"\s\.\.\.[\s,]|\(remaining elements truncated\)"
+    ),  # As NumPy, pandas and Django do.
 }
 
 
@@ -45,7 +47,9 @@ def key_function(key: str | Callable[..., str], function: Callable[..., Any]) ->
     signature = inspect.signature(function)
     for _, field, _, _ in Formatter().parse(key):
         if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
-            raise RejectedError(f"the key {key!r} has {{{field}}}, but the arguments are: {', '.join(signature.parameters) or 'none'}")
+            raise RejectedError(
+                f"the key {key!r} has {{{field}}}, but the arguments are: {', '.join(signature.parameters) or 'none'}"
+            )
 
     def key_of(*args: Any, **kwargs: Any) -> Key:
         arguments, formatter = _by_name(signature, args, kwargs), _PlainFormatter()
@@ -115,7 +119,9 @@ def _checked(text: str, values: list[object]) -> str:
     text = f"{text}"
     parts = _parts_of(values, text)
     if flaw := _flaw_in(text, parts):
-        raise RejectedError(f'the key {text!r:.200} has {flaw}, so other calls may get it too: name a field, as in "pay/{{order.id}}"')
+        raise RejectedError(
+            f'the key {text!r:.200} has {flaw}, so other calls may get it too: name a field, as in "pay/{{order.id}}"'
+        )
     return _with_sorted_sets(text, parts)
 
 
@@ -152,7 +158,10 @@ def _with_sorted_sets(text: str, parts: list[Any]) -> str:
         if issubclass(type(part), set | frozenset):
             members = list(map(repr, part))
             if (unsorted := f"{{{', '.join(members)}}}") in text:
-                members = [_with_sorted_sets(shown, _parts_of([member], shown)) for member, shown in zip(part, members, strict=True)]
+                members = [
+                    _with_sorted_sets(shown, _parts_of([member], shown))
+                    for member, shown in zip(part, members, strict=True)
+                ]
                 members.sort(key=lambda shown: (len(shown), shown))  # So 9 comes before 10.
                 text = text.replace(unsorted, f"{{{', '.join(members)}}}")
     return text

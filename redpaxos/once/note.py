@@ -78,7 +78,9 @@ class LockedNote:
         Block.of(self).end = self._give_up
 
     @ends_block
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object, *, block: Block | None = None) -> None:
+    def __exit__(
+        self, kind: object, error: BaseException | None, traceback: object, *, block: Block | None = None
+    ) -> None:
         if error is not None and self.may_block:
             for holding in self._holdings.values():
                 holding.leave(error)
@@ -113,7 +115,9 @@ class LockedNote:
             short = msgspec.json.encode(Note("done", note.token, why_not_stored="only release 4 and later can read it"))
             values |= dict.fromkeys(self.keys[1:], short)
         puts = [Put(key, value) for key, value in values.items()]
-        if not self._if_unchanged([Delete(put.key) if note is None else put if ttl is None else Expiring(put, ttl) for put in puts]):
+        if not self._if_unchanged(
+            [Delete(put.key) if note is None else put if ttl is None else Expiring(put, ttl) for put in puts]
+        ):
             return False
         self.known, self._values = note, values
         return True
@@ -174,7 +178,9 @@ class LockedNote:
         if (connection := self._store.session.thread.engine.connection).other_cluster is not None:
             raise connection.doubt(f"the state of job {self.key!r} is unknown")
         if not can_wait():
-            raise OutcomeUnknownError(f"the state of job {self.key!r} is unknown, because no answer can arrive here", "")
+            raise OutcomeUnknownError(
+                f"the state of job {self.key!r} is unknown, because no answer can arrive here", ""
+            )
         if self._store.is_closed:
             raise OutcomeUnknownError(f"the state of job {self.key!r} is unknown, because the client was closed", "")
 
@@ -190,4 +196,6 @@ def _decode(item: Item) -> Note:
         return msgspec.json.decode(item.value, type=Note)
     if done := _WITH_ANY_RESULT.fullmatch(item.value):
         return Note("done", int(done[1]), msgspec.Raw(done[2]))
-    raise RejectedError(f"the key {item.key!r} has a value that `once` did not write, {reprlib.repr(item.value)}: choose another key")
+    raise RejectedError(
+        f"the key {item.key!r} has a value that `once` did not write, {reprlib.repr(item.value)}: choose another key"
+    )

@@ -32,7 +32,12 @@ class ResultCodec:
     """
 
     def __init__(
-        self, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any], exact: ExactJson, *, may_change: bool = False
+        self,
+        encode: Callable[[Any], bytes],
+        decode: Callable[[bytes], Any],
+        exact: ExactJson,
+        *,
+        may_change: bool = False,
     ) -> None:
         self._encode, self._decode = encode, decode
         self._exact = exact
@@ -53,7 +58,11 @@ class ResultCodec:
     def result_in(self, note: Note) -> Any:
         """Return the result of a job that is done. Raises UnstorableError if this process cannot have it."""
         if not note.has_result:
-            why_not = f"{_NO_JSON}, or it is too large" if _PRINTED_EXCEPTION.match(note.why_not_stored) else note.why_not_stored
+            why_not = (
+                f"{_NO_JSON}, or it is too large"
+                if _PRINTED_EXCEPTION.match(note.why_not_stored)
+                else note.why_not_stored
+            )
             raise UnstorableError(f"its result could not be stored: {why_not}")
         with suppress(Exception):  # A user's validator may raise anything.
             return self._exact.decode(note.exact) if note.exact else self._decode(bytes(note.result))
@@ -93,7 +102,9 @@ def result_classes(function: Callable[..., Any], is_allowed: Callable[[type], bo
     for part in named:
         if isinstance(part, CustomType) and not _may_be_stored(part.cls) and not is_allowed(part.cls):
             advice = "return its id, a dict, a dataclass or a model of pydantic"
-            raise RejectedError(f"the result of {function.__name__} has the class {part.cls.__name__}, which cannot be stored: {advice}")
+            raise RejectedError(
+                f"the result of {function.__name__} has the class {part.cls.__name__}, which cannot be stored: {advice}"
+            )
     return [part.cls for part in named]
 
 
@@ -102,7 +113,13 @@ def _return_annotation(function: Callable[..., Any]) -> Any:
     try:
         only_return = SimpleNamespace(__annotations__={"return": function.__annotations__["return"]})
         return get_type_hints(only_return, getattr(inspect.unwrap(function), "__globals__", {}))["return"]
-    except (AttributeError, KeyError, NameError, SyntaxError, TypeError):  # It has none, or names what only a type checker imports.
+    except (
+        AttributeError,
+        KeyError,
+        NameError,
+        SyntaxError,
+        TypeError,
+    ):  # It has none, or names what only a type checker imports.
         return Any
 
 

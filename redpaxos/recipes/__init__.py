@@ -16,4 +16,16 @@ from redpaxos.recipes.queue import EmptyError, Queue, QueueItem
 from redpaxos.recipes.read_write_lock import ReadLock, ReadWriteLock, WriteLock
 from redpaxos.recipes.semaphore import Semaphore
 
-__all__ = ["Barrier", "Counter", "EmptyError", "Ids", "Party", "Queue", "QueueItem", "ReadLock", "ReadWriteLock", "Semaphore", "WriteLock"]
+__all__ = [
+    "Barrier",
+    "Counter",
+    "EmptyError",
+    "Ids",
+    "Party",
+    "Queue",
+    "QueueItem",
+    "ReadLock",
+    "ReadWriteLock",
+    "Semaphore",
+    "WriteLock",
+]

@@ -50,7 +50,9 @@ class Barrier:
             has_passed = self._has_passed(place, deadline)
             self._tidy_up(place)
         except (NotDoneError, OutcomeUnknownError) as error:
-            raise OutcomeUnknownError(f"barrier {self.name!r} may have counted this caller, and may have opened: {error}", "") from error
+            raise OutcomeUnknownError(
+                f"barrier {self.name!r} may have counted this caller, and may have opened: {error}", ""
+            ) from error
         finally:
             place.give_up()
         if not has_passed:
@@ -90,7 +92,9 @@ class Barrier:
     def _write(self, gate: Item, passed: int, deadline: Deadline, *more: Operation) -> bool:
         """Write the gate, and return True, unless it has changed since it was read."""
         unchanged = Condition(gate.key, Subject.REVISION, "=", gate.revision)
-        return self._store.txn([unchanged], [Put(gate.key, b"%d" % passed), *more], timeout=deadline.answer_seconds()).succeeded
+        return self._store.txn(
+            [unchanged], [Put(gate.key, b"%d" % passed), *more], timeout=deadline.answer_seconds()
+        ).succeeded
 
     def _tidy_up(self, place: Holding) -> None:
         """Remove the place, and the gate too if no other place is left. If that fails, the barrier's next callers remove the gate."""

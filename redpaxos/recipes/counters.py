@@ -55,13 +55,19 @@ class Counter:
             before = self._store.get(self._key, timeout=_answer_seconds(seconds, deadline))
             value = _number(before) + amount
             revision = before.revision if before else 0
-            if self._store.cas(self._key, str(value), revision=revision, timeout=_answer_seconds(seconds, deadline)).succeeded:
+            if self._store.cas(
+                self._key, str(value), revision=revision, timeout=_answer_seconds(seconds, deadline)
+            ).succeeded:
                 return value
             if time.monotonic() >= deadline:
-                raise NotDoneError(f"nothing was added to counter {self.name!r}: for {seconds} s other callers changed it first")
+                raise NotDoneError(
+                    f"nothing was added to counter {self.name!r}: for {seconds} s other callers changed it first"
+                )
             # Each addition makes all callers try again that have read before it. So they spread out, the more the slower the answers are.
             pause_seconds = min(3 * max(pause_seconds, time.monotonic() - began), seconds / 2)
-            self._store.session.thread.pause(min(SYSTEM_RANDOM.uniform(0.0, pause_seconds), deadline - time.monotonic()))
+            self._store.session.thread.pause(
+                min(SYSTEM_RANDOM.uniform(0.0, pause_seconds), deadline - time.monotonic())
+            )
 
 
 class Ids:
@@ -98,4 +104,6 @@ def _number(item: Item | None) -> int:
     try:
         return int(item.value)
     except ValueError as error:
-        raise RejectedError(f"the key {item.key!r} of a counter has {reprlib.repr(item.value)}, expected a whole number") from error
+        raise RejectedError(
+            f"the key {item.key!r} of a counter has {reprlib.repr(item.value)}, expected a whole number"
+        ) from error

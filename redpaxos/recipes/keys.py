@@ -68,7 +68,9 @@ class Deadline:
     def has_free(self, free: Free) -> bool:
         """Return whether a key of this range is free now."""
         thread = self._store.session.thread
-        body = thread.run(thread.engine.reads.ask, KEY_VALUE, encode_query(free), "linearizable", "", self.answer_seconds())
+        body = thread.run(
+            thread.engine.reads.ask, KEY_VALUE, encode_query(free), "linearizable", "", self.answer_seconds()
+        )
         return bool(expect(decode_answer(body), Found).items)
 
     def await_free(self, free: Free) -> bool:

@@ -75,7 +75,12 @@ class Party:
 
     @ends_block
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None, *, block: Block | None = None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        *,
+        block: Block | None = None,
     ) -> None:
         if error is None:
             self.leave()

@@ -16,7 +16,20 @@ from itertools import chain, pairwise
 from types import TracebackType
 
 from redpaxos.errors import LockLostError, NotDoneError, RedpaxosError, RejectedError
-from redpaxos.kv import Append, Condition, Delete, Found, Get, Item, KeyValueStore, Operation, Put, Subject, Transaction, appended_key
+from redpaxos.kv import (
+    Append,
+    Condition,
+    Delete,
+    Found,
+    Get,
+    Item,
+    KeyValueStore,
+    Operation,
+    Put,
+    Subject,
+    Transaction,
+    appended_key,
+)
 from redpaxos.locks import Event
 from redpaxos.locks.callers import Block, ends_block, enter_held
 from redpaxos.locks.claims import Line, holder_value
@@ -108,7 +121,12 @@ class QueueItem:
 
     @ends_block
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None, *, block: Block | None = None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        *,
+        block: Block | None = None,
     ) -> None:
         if error is None and self._lock.token:
             self.done()
@@ -136,7 +154,9 @@ class Queue:
         prefix = prefix_of("queue", name)
         self._order, self._values = f"{prefix}order/", f"{prefix}value/"
         self._store = store
-        self._had_item = True  # Whether the last look found an item. It only decides whether get() reads before it claims.
+        self._had_item = (
+            True  # Whether the last look found an item. It only decides whether get() reads before it claims.
+        )
         self.name = name
 
     def put(self, value: bytes | str, *, priority: int = 100, timeout: float = CLIENT_TIMEOUT) -> int:
@@ -182,7 +202,9 @@ class Queue:
     def _item_of(self, lock: Holding) -> QueueItem:
         entry, value = _keys_of(lock)
         if value is None:
-            raise RejectedError(f"the key {entry.key!r} is no item of queue {self.name!r}, since it has no value: delete it")
+            raise RejectedError(
+                f"the key {entry.key!r} is no item of queue {self.name!r}, since it has no value: delete it"
+            )
         lock.what, self._had_item = f"item {entry.created} of queue {self.name!r}", True
         return QueueItem(self._store, lock, entry, value)
 
@@ -192,7 +214,9 @@ class Queue:
         """Yield the line of the first free item, for which other workers may be faster, until the deadline."""
         while True:
             page = self._store.ls(self._order, limit=_PAGE_COUNT, timeout=deadline.answer_seconds())
-            if self._store.release >= CLAIM_RELEASE:  # The cluster has turned meanwhile, or this was the client's first answer.
+            if (
+                self._store.release >= CLAIM_RELEASE
+            ):  # The cluster has turned meanwhile, or this was the client's first answer.
                 yield from self._searches(deadline)
                 return
             if (entry := next(self._free_entries(page, deadline), None)) is not None:
@@ -210,7 +234,11 @@ class Queue:
     def _free_entries(self, page: Found, deadline: Deadline) -> Iterator[Item]:
         """Yield the keys of the order that no claim follows, from this page on."""
         for item, following in pairwise(chain(self._from(page, deadline), [None])):
-            if item is not None and claimed_key(item.key) == item.key and not (following and following.key.startswith(item.key)):
+            if (
+                item is not None
+                and claimed_key(item.key) == item.key
+                and not (following and following.key.startswith(item.key))
+            ):
                 yield item
 
     def _from(self, page: Found, deadline: Deadline) -> Iterator[Item]:

@@ -21,7 +21,9 @@ class _Side(Lock):
 
     def __init__(self, store: KeyValueStore, name: str, holder: str = "", **options: Unpack[LockOptions]) -> None:
         super().__init__(store, name, holder, **options)
-        self.line = Line(self.line.prefix, self.MODE + self.line.value, _nearest_writer if self.MODE == ReadLock.MODE else nearest)
+        self.line = Line(
+            self.line.prefix, self.MODE + self.line.value, _nearest_writer if self.MODE == ReadLock.MODE else nearest
+        )
 
     def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that hold the lock: those of readers, or that of one writer. claims() also has those that wait."""

@@ -31,10 +31,14 @@ class Semaphore(Lock):
     NOUN = "semaphore"
     IS_COUNTED = True
 
-    def __init__(self, store: KeyValueStore, name: str, permits: int, holder: str = "", **options: Unpack[LockOptions]) -> None:
+    def __init__(
+        self, store: KeyValueStore, name: str, permits: int, holder: str = "", **options: Unpack[LockOptions]
+    ) -> None:
         super().__init__(store, name, holder, **options)
         self.permits = checked_count("permits", permits)
-        self.line = Line(self.line.prefix, b"%d %b" % (permits, self.line.value), partial(_obstacle, permits), lookahead=permits)
+        self.line = Line(
+            self.line.prefix, b"%d %b" % (permits, self.line.value), partial(_obstacle, permits), lookahead=permits
+        )
 
     def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that have a permit, the oldest first. claims() also has those that wait."""

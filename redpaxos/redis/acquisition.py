@@ -64,7 +64,9 @@ class Acquisition:
 
     def acquire(self, wait: float, life: float | None) -> bool:
         """Wait for the lock, and hold it for `life` seconds or, without them, as long as the session lasts."""
-        holding = self.holding = Holding(self._store.session, Line(self.queue.line.prefix, self.token), f"lock {self.queue.name!r}")
+        holding = self.holding = Holding(
+            self._store.session, Line(self.queue.line.prefix, self.token), f"lock {self.queue.name!r}"
+        )
         if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT), life=life):
             return False
         self.claim, self.began_at = holding.claim, time.monotonic()
@@ -78,13 +80,17 @@ class Acquisition:
     def is_owned(self) -> bool:
         """Return whether this acquisition holds the lock. Where no answer can arrive, as in some finalizers, its clock decides."""
         if self.holding is not None and not can_wait():
-            return self.claim is not None and not self.holding.is_set() and time.monotonic() < (self._ends_at or math.inf)
+            return (
+                self.claim is not None and not self.holding.is_set() and time.monotonic() < (self._ends_at or math.inf)
+            )
         return self._find() is not None
 
     def release(self) -> bool:
         """Release the lock. Returns False if this acquisition does not hold it."""
         if self.holding is None or self._has_moved:
-            is_released = (claim := self._find()) is not None and self._store.txn([guard_for(claim)], [Delete(claim.key)]).succeeded
+            is_released = (claim := self._find()) is not None and self._store.txn(
+                [guard_for(claim)], [Delete(claim.key)]
+            ).succeeded
             if self.holding is not None:
                 self.holding.give_up()
             return is_released
@@ -115,7 +121,10 @@ class Acquisition:
         if life <= 0:
             return self.is_owned()
         claim, ends_at = self.claim or self._find(), time.monotonic() + life
-        if claim is None or not self._store.txn([guard_for(claim)], [Expiring(Put(claim.key, claim.value), float(life))]).succeeded:
+        if (
+            claim is None
+            or not self._store.txn([guard_for(claim)], [Expiring(Put(claim.key, claim.value), float(life))]).succeeded
+        ):
             return False
         self.claim, self._ends_at = self.claim and replace(claim, session=0), ends_at
         return True
@@ -123,7 +132,11 @@ class Acquisition:
     def _find(self) -> Item | None:
         """Return the holder's claim, if it is this one. Two callers may choose the same token, so a claim of its own counts first."""
         first = next(iter(self._store.ls(self.queue.line.prefix, limit=1).items), None)
-        return first if first and (first.key == self.claim.key if self.claim else first.value == to_bytes(self.token)) else None
+        return (
+            first
+            if first and (first.key == self.claim.key if self.claim else first.value == to_bytes(self.token))
+            else None
+        )
 
 
 def _give_up_if_removed(lost: "ref[Holding]") -> None:
@@ -140,4 +153,6 @@ def to_bytes(value: Any) -> bytes:
 def _to_name(key: Any) -> str:
     """Return the name of the lock for any key that Redis allows."""
     name = to_bytes(key).decode(errors="backslashreplace").replace("/#", "/%23")
-    return name if 0 < len(name) <= NAME_LENGTH else name[: NAME_LENGTH // 2] + hashlib.sha256(name.encode()).hexdigest()
+    return (
+        name if 0 < len(name) <= NAME_LENGTH else name[: NAME_LENGTH // 2] + hashlib.sha256(name.encode()).hexdigest()
+    )

@@ -60,7 +60,9 @@ class OnCluster:
 
     @local.setter
     def local(self, given: Any) -> None:
-        self._local = given if isinstance(given, Local) else ThreadLocal() if isinstance(given, threading.local) else Local()
+        self._local = (
+            given if isinstance(given, Local) else ThreadLocal() if isinstance(given, threading.local) else Local()
+        )
         if given is not self._local and (token := getattr(given, "token", None)) is not None:
             self._local.token = token
 
@@ -87,7 +89,9 @@ class OnCluster:
         cluster = self._cluster
         login = None if isinstance(cluster, Client) else login_of(self.redis)
         if acquisition.client is None or (login != acquisition.login and can_wait()):
-            acquisition.bind(cluster if isinstance(cluster, Client) else client_for(self.redis, cluster), login, self.name)
+            acquisition.bind(
+                cluster if isinstance(cluster, Client) else client_for(self.redis, cluster), login, self.name
+            )
         return acquisition
 
     def _acquire(self, token: Any, blocking: bool | None, blocking_timeout: float | None, sleep: float | None) -> bool:
@@ -99,7 +103,8 @@ class OnCluster:
             wait = 0.0
         # `redpaxos lock ls` shows the token, so it names its process.
         new = Acquisition(
-            to_bytes(f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(8)}" if token is None else token), current_flows()[0]
+            to_bytes(f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(8)}" if token is None else token),
+            current_flows()[0],
         )
         try:
             with _errors_of_redis():
@@ -122,7 +127,9 @@ class OnCluster:
 
     def _acquired(self, verb: str) -> Acquisition:
         if (found := self.local.to_act_on()) is None:
-            raise LockError(f"Cannot {verb} {_UNLOCKED if verb == 'release' else 'an unlocked lock'}", lock_name=self.name)
+            raise LockError(
+                f"Cannot {verb} {_UNLOCKED if verb == 'release' else 'an unlocked lock'}", lock_name=self.name
+            )
         if verb != "release" and self.timeout is None:
             raise LockError(f"Cannot {verb} a lock with no timeout", lock_name=self.name)
         return found

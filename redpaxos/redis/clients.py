@@ -40,12 +40,20 @@ def login_of(server: Any) -> Hashable:
         return pool.connection_class.__name__, _fingerprint(pool.connection_kwargs)
     with suppress(TransportUrlError):  # Connecting raises that again, unless the configuration file names the servers.
         addresses = addresses_of_client(server)
-        return tuple((each.service, _fingerprint(each.settings)) for address in addresses for each in (address, *address.sentinels))
+        return tuple(
+            (each.service, _fingerprint(each.settings))
+            for address in addresses
+            for each in (address, *address.sentinels)
+        )
     return type(server).__name__
 
 
 def _fingerprint(settings: dict[str, Any]) -> Hashable:
-    return frozenset((name, _comparable(value)) for name, value in settings.items() if value is not None and name.startswith(_SETTINGS))
+    return frozenset(
+        (name, _comparable(value))
+        for name, value in settings.items()
+        if value is not None and name.startswith(_SETTINGS)
+    )
 
 
 def _comparable(value: Any) -> Hashable:
@@ -60,6 +68,8 @@ def _for_threads(server: Any) -> Any:
         return server
     pool: Any = getattr(server, "connection_pool", None)
     if (kind := _CONNECTIONS.get(getattr(pool, "connection_class", object))) is None:
-        raise AddressError("cannot copy the address of this client of redis.asyncio: set REDPAXOS_REDIS, or pass cluster=CLIENT")
+        raise AddressError(
+            "cannot copy the address of this client of redis.asyncio: set REDPAXOS_REDIS, or pass cluster=CLIENT"
+        )
     settings = {name: value for name, value in pool.connection_kwargs.items() if name.startswith(_SETTINGS)}
     return redis.Redis(connection_pool=redis.ConnectionPool(connection_class=kind, **settings))

@@ -50,7 +50,9 @@ class Local:
 
     def own(self) -> Acquisition | None:
         """Return the last acquisition of the caller or of the one that started it, even if it is over."""
-        return next((found for key in (_runner(), *current_flows()) if (found := self._last.get(key)) is not None), None)
+        return next(
+            (found for key in (_runner(), *current_flows()) if (found := self._last.get(key)) is not None), None
+        )
 
     def to_read(self) -> Acquisition | None:
         """Return the acquisition whose fencing token the caller may read. A stranger gets none while several are open."""
@@ -78,7 +80,9 @@ class Local:
         """Return the acquisitions before the latest that their callers have not released."""
         # The references are copied at once, because other threads acquire meanwhile.
         known = [self._last.get(key) for reference in self._last.keyrefs() if (key := reference()) is not None]
-        return [each for each in (self._overtaken, *known) if each is not None and each is not self._latest and each.is_open]
+        return [
+            each for each in (self._overtaken, *known) if each is not None and each is not self._latest and each.is_open
+        ]
 
 
 class ThreadLocal(Local, threading.local):

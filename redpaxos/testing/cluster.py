@@ -156,7 +156,9 @@ class LocalCluster:
 
     def _start(self, name: str) -> None:
         config = NodeConfig(name, self.name, self.members, settings=self._settings)
-        self._nodes[name] = Node(config, self._links[name].open, partial(self._open_store, name), machines=self._machines)
+        self._nodes[name] = Node(
+            config, self._links[name].open, partial(self._open_store, name), machines=self._machines
+        )
         self._nodes[name].start()
 
     def _open_store(self, node: str, name: str) -> MemoryStorage:
@@ -241,7 +243,9 @@ def _new_fakeredis() -> tuple[Any, Any]:
     try:
         import fakeredis
     except ImportError as error:
-        raise AddressError('fakeredis is missing: run `pip install fakeredis`, or choose the transport "memory"') from error
+        raise AddressError(
+            'fakeredis is missing: run `pip install fakeredis`, or choose the transport "memory"'
+        ) from error
     server = fakeredis.FakeServer()
     return server, fakeredis.FakeRedis(server=server)
 
@@ -255,7 +259,9 @@ def _opener(given: Any) -> Callable[[], Transport]:
     if callable(given):
         return partial(open_own, given)
     if isinstance(given, str) and "://" not in given:
-        raise AddressError(f'there is no transport {given!r:.40}: choose "fakeredis", "memory", a URL, or a function that opens one')
+        raise AddressError(
+            f'there is no transport {given!r:.40}: choose "fakeredis", "memory", a URL, or a function that opens one'
+        )
     return lambda: _connected(open_transport(given, wait_seconds=_DEADLINE_SECONDS))
 
 

@@ -101,7 +101,9 @@ class TransportContract:
         sender.publish("at all", b"2")
         assert inbox.wait_for(2) == [("anything", b"1"), ("at all", b"2")]
 
-    @pytest.mark.parametrize("name", ["Grüße 東京 🚀", "a b\tc\r\nd", "{tag}:x", "[ab]?\\*c", "a*b", "\x00", "back\\slash"])
+    @pytest.mark.parametrize(
+        "name", ["Grüße 東京 🚀", "a b\tc\r\nd", "{tag}:x", "[ab]?\\*c", "a*b", "\x00", "back\\slash"]
+    )
     def test_names_mean_themselves(self, make: MakeTransport, name: str) -> None:
         exact, prefix, transport = Inbox(), Inbox(), make()
         transport.subscribe(name, exact.deliver)
@@ -179,7 +181,9 @@ class TransportContract:
         inbox.wait_for(6)
         assert inbox.payloads == [b"12345", b"2345", b"345", b"45", b"5", b""]
 
-    def test_a_deliver_that_raises_harms_nobody_else(self, make: MakeTransport, caplog: pytest.LogCaptureFixture) -> None:
+    def test_a_deliver_that_raises_harms_nobody_else(
+        self, make: MakeTransport, caplog: pytest.LogCaptureFixture
+    ) -> None:
         inbox, transport = Inbox(), make()
 
         def raise_always(channel: str, payload: bytes) -> None:

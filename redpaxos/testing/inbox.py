@@ -36,9 +36,13 @@ class Inbox:
         """Return all deliveries as soon as there are `count` of them."""
         return self.wait_until(lambda deliveries: len(deliveries) >= count, deadline_seconds)
 
-    def wait_until(self, holds: Callable[[Deliveries], object], deadline_seconds: float = DEADLINE_SECONDS) -> Deliveries:
+    def wait_until(
+        self, holds: Callable[[Deliveries], object], deadline_seconds: float = DEADLINE_SECONDS
+    ) -> Deliveries:
         """Return all deliveries as soon as they meet a condition."""
         with self._changed:
             if not self._changed.wait_for(lambda: holds(self._deliveries), deadline_seconds):
-                raise AssertionError(f"{len(self._deliveries)} after {deadline_seconds} s, the last: {self._deliveries[-3:]!r:.300}")
+                raise AssertionError(
+                    f"{len(self._deliveries)} after {deadline_seconds} s, the last: {self._deliveries[-3:]!r:.300}"
+                )
             return list(self._deliveries)

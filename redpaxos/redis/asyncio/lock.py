@@ -106,7 +106,12 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
 
     @ends_block
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None, *, block: Block | None = None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        *,
+        block: Block | None = None,
     ) -> None:
         held = self._held_by(block)
         if held is not None and (held.is_forked or not isinstance(error, Exception | None)):
