@@ -96,7 +96,7 @@ def _load(case: Case, states: list[dict[str, Any]], client: Client, url: str) ->
         timetable, moves = Timetable(client.kv, "default"), [Move(Stored(key, None, None), one, _LONG_AGO) for key, one in values.items()]
         batches = [moves[first : first + BATCH_COUNT] for first in range(0, len(moves), BATCH_COUNT)]
         with ThreadPoolExecutor(4) as threads:
-            list(threads.map(lambda batch: timetable.claim(batch, "loader", Receipt("", 0, 0)), batches))
+            list(threads.map(lambda batch: timetable.reserve(batch, "loader", Receipt("", 0, 0)), batches))
     else:
         store = _redis_store(url)
         store.remove_all_jobs()

@@ -1,7 +1,8 @@
-"""Share the due jobs among the schedulers, so that no two of them try to claim the same job.
+"""Share the due jobs among the schedulers, so that no two schedulers try to reserve the same runs.
 
-A scheduler lists the due jobs, and asks the cluster to reserve the next few that no other scheduler has reserved. It reads and claims
-those, and releases them again. A reservation only prevents wasted work: it is the claim that keeps a run from starting twice.
+A scheduler lists the due jobs: that list is its *backlog*. It then asks the cluster to *pick* the next few jobs that no
+other scheduler has picked: these jobs are its *batch*. The scheduler reads the batch, reserves the runs, and drops its
+picks. A pick only prevents wasted work. It is the reservation (reservations.py) that keeps a run from starting twice.
 """
 
 import time
@@ -13,9 +14,9 @@ from itertools import islice, takewhile
 from redpaxos.apscheduler.timetable import Due, Stored, Timetable
 
 _OFFER_COUNT = 200
-"""The cluster chooses a batch among so many jobs of the backlog."""
+"""A scheduler offers at most this many jobs of its backlog, and the cluster picks a batch among them."""
 _REFUSED_SECONDS = 10.0
-"""How long a scheduler leaves a job to others after it has failed to claim or to start it."""
+"""How long a scheduler leaves a job to other schedulers after it has failed to reserve or to start the job."""
 
 
 class Backlog:
@@ -24,79 +25,85 @@ class Backlog:
     def __init__(self, timetable: Callable[[], Timetable]) -> None:
         self._timetable = timetable
         self.listed_at = datetime.now(UTC)
-        self.has_met_another = (
-            False  # Whether another scheduler has reserved one of the listed jobs. It may leave that job unclaimed.
-        )
+        # Whether another scheduler has picked a listed job. That job stays due if the other scheduler cannot start it.
+        self.has_met_another = False
         self._untried: deque[Due] = deque()
-        self._reserved: dict[
-            Due, str
-        ] = {}  # The batch that this scheduler tries now or next, with the key of each reservation.
-        self._await_read: Callable[[], list[Stored]] = list  # Returns the jobs of that batch.
-        self._skipped: dict[
-            Due, Callable[[], object]
-        ] = {}  # Jobs that it could not start, each with a test of whether it can now.
-        self._refused_until: dict[str, float] = {}  # By job id.
+        self._picked: dict[Due, str] = {}  # The batch, with the key of each job's pick. The key may be empty.
+        self._await_read: Callable[[], list[Stored]] = list  # Waits until the jobs of the batch are read.
+        # The jobs that this scheduler could not start, each with a function that tells whether it can now.
+        self._skipped: dict[Due, Callable[[], object]] = {}
+        self._refused_until: dict[str, float] = {}  # By job id, on the monotonic clock.
 
     def __bool__(self) -> bool:
-        return bool(self._untried or self._reserved)
+        return bool(self._untried or self._picked)
 
     def fill(self, now: datetime) -> None:
-        """List the jobs that are due."""
-        self._untried, self.listed_at, self.has_met_another = deque(self._timetable().due(now)), now, False
+        """List the jobs that are due, and forget the skips and refusals that no longer apply."""
+        self._untried = deque(self._timetable().due(now))
+        self.listed_at = now
+        self.has_met_another = False
         self._skipped = {due: self._skipped[due] for due in self._untried if due in self._skipped}
         self._refused_until = {
             job_id: until for job_id, until in self._refused_until.items() if until > time.monotonic()
         }
 
     def batch(self, count: int) -> list[tuple[Due, Stored]]:
-        """Return the jobs that are reserved for this scheduler. If there are none, reserve up to `count` first."""
-        if not self._reserved:
-            self.start_reserving(count)()
-        return list(
-            zip(self._reserved, self._await_read(), strict=False)
-        )  # Of large jobs, one answer has only the first few.
+        """Return the jobs that this scheduler has picked. If it has picked none, pick up to `count` jobs first."""
+        if not self._picked:
+            finish_picking = self.start_picking(count)
+            finish_picking()
+        # If the jobs are large, only the first few fit into one answer, so the read may be shorter than the batch.
+        return list(zip(self._picked, self._await_read(), strict=False))
 
-    def start_reserving(self, count: int) -> Callable[[], None]:
-        """Ask for up to `count` jobs. The returned function waits for the answer, makes them the batch, and begins to read them."""
+    def start_picking(self, count: int) -> Callable[[], None]:
+        """Ask the cluster to pick up to `count` jobs, without waiting for its answer.
+
+        The returned function waits for the answer, makes the picked jobs the batch, and begins to read them.
+        """
         while self._untried and not self._is_wanted(self._untried[0]):
             self._untried.popleft()
-        # The cluster reserves from a range of keys, so the offer has to end before the next job that this scheduler does not want.
+        # The cluster picks from a whole range of keys, so the offer has to end before the next unwanted job.
         offer = list(takewhile(self._is_wanted, islice(self._untried, _OFFER_COUNT)))
-        await_reserved = self._timetable().start_reserving(offer, count)
+        await_picks = self._timetable().start_picking(offer, count)
 
         def finish() -> None:
-            self._reserved, tried_count = await_reserved()
-            self.has_met_another |= tried_count > len(self._reserved)
-            for _ in range(
-                min(tried_count, len(self._untried))
-            ):  # A signal handler may have called shutdown() meanwhile.
+            self._picked, tried_count = await_picks()
+            if tried_count > len(self._picked):
+                self.has_met_another = True
+            # The backlog may be empty by now, because a signal handler may have called shutdown() during the wait.
+            for _ in range(min(tried_count, len(self._untried))):
                 self._untried.popleft()
-            self._await_read = self._timetable().start_reading([due.id for due in self._reserved])
+            self._await_read = self._timetable().start_reading([due.id for due in self._picked])
 
         return finish
 
     def put_back(self, tried_count: int) -> None:
-        """Return the jobs of the batch to the backlog, except for the first `tried_count`."""
-        self._untried.extendleft(reversed(list(self._reserved)[tried_count:]))
+        """Return the jobs of the batch to the front of the backlog, except for the first `tried_count` jobs."""
+        self._untried.extendleft(reversed(list(self._picked)[tried_count:]))
 
-    def release(self) -> None:
-        """Let other schedulers reserve the jobs of the batch."""
-        keys, self._reserved = [key for key in self._reserved.values() if key], {}
+    def drop_picks(self) -> None:
+        """End the batch, so that other schedulers can pick its jobs."""
+        keys = [key for key in self._picked.values() if key]
+        self._picked = {}
         if keys:
-            self._timetable().release(keys)
+            self._timetable().drop_picks(keys)
 
     def clear(self) -> None:
-        """Release the batch, and forget the listed jobs."""
+        """Forget the listed jobs, and end the batch."""
         self._untried.clear()
-        self.release()
+        self.drop_picks()
 
     def skip(self, due: Due, can_start: Callable[[], object]) -> None:
         """Leave a job to other schedulers until `can_start` returns something true, or the job changes."""
         self._skipped[due] = can_start
 
     def refuse(self, job_id: str) -> None:
-        """Leave a job to other schedulers for some seconds."""
+        """Leave a job to other schedulers for some seconds, so that this scheduler does not fail at it in a loop."""
         self._refused_until[job_id] = time.monotonic() + _REFUSED_SECONDS
 
     def _is_wanted(self, due: Due) -> bool:
-        return due.id not in self._refused_until and (due not in self._skipped or bool(self._skipped[due]()))
+        """Return whether this scheduler should try the job: not after refuse(), nor while a skip() applies."""
+        if due.id in self._refused_until:
+            return False
+        can_start = self._skipped.get(due)
+        return can_start is None or bool(can_start())

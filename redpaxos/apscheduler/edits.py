@@ -1,4 +1,8 @@
-"""Decide which run comes next when a job is added again or changed: no claimed run comes back, and no waiting run is dropped."""
+"""Decide which run comes next when a program adds a job again, or changes it.
+
+A run that a scheduler has reserved must not come back, because it would start twice. A run that waits for a scheduler
+must not be dropped, although each host adds the same jobs again whenever it starts.
+"""
 
 from copy import copy
 from datetime import UTC, datetime, timedelta, tzinfo
@@ -12,34 +16,48 @@ from apscheduler.triggers.date import DateTrigger
 from redpaxos.apscheduler.timetable import Stored, Value
 
 _CLOCK_ERROR = timedelta(minutes=1)
-"""A run that was claimed further in the future than this is from a host whose clock was wrong."""
+"""If a reserved run is further in the future than this, the host that reserved the run had a wrong clock."""
 _ROUNDING = timedelta(milliseconds=1)
 
 
-def without_claimed_runs(job: Job, stored: Stored, set_at: float) -> Value | None:
-    """Return what to store for a job that is added or changed, or None if all its runs were claimed.
+def without_reserved_runs(job: Job, stored: Stored, set_at: float) -> Value | None:
+    """Return what to store for a job that is added or changed, or None if all its runs were reserved.
 
-    The job's next run may be one that another scheduler has claimed already. The job then moves on to the first run after that claim.
+    Another scheduler may have reserved the job's next run already. The job then moves on to its first run after the
+    last reserved one. `set_at` is when the program set the next run.
     """
     state: dict[str, Any] = job.__getstate__()
-    now, last = datetime.now(UTC), stored.last_run
-    following = job.next_run_time and job.next_run_time.astimezone(UTC)
-    if last is None or following is None or following > last or last > now + _CLOCK_ERROR:
+    now = datetime.now(UTC)
+    last_run = stored.last_run
+    if last_run is None or not _is_next_run_reserved(job, last_run, now):
         return Value.of(state, set_at)
-    if isinstance(job.trigger, DateTrigger) and following != last:
-        return Value.of(state, set_at)  # Another date is another run, even if it is an earlier one.
-    following = job.trigger.get_next_fire_time(
-        last.astimezone(job.next_run_time.tzinfo), max(now, last + timedelta.resolution)
-    )
+    previous = last_run.astimezone(job.next_run_time.tzinfo)
+    following = job.trigger.get_next_fire_time(previous, max(now, last_run + timedelta.resolution))
     return Value.of({**state, "next_run_time": following}) if following else None
 
 
+def _is_next_run_reserved(job: Job, last_run: datetime, now: datetime) -> bool:
+    """Return whether the job's next run is among the runs up to `last_run`, which schedulers have reserved."""
+    if job.next_run_time is None:
+        return False  # The job is paused.
+    if last_run > now + _CLOCK_ERROR:
+        return False  # A wrong clock must not hold the job up until that time.
+    next_run: datetime = job.next_run_time.astimezone(UTC)
+    if isinstance(job.trigger, DateTrigger):
+        return next_run == last_run  # Another date is another run, even if it is an earlier one.
+    return next_run <= last_run
+
+
 def with_stored_schedule(job: Job, value: Value) -> Value | None:
-    """Return the job's value with the trigger and the next run of the stored one, or None if this process cannot read those."""
+    """Return what to store for the job, but with the trigger and the next run that the stored `value` has.
+
+    Returns None if this process cannot read the stored value.
+    """
     former = _readable_state(value)
-    return former and Value.of(
-        {**job.__getstate__(), "trigger": former["trigger"], "next_run_time": former["next_run_time"]}, value.set_at
-    )
+    if not former:
+        return None
+    schedule = {"trigger": former["trigger"], "next_run_time": former["next_run_time"]}
+    return Value.of({**job.__getstate__(), **schedule}, value.set_at)
 
 
 def has_same_schedule(job: Job, stored: Stored, made_after: float) -> bool:
@@ -48,14 +66,17 @@ def has_same_schedule(job: Job, stored: Stored, made_after: float) -> bool:
     `made_after` is the earliest time at which the program may have made the job's trigger.
     """
     former = _readable_state(stored.value) if stored.value else None
-    if former is None or former["next_run_time"] is None or job.next_run_time is None:
+    if former is None:
         return False
+    if former["next_run_time"] is None or job.next_run_time is None:
+        return False  # One of the two is paused, so there is no waiting run to keep.
     if stored.last_run and stored.last_run > datetime.now(UTC) + _CLOCK_ERROR:
-        return False
+        return False  # A wrong clock has set the stored next run, so that run should be replaced.
     return _are_alike(job.trigger, former["trigger"], made_after) and _follows_trigger(job)
 
 
 def _readable_state(value: Value) -> Any:
+    """Return the state of a stored job, or None if unpickling fails, as when this host lacks the job's module."""
     try:
         return value.state()
     except Exception:
@@ -63,7 +84,10 @@ def _readable_state(value: Value) -> Any:
 
 
 def _are_alike(new: Any, old: Any, made_after: float) -> bool:
-    """Compare two triggers, or parts of them. `==` does not work: triggers lack it, and cron's fields ignore the step of a range."""
+    """Return whether two triggers, or two parts of triggers, are equal but for a start that APScheduler has filled in.
+
+    `==` does not work: triggers do not define it, and the fields of a cron trigger ignore the step of a range.
+    """
     match new:
         case _ if type(new) is not type(old):
             return False
@@ -73,9 +97,9 @@ def _are_alike(new: Any, old: Any, made_after: float) -> bool:
             keys = new.keys() - {"start_date"} if _has_default_start(new, made_after) else new.keys()
             return new.keys() == old.keys() and all(_are_alike(new[key], old[key], made_after) for key in keys)
         case list() | tuple():
-            return len(new) == len(old) and all(
-                _are_alike(one, other, made_after) for one, other in zip(new, old, strict=True)
-            )
+            if len(new) != len(old):
+                return False
+            return all(_are_alike(one, other, made_after) for one, other in zip(new, old, strict=True))
         case BaseField() | tzinfo():
             return str(new) == str(old)
         case _:
@@ -83,7 +107,11 @@ def _are_alike(new: Any, old: Any, made_after: float) -> bool:
 
 
 def _has_default_start(state: dict[str, Any], made_after: float) -> bool:
-    """Return whether this is an interval trigger without `start_date`. APScheduler gives it the start "now plus one interval"."""
+    """Return whether this is the state of an interval trigger to which the program gave no `start_date`.
+
+    APScheduler gives such a trigger the start "now plus one interval", which differs each time that the job is added.
+    The signs are a start with microseconds, one interval after a moment at which the program may have made the trigger.
+    """
     match state:
         case {"interval": timedelta() as interval, "start_date": datetime() as start} if start.microsecond:
             return made_after <= (start.astimezone(UTC) - interval).timestamp() <= datetime.now(UTC).timestamp()
@@ -92,25 +120,27 @@ def _has_default_start(state: dict[str, Any], made_after: float) -> bool:
 
 
 def _follows_trigger(job: Job) -> bool:
-    """Return whether the job's next run is the one that its trigger names, and not a `next_run_time` that the program chose."""
+    """Return whether the job's trigger has named the next run. Otherwise the program chose a `next_run_time`."""
     trigger, jitter = _without_jitter(job.trigger)
     run = job.next_run_time.astimezone(UTC)
-    earliest, latest = (
-        trigger.get_next_fire_time(None, time) for time in (run - jitter - _ROUNDING, datetime.now(UTC))
-    )
-    return (
-        earliest is not None
-        and earliest - _ROUNDING <= run
-        and (latest is None or run <= latest.astimezone(UTC) + jitter + _ROUNDING)
-    )
+    # Jitter only delays a run. So the trigger has to name a time that is at most the jitter before the run.
+    named = trigger.get_next_fire_time(None, run - jitter - _ROUNDING)
+    upcoming = trigger.get_next_fire_time(None, datetime.now(UTC))
+    if named is None or run < named - _ROUNDING:
+        return False
+    # A time of the trigger that is later than its upcoming one was chosen by the program too.
+    return upcoming is None or bool(run <= upcoming.astimezone(UTC) + jitter + _ROUNDING)
 
 
 def _without_jitter(trigger: Any) -> tuple[Any, timedelta]:
     """Return a copy of the trigger that has no jitter, and the most that the jitter adds."""
-    plain, jitter = copy(trigger), timedelta(seconds=getattr(trigger, "jitter", None) or 0)
+    plain = copy(trigger)
+    jitter = timedelta(seconds=getattr(trigger, "jitter", None) or 0)
     if jitter:
         plain.jitter = None
-    if parts := [_without_jitter(part) for part in getattr(trigger, "triggers", ())]:
+    # An AndTrigger or an OrTrigger combines other triggers, and each of those may have jitter.
+    parts = [_without_jitter(part) for part in getattr(trigger, "triggers", ())]
+    if parts:
         plain.triggers = [part for part, _ in parts]
         jitter += max(most for _, most in parts)
     return plain, jitter

@@ -1,6 +1,8 @@
 """Find out which jobs a scheduler can start, and handle a fork and the end of its process.
 
-APScheduler tells a job store none of this, so this module alone reads the private parts of schedulers and executors.
+APScheduler tells a job store none of this, so this module alone reads the private parts of schedulers and executors. A
+run that a scheduler has *reserved* is gone from the store, and no other scheduler will start it. So a scheduler must
+reserve only runs that it can start, and must give back the others before its process ends.
 """
 
 # ruff: noqa: SLF001
@@ -32,46 +34,52 @@ _FORK_WAIT_SECONDS = 5.0
 _END_WAIT_SECONDS = 30.0
 _LOOP_THREAD_COUNT = min(32, (os.cpu_count() or 1) + 4)
 """The threads that an event loop has by default, for jobs that are no coroutines."""
+_POOLS = (concurrent.futures.thread.ThreadPoolExecutor, concurrent.futures.process.ProcessPoolExecutor)
 
 _log = getLogger("redpaxos.apscheduler.job_store")
 _hosts: "WeakSet[SchedulerHost]" = WeakSet()
-_forking = threading.local()
+_forking = threading.local()  # Its `stack` has the locks that the thread holds during a fork.
 
 
 class Fate(Enum):
-    """What has become of the runs that a scheduler has claimed."""
+    """What has become of the runs that a scheduler has reserved."""
 
-    CLAIMED = auto()  # The scheduler has not submitted them yet.
+    RESERVED = auto()  # The scheduler has not submitted them yet.
     TAKEN = auto()  # An executor has them, or may have.
     REFUSED = auto()  # No executor has them, so they go back to the store.
 
 
-class ClaimedJob(Job):  # type: ignore[misc] # APScheduler has no types.
-    """A job with the runs that this scheduler has claimed."""
+class ReservedJob(Job):  # type: ignore[misc] # APScheduler has no types.
+    """A job with the runs that this scheduler has reserved."""
 
     run_times: list[datetime]
-    set_at: float  # As in the job's Value.
-    fate = Fate.CLAIMED
+    set_at: float  # When a program set the first of these runs, or 0 if the job moved on to that run by itself.
+    fate = Fate.RESERVED
 
     def _get_run_times(self, now: datetime) -> list[datetime]:
+        """Return the reserved runs. The scheduler calls this method to learn which runs to submit."""
         return self.run_times  # A trigger with jitter would name other times if it were asked again.
 
 
 class SchedulerHost:
-    """The scheduler of one job store. It calls `on_end` before its process ends, and `on_fork` in a child of its process."""
+    """The scheduler that one job store serves, with its executors and its process.
+
+    The host calls `on_end` before the process ends, and `on_fork` in a child that the process has forked.
+    """
 
     def __init__(self, on_end: Callable[[], None], on_fork: Callable[[], None]) -> None:
-        self._on_end, self._on_fork = on_end, on_fork
+        self._on_end = on_end
+        self._on_fork = on_fork
         self._scheduler: Any = None
         self._alias = ""
-        self._is_ending = False
-        self._logged: dict[
-            str, int
-        ] = {}  # The keys of the jobs that leave() has logged, each with the revision that created it.
+        self._is_ending = False  # Whether the process ends, so that the pools will refuse further runs.
+        # The keys of the jobs that log_left() has logged, each with the revision that created the key.
+        self._logged: dict[str, int] = {}
 
     def start(self, scheduler: Any, alias: str) -> None:
         """Begin to serve this scheduler, which knows the job store by this alias."""
-        self._scheduler, self._alias = scheduler, alias
+        self._scheduler = scheduler
+        self._alias = alias
         if scheduler is not None:
             _hosts.add(self)
 
@@ -81,20 +89,24 @@ class SchedulerHost:
         return self._scheduler is None or self._scheduler.state == STATE_STOPPED
 
     def restore(self, item: Item | None, kind: Any = Job) -> Any:
-        """Return the job, or None if this process cannot read it. The job stays in the store, because a newer host may be able to."""
+        """Return the stored job as an object of the class `kind`, or None if this process cannot read the job.
+
+        An unreadable job stays in the store, because a host with newer code may be able to read it.
+        """
         if item is None:
             return None
         job = kind.__new__(kind)
         try:
             job.__setstate__(value_of(item).state())
         except Exception as error:
-            self.leave(item, f"cannot read it: {error!r}")
+            self.log_left(item, f"cannot read it: {error!r}")
             return None
-        job._scheduler, job._jobstore_alias = self._scheduler, self._alias
+        job._scheduler = self._scheduler
+        job._jobstore_alias = self._alias
         return job
 
-    def leave(self, item: Item, reason: str) -> None:
-        """Log why this scheduler does not run a job, once for each job."""
+    def log_left(self, item: Item, reason: str) -> None:
+        """Log why this scheduler leaves a job to other schedulers, once for each job."""
         if self._logged.get(item.key) != item.created:
             _log.error("%.200r is left to other schedulers, because this one %s", item.key, reason)
         self._logged[item.key] = item.created
@@ -108,11 +120,12 @@ class SchedulerHost:
         executor = self._scheduler._executors.get(job.executor)
         if executor is None:
             return 0
-        if not hasattr(executor, "_pending_futures") or is_coroutine(job):
+        is_of_asyncio = hasattr(executor, "_pending_futures")
+        if not is_of_asyncio or is_coroutine(job):
             return self._free_in_pool(executor)
-        # The executor of asyncio runs a plain function on one of the event loop's threads.
-        in_threads = sum(not isinstance(future, asyncio.Task) for future in executor._pending_futures)
-        return 0 if self._is_ending else _LOOP_THREAD_COUNT - in_threads
+        # The executor of asyncio runs a coroutine as a task, and a plain function on one of the event loop's threads.
+        in_threads = [future for future in executor._pending_futures if not isinstance(future, asyncio.Task)]
+        return 0 if self._is_ending else _LOOP_THREAD_COUNT - len(in_threads)
 
     def unfinished_count(self, job: Job) -> int:
         """Return how many jobs the job's executor has got and not finished."""
@@ -128,10 +141,12 @@ class SchedulerHost:
     def removable(self, job: Job) -> Iterator[None]:
         """Let the scheduler remove this job within the block, even if shutdown() is called meanwhile.
 
-        The scheduler removes a job after it has submitted the last run. From the first line of shutdown() on, it searches only its
-        pending jobs for that, and its thread dies with JobLookupError if the job is not among them.
+        The scheduler removes a job after it has submitted the job's last run. Once shutdown() has begun, the scheduler
+        searches only its list of pending jobs, and its thread dies with JobLookupError if the job is not there. So the
+        job is on that list during the block.
         """
-        pending, entry = self._scheduler._pending_jobs, (job, self._alias, False)
+        pending = self._scheduler._pending_jobs
+        entry = (job, self._alias, False)
         pending.append(entry)
         try:
             yield
@@ -139,35 +154,44 @@ class SchedulerHost:
             pending[:] = [other for other in pending if other is not entry]
 
     def watch_executor(self, job: Job) -> None:
-        """Wrap the job's executor so that it sets the fate of claimed jobs. APScheduler tells no store that a run was refused."""
+        """Wrap `submit_job` of the job's executor, once, so that each reserved job learns its fate.
+
+        APScheduler does not tell a store that an executor has refused a run, and the store has to give such a run back.
+        """
         executor = self._scheduler._executors[job.executor]
         if getattr(executor.submit_job, "func", None) is not _submit:
             executor.submit_job = partial(_submit, executor.submit_job)
 
     def _free_in_pool(self, executor: Any) -> float:
+        """Return how many workers of the executor's pool are free, or infinity if the executor has no known pool."""
         pool = getattr(executor, "_pool", None)
-        if not isinstance(
-            pool, concurrent.futures.thread.ThreadPoolExecutor | concurrent.futures.process.ProcessPoolExecutor
-        ):
+        if not isinstance(pool, _POOLS):
             return inf
         return 0 if self._is_ending else int(vars(pool)["_max_workers"]) - _unfinished_count(executor)
 
-    def _hold_still(self, stack: ExitStack, seconds: float) -> bool:
-        """Take the lock under which the scheduler calls its job stores, until the stack closes. Returns False after a time-out."""
+    def _lock_job_stores(self, stack: ExitStack, seconds: float) -> bool:
+        """Wait until the scheduler is in no call to a job store, and keep it out of the stores until `stack` closes.
+
+        Returns False if the scheduler's lock was not free within `seconds`.
+        """
         lock = self._scheduler._jobstores_lock
-        if is_held := bool(lock.acquire(timeout=seconds)):
+        is_held = bool(lock.acquire(timeout=seconds))
+        if is_held:
             stack.callback(lock.release)
         return is_held
 
     def _end(self) -> None:
-        """Claim nothing more, wait for a look that has begun, and give back what is left."""
+        """Report no more free workers, wait for a call to the store that has begun, and then call `on_end`."""
         self._is_ending = True
         with ExitStack() as stack:
-            if self._hold_still(stack, _END_WAIT_SECONDS):
+            if self._lock_job_stores(stack, _END_WAIT_SECONDS):
                 self._on_end()
 
     def _renew_locks(self) -> None:
-        """Replace the locks that threads of the parent may have held, since a child does not have those threads."""
+        """In a forked child, replace the locks that the parent's threads may have held, and then call `on_fork`.
+
+        The child does not have those threads, so nothing would ever unlock the inherited locks.
+        """
         scheduler = self._scheduler
         for name in ("_jobstores_lock", "_executors_lock", "_listeners_lock"):
             setattr(scheduler, name, scheduler._create_lock())
@@ -185,45 +209,58 @@ def is_coroutine(job: Job) -> bool:
 
 
 def _unfinished_count(executor: Any) -> int:
+    """Return how many submitted jobs the executor has not finished. Its workers change the counts, hence the copy."""
     return sum(executor._instances.copy().values())
 
 
 def _submit(submit: Callable[[Job, list[datetime]], None], job: Job, run_times: list[datetime]) -> None:
-    if not isinstance(job, ClaimedJob):
+    """Call an executor's own `submit`, and note in a reserved job whether the executor has taken its runs."""
+    if not isinstance(job, ReservedJob):
         return submit(job, run_times)
     if job.fate is Fate.REFUSED:  # A signal handler has called shutdown() on the scheduler's own thread.
         raise RuntimeError("the scheduler was shut down, and has given this run back")
-    job.fate = Fate.TAKEN
+    job.fate = Fate.TAKEN  # Before the call, so that a run that may have started is never given back.
     try:
         return submit(job, run_times)
     except Exception as error:
-        # Two errors are no refusal. At max_instances the job's own setting drops the run, and a pool that cannot start a new thread
-        # has queued the run already.
-        if not isinstance(error, MaxInstancesReachedError) and "new thread" not in str(error):
+        # Two errors are no refusal. At max_instances, the job's own setting asks that the run is dropped. And a pool
+        # that "can't start new thread" has queued the run already.
+        is_refusal = not isinstance(error, MaxInstancesReachedError) and "new thread" not in str(error)
+        if is_refusal:
             job.fate = Fate.REFUSED
         raise
 
 
 def _before_end() -> None:
+    """Let each store give back its reserved runs, because the process ends."""
     for host in list(_hosts):
         host._end()
 
 
 def _before_fork() -> None:
-    """Wait for the calls to the stores. One may be importing a job's module, and the child would wait for that import for ever."""
+    """Wait until no scheduler is in a call to its store, and keep the schedulers out of their stores during the fork.
+
+    Such a call may be importing a job's module, and the child would wait for that import for ever.
+    """
     _forking.stack = ExitStack()
     for host in list(_hosts):
         if not host.is_stopped:
-            host._hold_still(_forking.stack, _FORK_WAIT_SECONDS)
+            host._lock_job_stores(_forking.stack, _FORK_WAIT_SECONDS)
+
+
+def _in_parent() -> None:
+    """Let the schedulers call their stores again after a fork."""
+    _forking.stack.close()
 
 
 def _in_child() -> None:
+    """Make the schedulers that a forked child has inherited usable in the child."""
     for host in list(_hosts):
         host._renew_locks()
 
 
-# Python calls these handlers in reverse order, and before those of atexit. The pools registered theirs when they were imported above,
-# so they still accept the last batch while _before_end() waits.
+# Python calls the handlers of `threading` in reverse order, and before those of atexit. The pools registered their
+# handlers when they were imported above, so the pools still accept the last runs while _before_end() waits.
 threading._register_atexit(_before_end)  # type: ignore[attr-defined]
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=lambda: _forking.stack.close(), after_in_child=_in_child)  # noqa: PLW0108
+    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)

@@ -1,4 +1,8 @@
-"""The job store that APScheduler calls. It hands each run of a job to one of several schedulers."""
+"""The job store that APScheduler calls. It hands each run of a job to one of several schedulers.
+
+A scheduler *reserves* a due run before it starts the run (reservations.py), and only one reservation succeeds. Every
+other write fails if the job has changed since it was read, and the store then reads the job again.
+"""
 
 import re
 import reprlib
@@ -11,11 +15,11 @@ from typing import Any
 from apscheduler.job import Job
 from apscheduler.jobstores.base import BaseJobStore, ConflictingIdError, JobLookupError
 
-from redpaxos.apscheduler.claims import Claims
-from redpaxos.apscheduler.edits import has_same_schedule, with_stored_schedule, without_claimed_runs
-from redpaxos.apscheduler.host import ClaimedJob, SchedulerHost
+from redpaxos.apscheduler.edits import has_same_schedule, with_stored_schedule, without_reserved_runs
+from redpaxos.apscheduler.host import ReservedJob, SchedulerHost
 from redpaxos.apscheduler.lateness import Streak
-from redpaxos.apscheduler.timetable import Stored, Timetable
+from redpaxos.apscheduler.reservations import Reservations
+from redpaxos.apscheduler.timetable import Stored, Timetable, Value
 from redpaxos.client.shared import Cluster, checked_cluster
 from redpaxos.errors import RejectedError
 from redpaxos.once.decorator import client_for_jobs
@@ -33,7 +37,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         scheduler.add_job("shop:send_invoices", "cron", hour=12, id="invoices", replace_existing=True)
         scheduler.start()
 
-    - `cluster` is a client, or a function that connects, which each process calls once. By default that is `redpaxos.connect`.
+    - `cluster` is a client, or a function that connects, which each process calls once. By default that is
+      `redpaxos.connect`.
     - Stores with the same `name` have the same jobs.
     """
 
@@ -43,16 +48,15 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._cluster = checked_cluster(cluster)
         self._name = name
         self._made_at = time.time()
-        # A program that adds many jobs for "now" waits for the store between them. They all count as added when the series began.
+        # A program that adds many jobs for "now" waits for the store between them, which must not make the jobs late.
+        # So all jobs of such a series of calls count as added when the series began.
         self._busy = Streak(_BREAK_SECONDS)
-        self._looked_up: tuple[
-            Any, ...
-        ] = ()  # The job that lookup_job() returned last, with the trigger and next run that it had then.
-        self._conflicting: Job | None = (
-            None  # The job that add_job() refused last. With replace_existing, update_job() gets it next.
-        )
-        self._host = SchedulerHost(on_end=self.shutdown, on_fork=self._forget_claims)
-        self._forget_claims()
+        # The job that lookup_job() returned last, with the trigger and the next run that the job had then.
+        self._looked_up: tuple[Job, Any, datetime | None] | None = None
+        # The job that add_job() refused last. With replace_existing, the scheduler passes it to update_job() next.
+        self._conflicting: Job | None = None
+        self._host = SchedulerHost(on_end=self.shutdown, on_fork=self._forget_reservations)
+        self._forget_reservations()
 
     def start(self, scheduler: Any, alias: str) -> None:
         """Begin to serve a scheduler."""
@@ -60,14 +64,14 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._host.start(scheduler, alias)
 
     def shutdown(self) -> None:
-        """Give back the runs that were claimed and not started."""
-        self._claims.give_up()
+        """Give back the runs that were reserved and not started."""
+        self._reservations.give_up()
 
     def lookup_job(self, job_id: str) -> Job | None:
         """Return the job, or None if there is none or this process cannot read it."""
         with self._calling():
             job = self._host.restore(self._timetable().read(job_id).job)
-        self._looked_up = (job, job.trigger, job.next_run_time) if job else ()
+        self._looked_up = (job, job.trigger, job.next_run_time) if job else None
         return job
 
     def get_all_jobs(self) -> list[Job]:
@@ -77,45 +81,50 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         return sorted(jobs, key=lambda job: job.next_run_time.timestamp() if job.next_run_time else float("inf"))
 
     def get_due_jobs(self, now: datetime) -> Iterator[Job]:
-        """Claim a batch of the due jobs that the scheduler can start. If more are due, get_next_run_time() returns the present."""
+        """Reserve and yield a batch of the due jobs that the scheduler can start.
+
+        If more jobs are due, get_next_run_time() returns the present, so that the scheduler asks again at once.
+        """
         with self._calling():
-            yield from self._claims.look(now)
+            yield from self._reservations.look(now)
 
     def get_next_run_time(self) -> datetime:
-        """Return when the scheduler should look again: at the next run, or soon, since other schedulers may add jobs."""
+        """Return when the scheduler should ask again: at the next run, or soon, since other schedulers may add jobs."""
         with self._calling():
-            return self._claims.next_look()
+            return self._reservations.next_look()
 
     def add_job(self, job: Job) -> None:
         """Add a job. Raises ConflictingIdError if the store has one with this id."""
         with self._calling():
             while (stored := self._timetable().read(job.id)).job is None:
-                if self._timetable().replace(stored, without_claimed_runs(job, stored, self._busy.since)):
+                if self._timetable().replace(stored, without_reserved_runs(job, stored, self._busy.since)):
                     return
             self._conflicting = job
             raise ConflictingIdError(job.id)
 
     def update_job(self, job: Job) -> None:
-        """Replace a job. If its schedule is the same, the run that waits stays. Raises JobLookupError if the store does not have it."""
-        if isinstance(job, ClaimedJob):
-            return  # The claim has stored its next run already, and others may have changed the job since.
+        """Replace a job. If the job's schedule is the same, the run that waits stays.
+
+        Raises JobLookupError if the store does not have the job.
+        """
+        if isinstance(job, ReservedJob):
+            return  # The reservation has stored the next run already, and others may have changed the job since.
         with self._calling():
             while True:
                 stored = self._timetable().read(job.id)
-                kept = (
-                    with_stored_schedule(job, stored.value)
-                    if stored.value and self._keeps_schedule(job, stored)
-                    else None
-                )
-                value = kept or without_claimed_runs(job, stored, self._busy.since)
-                if stored.job is None and value is not None and job is not self._conflicting:
+                value = self._updated_value(job, stored)
+                # A job that is added again is written even if another scheduler has removed the stored job meanwhile.
+                is_missing = stored.job is None and job is not self._conflicting
+                if is_missing and value is not None:
                     raise JobLookupError(job.id)
                 if value == stored.value or self._timetable().replace(stored, value):
                     return
 
     def remove_job(self, job_id: str) -> None:
         """Remove a job. Raises JobLookupError if the store does not have it."""
-        if job_id != self._claims.finished and not self._remove(job_id):
+        if job_id == self._reservations.finished:
+            return  # The scheduler has just started this job, and the reservation has removed or moved it already.
+        if not self._remove(job_id):
             raise JobLookupError(job_id)
 
     def remove_all_jobs(self) -> None:
@@ -124,34 +133,47 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
             self._remove(job_id)
 
     def _timetable(self) -> Timetable:
+        """Return the stored jobs. The client is looked up for each use, because a forked child needs its own."""
         return Timetable(client_for_jobs(self._cluster).kv, self._name)
 
-    def _forget_claims(self) -> None:
-        """Begin without claims. Those that a forked child finds belong to its parent."""
-        self._claims = Claims(self._timetable, self._host)
+    def _forget_reservations(self) -> None:
+        """Begin without reservations. The reservations that a forked child inherits belong to its parent."""
+        self._reservations = Reservations(self._timetable, self._host)
 
     @contextmanager
     def _calling(self) -> Iterator[None]:
+        """Note that the block is a call to the store, so that `_busy` knows since when the program has been waiting."""
         self._busy.begin()
         try:
             yield
         finally:
             self._busy.end()
 
+    def _updated_value(self, job: Job, stored: Stored) -> Value | None:
+        """Return what update_job() should store, or None if schedulers have reserved all runs of the job."""
+        if stored.value and self._keeps_schedule(job, stored):
+            kept = with_stored_schedule(job, stored.value)
+            if kept is not None:
+                return kept
+        return without_reserved_runs(job, stored, self._busy.since)
+
     def _keeps_schedule(self, job: Job, stored: Stored) -> bool:
-        """Return whether the job is added again with the same trigger, or modified in something other than its schedule."""
+        """Return whether the update leaves the job's schedule alone, so that the stored next run has to stay.
+
+        That is so if the job is added again with the same trigger, or if modify_job() changes only other fields.
+        """
         if job is self._conflicting:
-            # A scheduler that is starting adds the jobs that the program has given it at any time since it made the store.
-            return has_same_schedule(
-                job, stored, (self._made_at if self._host.is_stopped else self._busy.since) - _TRIGGER_AGE_SECONDS
-            )
-        return (
-            bool(self._looked_up)
-            and self._looked_up[0] is job
-            and self._looked_up[1:] == (job.trigger, job.next_run_time)
-        )
+            # A scheduler that is starting adds the jobs that the program gave it at any time since the store was made.
+            added_after = self._made_at if self._host.is_stopped else self._busy.since
+            return has_same_schedule(job, stored, added_after - _TRIGGER_AGE_SECONDS)
+        if self._looked_up is None:
+            return False
+        # modify_job() looks the job up, changes that object, and passes the same object to update_job().
+        looked_up, trigger, next_run = self._looked_up
+        return looked_up is job and (trigger, next_run) == (job.trigger, job.next_run_time)
 
     def _remove(self, job_id: str) -> bool:
+        """Remove a job, and return whether the store had it. Try again whenever the job changes before the removal."""
         with self._calling():
             while (stored := self._timetable().read(job_id)).job is not None:
                 if self._timetable().replace(stored, None):

@@ -1,27 +1,30 @@
-"""Keep the store's own time from costing a run.
+"""Keep APScheduler from dropping a run that is late only because it has waited for the store.
 
-APScheduler drops a run that starts later than the job's `misfire_grace_time`. In a burst, most runs wait longer than that for their turn.
-So a scheduler notes since when it has been looking for jobs without a break, and adds the time that a run has waited since then to the
-run's grace time. The time in which no scheduler looked still counts, as it does with any store.
+APScheduler drops a run that starts later than the job's `misfire_grace_time`. In a burst of jobs, most runs wait longer
+than that until a scheduler reaches them. So a scheduler notes since when it has been looking for jobs without a break,
+and adds the time that a run has waited since then to the run's grace time. The time in which no scheduler looked still
+makes a run late, as it does with any store.
 """
 
 import time
 
-from redpaxos.apscheduler.host import ClaimedJob, is_coroutine
+from redpaxos.apscheduler.host import ReservedJob, is_coroutine
 
 _LONGEST_CALL_SECONDS = 30.0
 """If one call takes longer, the process was frozen."""
 
 
 class Streak:
-    """A series of calls with no break longer than `break_seconds`. `since` is the time at which the present series began."""
+    """A series of calls with no break longer than `break_seconds` between two of them."""
 
     def __init__(self, break_seconds: float) -> None:
         self._break_seconds = break_seconds
-        self.since = self._began = self._ended = 0.0
+        self.since = 0.0  # When the present series began.
+        self._began = 0.0  # When the latest call began.
+        self._ended = 0.0  # When a call last ended.
 
     def begin(self) -> None:
-        """Note that a call begins. After a break, it begins a new series."""
+        """Note that a call begins. After a break, the call begins a new series."""
         self._began = time.time()
         if self._began - self._ended > self._break_seconds:
             self.since = self._began
@@ -33,22 +36,24 @@ class Streak:
             self.since = self._ended
 
 
-def is_missed(job: ClaimedJob, looking_since: float) -> bool:
-    """Return whether the job's first run was too late already when it began to wait for the store."""
+def is_missed(job: ReservedJob, looking_since: float) -> bool:
+    """Return whether the grace time of the job's first run was over before the run began to wait for the store."""
     grace = job.misfire_grace_time
     return grace is not None and job.run_times[0].timestamp() + grace < _waiting_since(job, looking_since)
 
 
-def extend_grace_time(job: ClaimedJob, looking_since: float) -> None:
-    """Add the time that the job has waited for the store to its grace time. This changes only the copy that the executor gets."""
+def extend_grace_time(job: ReservedJob, looking_since: float) -> None:
+    """Add the time that the job has waited for the store to the job's grace time.
+
+    Only the copy of the job that the executor gets is changed, not the stored job.
+    """
     if is_coroutine(job) and not is_missed(job, looking_since):
-        job.misfire_grace_time = (
-            None  # No sum would be enough: the store may block the event loop again before the task begins.
-        )
+        # No grace time would be enough, because the store may block the event loop again before the task begins.
+        job.misfire_grace_time = None
     elif job.misfire_grace_time is not None:
         job.misfire_grace_time += max(0.0, time.time() - _waiting_since(job, looking_since))
 
 
-def _waiting_since(job: ClaimedJob, looking_since: float) -> float:
+def _waiting_since(job: ReservedJob, looking_since: float) -> float:
     """Return since when the job's first run has been stored and due, with a scheduler looking for jobs."""
     return max(job.set_at, job.run_times[0].timestamp(), looking_since)

@@ -1,12 +1,16 @@
-"""Keep jobs in the key-value store. Each change is one transaction, which fails if one of its jobs has changed since it was read.
+"""Keep APScheduler's jobs in the key-value store.
+
+Each change is one transaction, which fails if one of its jobs has changed since it was read. A scheduler *picks* due
+jobs, which only tells other schedulers to try other jobs. It then *reserves* their runs by moving the jobs on to their
+next runs, and only one scheduler can succeed in that.
 
 apscheduler/NAME/job/ID               the job
 apscheduler/NAME/due/TIME/ID          empty: these keys sort the jobs by their next run
-apscheduler/NAME/last/ID              the time of the last run that was claimed; it stays for a week, even if the job is removed
-apscheduler/NAME/due/TIME/ID/claim/N  ephemeral: a scheduler has reserved the job, at the time in this key's value
-apscheduler/NAME/receipt/HOST         the last claim of a scheduler, for an hour
+apscheduler/NAME/last/ID              the time of the last reserved run; it stays for a week, even without the job
+apscheduler/NAME/due/TIME/ID/claim/N  ephemeral: a scheduler has picked the job, at the time in this key's value
+apscheduler/NAME/receipt/HOST         the last reservation of a scheduler, for an hour
 
-Release 3 uses the first three in the same way and skips the others, so its schedulers can share the jobs.
+Release 3 uses the first three keys in the same way and skips the others, so its schedulers can share the jobs.
 """
 
 import pickle
@@ -47,8 +51,8 @@ from redpaxos.rpc.kv_messages import expect
 BATCH_COUNT = 30
 """So many jobs fit into one transaction: each takes four of its 128 operations, and the receipt one."""
 
-_RESERVATION_SECONDS = 1.0
-"""Any scheduler removes a reservation that is older, because its holder is dead, frozen or paused."""
+_PICK_SECONDS = 1.0
+"""Any scheduler removes a pick that is older, because the scheduler that made the pick is dead, frozen or paused."""
 _LAST_RUN_SECONDS = 7 * 24 * 60 * 60.0
 _RECEIPT_SECONDS = 60 * 60.0
 _PICKLE_PROTOCOL = 5
@@ -60,16 +64,13 @@ class Value(Struct, frozen=True):
 
     due: str  # The TIME in its key under due/; empty while the job is paused.
     pickled: bytes = msgspec.field(name="state")  # The job's state, pickled as in APScheduler's own stores.
-    set_at: float = 0.0  # When a program set the next run, or 0 if a claim did. Release 3 skips this field.
+    set_at: float = 0.0  # When a program set the next run, or 0 if a reservation did. Release 3 skips this field.
 
     @classmethod
     def of(cls, state: dict[str, Any], set_at: float = 0.0) -> "Value":
         """Return the value for the state of a job."""
-        return cls(
-            text_of(state["next_run_time"]) if state["next_run_time"] else "",
-            pickle.dumps(state, _PICKLE_PROTOCOL),
-            set_at,
-        )
+        due = text_of(state["next_run_time"]) if state["next_run_time"] else ""
+        return cls(due, pickle.dumps(state, _PICKLE_PROTOCOL), set_at)
 
     def state(self) -> Any:
         """Return the state of the job. This may import modules, and raise anything."""
@@ -90,7 +91,7 @@ class Stored(Struct, frozen=True):
 
     @property
     def last_run(self) -> datetime | None:
-        """Return the time of the last run that was claimed."""
+        """Return the time of the last run that a scheduler has reserved, or None if the store knows of none."""
         return datetime.fromisoformat(self.last.value.decode()) if self.last else None
 
 
@@ -103,7 +104,10 @@ class Due(NamedTuple):
 
 
 class Move(Struct, frozen=True):
-    """The claim of a job's runs up to `last_run`. It replaces the job by `following`, or removes the job if that is None."""
+    """The change that reserves a job's runs up to `last_run`.
+
+    The move replaces the stored job by `following`, or removes the job if `following` is None.
+    """
 
     stored: Stored
     following: Value | None
@@ -111,11 +115,15 @@ class Move(Struct, frozen=True):
 
 
 class Receipt(Struct, frozen=True):
-    """What a scheduler writes with each claim."""
+    """What a scheduler writes with each batch of reservations.
 
-    token: str  # No other claim has the same.
+    By its own receipt a scheduler learns whether a request without an answer succeeded. By the receipts of other
+    schedulers it learns how long the due runs have been waiting for the store.
+    """
+
+    token: str  # No other batch has the same.
     since: float  # Since when the scheduler has been looking for jobs without a break.
-    until: float  # The time of the claim.
+    until: float  # When the scheduler sent the batch.
 
 
 class Timetable:
@@ -123,25 +131,32 @@ class Timetable:
 
     def __init__(self, store: KeyValueStore, name: str) -> None:
         self._store = store
-        self._jobs, self._due, self._last, self._receipts = (
-            f"apscheduler/{name}/{part}/" for part in ("job", "due", "last", "receipt")
-        )
+        self._jobs = f"apscheduler/{name}/job/"
+        self._due = f"apscheduler/{name}/due/"
+        self._last = f"apscheduler/{name}/last/"
+        self._receipts = f"apscheduler/{name}/receipt/"
 
     def read(self, job_id: str) -> Stored:
-        """Return what the store has of a job. If the job changes between the two reads, a write that builds on them fails."""
+        """Return a job and its last run. If the job changes between these two reads, a write based on them fails."""
         return Stored(job_id, self._store.get(self._jobs + job_id), self._store.get(self._last + job_id))
 
     def start_reading(self, job_ids: Sequence[str]) -> Callable[[], list[Stored]]:
-        """Begin to read these jobs. The returned function waits for as many of them as fit into one answer, and at least one."""
+        """Begin to read these jobs, without waiting for the answer.
+
+        The returned function waits, and returns as many of the jobs as fit into one answer, but at least the first.
+        """
         if len(job_ids) <= 1:
             return lambda: list(map(self.read, job_ids))  # Unlike a transaction, this adds nothing to the log.
         gets = tuple(Get(prefix + job_id) for job_id in job_ids for prefix in (self._jobs, self._last))
         answer = self._store.submit(Transaction((), gets, ()))
 
         def finish() -> list[Stored]:
-            results = expect(answer.result(), Branch).results
-            items = [next(iter(found.items), None) for result in results if not (found := expect(result, Found)).more]
-            return list(map(Stored, job_ids, items[::2], items[1::2])) or [self.read(job_ids[0])]
+            results = [expect(result, Found) for result in expect(answer.result(), Branch).results]
+            # A result with `more` had no room for its key in the answer.
+            items = [next(iter(found.items), None) for found in results if not found.more]
+            jobs = items[::2]
+            last_runs = items[1::2]
+            return list(map(Stored, job_ids, jobs, last_runs)) or [self.read(job_ids[0])]
 
         return finish
 
@@ -154,101 +169,115 @@ class Timetable:
         return [item.key.removeprefix(self._jobs) for item in self.jobs()]
 
     def due(self, now: datetime) -> list[Due]:
-        """Return the jobs that are due, the earliest first. This also removes the reservations that are too old."""
+        """Return the jobs that are due, the earliest first. This also removes the picks that are too old."""
         items: list[Item] = []
         while True:
             page = self._store.ls(self._due, end=self._after(now), after=items[-1].key if items else None)
             items += page.items
             if not page.more:
                 break
-        # A reservation from the future is from a host whose clock is wrong.
-        self.release(
-            [item.key for item in items if item.value and abs(time.time() - float(item.value)) > _RESERVATION_SECONDS]
-        )
+        # Only the key of a pick has a value: the time of the pick. A time in the future comes from a wrong clock.
+        picks = [item for item in items if item.value]
+        self.drop_picks([pick.key for pick in picks if abs(time.time() - float(pick.value)) > _PICK_SECONDS])
         return [self._due_of(item) for item in items if not item.value]
 
-    def start_reserving(self, offer: Sequence[Due], count: int) -> Callable[[], tuple[dict[Due, str], int]]:
-        """Begin to reserve the first `count` jobs that are still due and not reserved, from the first job of the offer to its last.
+    def start_picking(self, offer: Sequence[Due], count: int) -> Callable[[], tuple[dict[Due, str], int]]:
+        """Begin to pick the first `count` jobs that are still due and not picked, in the offer's range of keys.
 
-        The returned function waits for the answer. It returns each job with the key of its reservation, and how many jobs of the offer
-        the cluster has got through. A job that cannot be reserved comes with an empty key, and schedulers may race for it.
+        The returned function waits for the answer, and returns two things: each picked job with the key of its pick,
+        and how many jobs of the offer the cluster has picked or passed over. A job that the cluster cannot pick comes
+        with an empty key, and schedulers may race for that job.
         """
-        if not offer or self._store.release < CLAIM_RELEASE:
+        if not offer or self._store.release < CLAIM_RELEASE:  # Earlier releases have no command for a pick.
             return lambda: (dict.fromkeys(offer[:count], ""), len(offer[:count]))
-        first, last = (f"{self._due}{due.time}/{due.id}" for due in (offer[0], offer[-1]))
-        if not _is_reservable(first):  # The cluster passes over such a job, so it is the first of a later offer.
+        first_key = self._due_key(offer[0].time, offer[0].id)
+        last_key = self._due_key(offer[-1].time, offer[-1].id)
+        # The cluster passes over a job that it cannot pick. So that job stays due, and is first in a later offer.
+        if not _can_be_picked(first_key):
             return lambda: ({offer[0]: ""}, 1)
-        answer = self._store.submit(
-            ClaimFree(Free(first, f"{last[:CLAIMABLE_LENGTH]}\0", count), str(time.time()).encode())
-        )
+        end = f"{last_key[:CLAIMABLE_LENGTH]}\0"  # The end of a range is left out, so it has to follow the last key.
+        # The keys under due/ are a queue to the store, and a pick is the store's claim to an item of that queue.
+        answer = self._store.submit(ClaimFree(Free(first_key, end, count), str(time.time()).encode()))
 
         def finish() -> tuple[dict[Due, str], int]:
-            reserved = {self._due_of(one.item): one.claim.key for one in expect(answer.result(), Claimed).keys}
-            return reserved, bisect_right(offer, max(reserved)) if len(reserved) == count else len(offer)
+            picked = {self._due_of(one.item): one.claim.key for one in expect(answer.result(), Claimed).keys}
+            # The cluster stops at the last job that it needs. If it has found too few, it has tried the whole offer.
+            tried_count = bisect_right(offer, max(picked)) if len(picked) == count else len(offer)
+            return picked, tried_count
 
         return finish
 
-    def release(self, reservations: Sequence[str]) -> None:
-        """Remove reservations, without waiting for the answer. If that fails, due() removes them later."""
-        for first in range(0, len(reservations), OPERATION_COUNT):
-            self._store.submit(Transaction((), tuple(map(Delete, reservations[first : first + OPERATION_COUNT])), ()))
+    def drop_picks(self, keys: Sequence[str]) -> None:
+        """Delete the keys of picks, without waiting for the answer. If that fails, due() deletes the keys later."""
+        for first in range(0, len(keys), OPERATION_COUNT):
+            deletions = tuple(map(Delete, keys[first : first + OPERATION_COUNT]))
+            self._store.submit(Transaction((), deletions, ()))
 
     def next_run(self, after: datetime) -> datetime | None:
         """Return the first time after this one at which a job is due."""
         first = self._store.ls(self._due, after=self._after(after), limit=1).items
-        return datetime.fromisoformat(first[0].key.removeprefix(self._due).partition("/")[0]) if first else None
+        return datetime.fromisoformat(self._due_of(first[0]).time) if first else None
 
     def receipts(self) -> list[Receipt]:
         """Return the last receipt of each scheduler."""
         return [msgspec.msgpack.decode(item.value, type=Receipt) for item in self._store.items(self._receipts)]
 
     def replace(self, stored: Stored, value: Value | None) -> bool:
-        """Write a job, or delete it. Returns False if `stored` is outdated."""
+        """Write a job, or delete the job if `value` is None. Returns False if the job has changed since `stored`."""
         unchanged = [_is_as_read(self._jobs + stored.id, stored.job), _is_as_read(self._last + stored.id, stored.last)]
         return self._store.txn(unchanged, self._writes(stored.id, stored.value, value)).succeeded
 
-    def claim(self, moves: Sequence[Move], host: str, receipt: Receipt) -> int:
-        """Make all moves and return their revision, or make none and return 0.
+    def reserve(self, moves: Sequence[Move], host: str, receipt: Receipt) -> int:
+        """Make all moves and return their revision, or make none and return 0 because one of the jobs has changed.
 
-        A caller that got no answer may call again. If its first call succeeded, the second finds the receipt and returns the revision.
+        A caller that got no answer may call again. If its first call succeeded, the second call finds the receipt, and
+        returns the revision of the first.
         """
-        key, text = self._receipts + host, msgspec.msgpack.encode(receipt)
-        writes: list[Operation] = [Expiring(Put(key, text), _RECEIPT_SECONDS)]
+        receipt_key = self._receipts + host
+        encoded_receipt = msgspec.msgpack.encode(receipt)
+        writes: list[Operation] = [Expiring(Put(receipt_key, encoded_receipt), _RECEIPT_SECONDS)]
         for move in moves:
-            writes += [
-                *self._writes(move.stored.id, move.stored.value, move.following),
-                self._note(move.stored.id, move.last_run),
-            ]
-        # Every write of last/ID also writes or deletes job/ID, so that key alone tells whether another scheduler was faster.
-        branch = self._store.txn(
-            [_is_as_read(self._jobs + move.stored.id, move.stored.job) for move in moves], writes, [Get(key)]
-        )
+            writes += self._writes(move.stored.id, move.stored.value, move.following)
+            writes.append(self._put_last_run(move.stored.id, move.last_run))
+        # Every write of last/ID also writes or deletes job/ID, so job/ID alone tells if another scheduler was faster.
+        unchanged = [_is_as_read(self._jobs + move.stored.id, move.stored.job) for move in moves]
+        branch = self._store.txn(unchanged, writes, [Get(receipt_key)])
         if branch.succeeded:
             return branch.revision
-        return next((item.revision for item in expect(branch.results[0], Found).items if item.value == text), 0)
+        for stored_receipt in expect(branch.results[0], Found).items:
+            if stored_receipt.value == encoded_receipt:
+                return stored_receipt.revision
+        return 0
 
     def undo(self, move: Move, revision: int) -> bool:
         """Take back a move that was made at this revision. Returns False if the job has changed since."""
-        job_id, last_run = move.stored.id, move.stored.last_run
-        conditions = [_has(self._jobs + job_id, revision if move.following else 0), _has(self._last + job_id, revision)]
-        note = self._note(job_id, last_run) if last_run else Delete(self._last + job_id)
-        return self._store.txn(conditions, [*self._writes(job_id, move.following, move.stored.value), note]).succeeded
+        job_id = move.stored.id
+        last_run = move.stored.last_run
+        job_revision = revision if move.following else 0  # Without a following run, the move has deleted the job.
+        unchanged = [_has_revision(self._jobs + job_id, job_revision), _has_revision(self._last + job_id, revision)]
+        writes = self._writes(job_id, move.following, move.stored.value)
+        writes.append(self._put_last_run(job_id, last_run) if last_run else Delete(self._last + job_id))
+        return self._store.txn(unchanged, writes).succeeded
+
+    def _due_key(self, due_time: str, job_id: str) -> str:
+        return f"{self._due}{due_time}/{job_id}"
 
     def _due_of(self, item: Item) -> Due:
+        """Return the parts of a key under due/."""
         due_time, _, job_id = item.key.removeprefix(self._due).partition("/")
         return Due(due_time, job_id, item.created)
 
     def _writes(self, job_id: str, former: Value | None, value: Value | None) -> list[Operation]:
-        writes: list[Operation] = [
-            Put(self._jobs + job_id, msgspec.msgpack.encode(value)) if value else Delete(self._jobs + job_id)
-        ]
+        """Return the operations that replace a job's `former` value, and move its key under due/. None is no job."""
+        key = self._jobs + job_id
+        writes: list[Operation] = [Put(key, msgspec.msgpack.encode(value)) if value else Delete(key)]
         if former and former.due:
-            writes.append(Delete(f"{self._due}{former.due}/{job_id}"))
+            writes.append(Delete(self._due_key(former.due, job_id)))
         if value and value.due:
-            writes.append(Put(f"{self._due}{value.due}/{job_id}", b""))
+            writes.append(Put(self._due_key(value.due, job_id), b""))
         return writes
 
-    def _note(self, job_id: str, last_run: datetime) -> Operation:
+    def _put_last_run(self, job_id: str, last_run: datetime) -> Operation:
         return Expiring(Put(self._last + job_id, text_of(last_run).encode()), _LAST_RUN_SECONDS)
 
     def _after(self, moment: datetime) -> str:
@@ -266,14 +295,15 @@ def text_of(moment: datetime) -> str:
     return moment.astimezone(UTC).isoformat(timespec="microseconds")
 
 
-def _is_reservable(key: str) -> bool:
-    """Return whether the cluster can reserve this key: not if it is very long, or looks like a reservation itself."""
+def _can_be_picked(key: str) -> bool:
+    """Return whether the cluster can pick this key: not if the key is very long, or ends as the key of a pick does."""
     return len(key) <= CLAIMABLE_LENGTH and claimed_key(key) == key
 
 
 def _is_as_read(key: str, item: Item | None) -> Condition:
-    return _has(key, item.revision if item else 0)
+    """Return the condition that a key is unchanged since it was read as `item`. A missing key has the revision 0."""
+    return _has_revision(key, item.revision if item else 0)
 
 
-def _has(key: str, revision: int) -> Condition:
+def _has_revision(key: str, revision: int) -> Condition:
     return Condition(key, Subject.REVISION, "=", revision)

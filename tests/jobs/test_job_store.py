@@ -22,7 +22,7 @@ from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
 import redpaxos.asyncio
-from redpaxos.apscheduler import JobStore, claims, lateness, timetable
+from redpaxos.apscheduler import JobStore, lateness, pace, reservations, timetable
 from redpaxos.apscheduler.timetable import Timetable
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import KeyValueStore
@@ -82,7 +82,7 @@ def now():
     return datetime.now(UTC).replace(microsecond=0)
 
 
-def claimed(store, now):
+def reserved(store, now):
     return {job.id: job.run_times for job in store.get_due_jobs(now)}
 
 
@@ -91,7 +91,7 @@ def clock(monkeypatch):
     """Return the clock by which schedulers measure their own time. It moves only when a test adds to `seconds`."""
     clock = SimpleNamespace(seconds=time.time())
     clock.time = lambda: clock.seconds
-    for module in (claims, lateness, timetable):
+    for module in (reservations, pace, lateness, timetable):
         monkeypatch.setattr(module, "time", clock)
     return clock
 
@@ -132,24 +132,24 @@ def test_only_one_scheduler_gets_a_run(start, now):
     for name in ("a", "b"):
         scheduler.add_job(RUN, "interval", seconds=10, next_run_time=now, id=name).modify(name="renamed")
     scheduler.add_job(RUN, "interval", seconds=10, next_run_time=None, id="paused")
-    assert claimed(store, now - timedelta.resolution) == {}
+    assert reserved(store, now - timedelta.resolution) == {}
     frozen = store.get_due_jobs(now)
     assert next(frozen).id == "a"
-    assert claimed(other, now) == {}
+    assert reserved(other, now) == {}
     assert [job.id for job in frozen] == ["b"]
-    assert claimed(other, now + 20 * SECOND) == {name: [now + 10 * SECOND, now + 20 * SECOND] for name in ("a", "b")}
+    assert reserved(other, now + 20 * SECOND) == {name: [now + 10 * SECOND, now + 20 * SECOND] for name in ("a", "b")}
 
 
-def before_next_claim(monkeypatch, action):
-    """Call `action` when a scheduler has reserved and read its batch, and is about to claim it."""
-    claim = Timetable.claim
+def before_next_reservation(monkeypatch, action):
+    """Call `action` when a scheduler has picked and read its batch, and is about to reserve it."""
+    reserve = Timetable.reserve
 
     def act_first(*arguments):
-        monkeypatch.setattr(Timetable, "claim", claim)
+        monkeypatch.setattr(Timetable, "reserve", reserve)
         action()
-        return claim(*arguments)
+        return reserve(*arguments)
 
-    monkeypatch.setattr(Timetable, "claim", act_first)
+    monkeypatch.setattr(Timetable, "reserve", act_first)
 
 
 def test_schedulers_that_look_at_the_same_time_get_different_jobs(start, now, clock, monkeypatch):
@@ -157,31 +157,31 @@ def test_schedulers_that_look_at_the_same_time_get_different_jobs(start, now, cl
     for name in "abcde":
         scheduler.add_job(RUN, run_date=now, id=name)
     meanwhile = []
-    before_next_claim(monkeypatch, lambda: meanwhile.extend(claimed(other, now)))
-    assert (list(claimed(store, now)), meanwhile) == (["a", "b"], ["c", "d"])
+    before_next_reservation(monkeypatch, lambda: meanwhile.extend(reserved(other, now)))
+    assert (list(reserved(store, now)), meanwhile) == (["a", "b"], ["c", "d"])
 
 
-def test_a_frozen_scheduler_loses_its_reservation_and_then_its_claim_fails(start, now, clock, monkeypatch, client):
+def test_a_frozen_scheduler_loses_its_pick_and_then_its_reservation_fails(start, now, clock, monkeypatch, client):
     (scheduler, store), (_, other) = start(), start()
     scheduler.add_job(RUN, "date", run_date=now, id="job")
 
     def freeze():
-        assert claimed(other, now) == {}
+        assert reserved(other, now) == {}
         assert other.get_next_run_time() < datetime.now(UTC) + SECOND / 10
         clock.seconds += 1.1
-        assert claimed(other, now) == {"job": [now]}
+        assert reserved(other, now) == {"job": [now]}
 
-    before_next_claim(monkeypatch, freeze)
-    assert claimed(store, now) == {}
+    before_next_reservation(monkeypatch, freeze)
+    assert reserved(store, now) == {}
     eventually(lambda: not list(client.kv.items("apscheduler/default/due/")))
 
 
 def test_jobs_whose_ids_cannot_be_reserved_run(start, now):
     scheduler, store = start()
-    names = ["a", "b" * 960, "c", "d/claim/0000000000000001", "e"]
+    names = ["a", "b" * 960, "c", "d/reserve/0000000000000001", "e"]
     for name in names:
         scheduler.add_job(RUN, run_date=now, id=name)
-    assert sorted(name for _ in names for name in claimed(store, now)) == names
+    assert sorted(name for _ in names for name in reserved(store, now)) == names
 
 
 @pytest.mark.parametrize("is_submitted", [True, False])
@@ -198,7 +198,7 @@ def test_a_scheduler_that_is_shut_down_in_a_look_raises_nothing_and_each_run_sta
         monkeypatch.setattr(scheduler, "_lookup_executor", lambda _: scheduler.shutdown() or executor)
     scheduler.start()
     ran = [RUNS.get_nowait()] if is_submitted else []
-    assert ([*ran, *claimed(other, now)], scheduler.get_jobs()) == (["a", "b"], [])
+    assert ([*ran, *reserved(other, now)], scheduler.get_jobs()) == (["a", "b"], [])
 
 
 def test_a_slow_scheduler_undoes_no_change_of_others(start, now):
@@ -221,27 +221,27 @@ def test_a_host_that_adds_its_jobs_again_brings_no_run_back(start, now, trigger,
     scheduler, store = start()
     ahead = now + 30 * SECOND  # The clock of the host that runs the job.
     scheduler.add_job(RUN, **trigger, next_run_time=ahead, id="job")
-    assert claimed(store, ahead) == {"job": [ahead]}
+    assert reserved(store, ahead) == {"job": [ahead]}
     if is_removed_first:
         scheduler.remove_all_jobs()
     scheduler.add_job(RUN, **trigger, id="job", replace_existing=True)
-    assert claimed(store, ahead + SECOND) == {"job": [ahead + SECOND]}
+    assert reserved(store, ahead + SECOND) == {"job": [ahead + SECOND]}
 
 
 def test_a_job_with_a_date_runs_again_only_for_another_date(start, now):
     scheduler, store = start()
     for date, runs in ((now, [now]), (now, None), (now - SECOND, [now - SECOND])):
         scheduler.add_job(RUN, "date", run_date=date, id="job", replace_existing=True)
-        assert claimed(store, now).get("job") == runs
+        assert reserved(store, now).get("job") == runs
         assert scheduler.get_jobs() == []
 
 
 def test_a_job_that_a_wrong_clock_moved_far_ahead_can_be_put_right(start, now):
     scheduler, store = start()
     scheduler.add_job(RUN, "interval", days=1, id="job")
-    claimed(store, now + timedelta(days=365))
+    reserved(store, now + timedelta(days=365))
     scheduler.modify_job("job", next_run_time=now)
-    assert claimed(store, now) == {"job": [now]}
+    assert reserved(store, now) == {"job": [now]}
 
 
 def test_a_job_that_one_host_cannot_import_is_left_to_the_others(start, now, monkeypatch, caplog):
@@ -249,10 +249,10 @@ def test_a_job_that_one_host_cannot_import_is_left_to_the_others(start, now, mon
     scheduler.add_job(RUN, "date", run_date=now, id="new")
     with monkeypatch.context() as former_release:
         former_release.delattr(f"{__name__}.run")
-        assert claimed(store, now) == claimed(store, now) == {}
+        assert reserved(store, now) == reserved(store, now) == {}
         assert datetime.now(UTC) < store.get_next_run_time()
     assert caplog.text.count("'apscheduler/default/job/new' is left to other schedulers") == 1
-    assert claimed(store, now) == {"new": [now]}
+    assert reserved(store, now) == {"new": [now]}
 
 
 @pytest.mark.parametrize("failure", [("ls", NotDoneError("no quorum")), ("txn", OutcomeUnknownError("no quorum", ""))])
@@ -266,10 +266,10 @@ def test_no_job_starts_and_the_scheduler_lives_on_while_the_cluster_is_away(star
     scheduler.add_job(RUN, "date", run_date=now, id="job")
     with monkeypatch.context() as away:
         away.setattr(KeyValueStore, call, fail)
-        assert claimed(store, now) == {}
+        assert reserved(store, now) == {}
         assert store.get_next_run_time() < datetime.now(UTC) + SECOND
     assert "no job is started until the cluster answers: no quorum" in caplog.text
-    assert claimed(store, now) == {"job": [now]}
+    assert reserved(store, now) == {"job": [now]}
 
 
 def test_running_schedulers_run_each_job_of_a_paused_one_once(start, now):
@@ -289,17 +289,17 @@ def test_a_job_is_left_to_the_hosts_that_have_its_executor(start, now, caplog):
     scheduler, store = start()
     scheduler.add_job(RUN, run_date=now, id="video", executor="gpu")
     scheduler.add_job(RUN, run_date=now, id="mail")
-    assert [claimed(store, now), claimed(store, now)] == [{"mail": [now]}, {}]
+    assert [reserved(store, now), reserved(store, now)] == [{"mail": [now]}, {}]
     assert caplog.text.count("has no executor 'gpu'") == 1
     scheduler.add_executor(DebugExecutor(), "gpu")
-    assert claimed(store, now) == {"video": [now]}
+    assert reserved(store, now) == {"video": [now]}
 
 
 def test_a_trigger_that_fails_stops_no_other_job(start, now, caplog):
     scheduler, store = start()
     scheduler.add_job(RUN, BrokenTrigger(days=1), next_run_time=now, id="broken")
     scheduler.add_job(RUN, run_date=now, id="mail")
-    assert claimed(store, now) == {"mail": [now]}
+    assert reserved(store, now) == {"mail": [now]}
     assert "cannot compute its next run: ZeroDivisionError" in caplog.text
 
 
@@ -308,16 +308,16 @@ def test_a_run_that_the_executor_refuses_is_given_back(start, now, clock, trigge
     (scheduler, store), (_, other) = start(executor=(executor := RefusingExecutor())), start()
     scheduler.add_job(RUN, **trigger, next_run_time=now, id="job")
     look(store, executor)
-    assert [claimed(store, now), claimed(other, now)] == [{}, {"job": [now]}]
+    assert [reserved(store, now), reserved(other, now)] == [{}, {"job": [now]}]
 
 
 def test_a_run_that_is_given_back_repeats_no_later_one(start, now):
     (_, other), tomorrow, taken = start(), now + timedelta(days=1), []
-    executor = RefusingExecutor(lambda: taken.append(claimed(other, tomorrow)))
+    executor = RefusingExecutor(lambda: taken.append(reserved(other, tomorrow)))
     scheduler, store = start(executor=executor)
     scheduler.add_job(RUN, "interval", days=1, next_run_time=now, id="job")
     look(store, executor)
-    assert [*taken, claimed(other, tomorrow)] == [{"job": [tomorrow]}, {f"job@{now.isoformat(timespec='microseconds')}": [now]}]
+    assert [*taken, reserved(other, tomorrow)] == [{"job": [tomorrow]}, {f"job@{now.isoformat(timespec='microseconds')}": [now]}]
 
 
 def test_an_edit_keeps_a_run_that_was_given_back_meanwhile(start, now):
@@ -328,32 +328,32 @@ def test_an_edit_keeps_a_run_that_was_given_back_meanwhile(start, now):
     scheduler.shutdown()
     job.name = "renamed"
     editor.update_job(job)
-    assert (editor.lookup_job("job").name, claimed(editor, now)) == ("renamed", {"job": [now]})
+    assert (editor.lookup_job("job").name, reserved(editor, now)) == ("renamed", {"job": [now]})
 
 
 @pytest.mark.parametrize("is_made", [False, True])
 @pytest.mark.parametrize("error", [OutcomeUnknownError("no quorum", ""), SystemExit()], ids=repr)
-def test_a_claim_without_an_answer_costs_no_run(start, now, monkeypatch, error, is_made):
+def test_a_reservation_without_an_answer_costs_no_run(start, now, monkeypatch, error, is_made):
     (scheduler, store), (_, other) = start(), start()
     scheduler.add_job(RUN, run_date=now, id="job")
-    claim = Timetable.claim
+    reserve = Timetable.reserve
 
     def lose_answer(*arguments):
         monkeypatch.undo()
         if is_made:
-            claim(*arguments)
+            reserve(*arguments)
         raise error
 
-    monkeypatch.setattr(Timetable, "claim", lose_answer)
+    monkeypatch.setattr(Timetable, "reserve", lose_answer)
     with suppress(SystemExit):
-        assert claimed(store, now) == {}
+        assert reserved(store, now) == {}
     if isinstance(error, SystemExit):
         scheduler.shutdown()
         store, other = other, store
-    assert [claimed(store, now), claimed(other, now)] == [{"job": [now]}, {}]
+    assert [reserved(store, now), reserved(other, now)] == [{"job": [now]}, {}]
 
 
-def test_a_host_claims_slow_jobs_only_for_its_free_workers(start, now, monkeypatch):
+def test_a_host_reserves_slow_jobs_only_for_its_free_workers(start, now, monkeypatch):
     (scheduler, store), (_, idle) = start(executor=(executor := ThreadPoolExecutor(2))), start()
     may_end = threading.Event()
     monkeypatch.setattr(f"{__name__}.run", lambda: may_end.wait(DEADLINE_SECONDS))
@@ -361,16 +361,16 @@ def test_a_host_claims_slow_jobs_only_for_its_free_workers(start, now, monkeypat
         scheduler.add_job(RUN, run_date=now, id=name)
     for _ in range(3):
         look(store, executor)
-    left = list(claimed(idle, now))
+    left = list(reserved(idle, now))
     may_end.set()
     assert left == ["c", "d", "e"]
 
 
-def test_a_burst_is_claimed_in_batches_and_in_order(start, now):
+def test_a_burst_is_reserved_in_batches_and_in_order(start, now):
     scheduler, store = start(executor=DebugExecutor())
     for number in range(35):
         scheduler.add_job(RUN, run_date=now - number * SECOND, id=str(number))
-    batches = [list(map(int, claimed(store, now))) for _ in range(2)]
+    batches = [list(map(int, reserved(store, now))) for _ in range(2)]
     assert batches == [list(range(34, 4, -1)), [4, 3, 2, 1, 0]]
 
 
@@ -378,7 +378,7 @@ def test_a_job_that_changes_after_it_was_read_ahead_runs_as_it_is_now(start, now
     scheduler, store = start(executor=DebugExecutor())
     for number in range(34):
         scheduler.add_job(RUN, run_date=now, args=["old"], id=f"{number:02}")
-    assert len(claimed(store, now)) == 30
+    assert len(reserved(store, now)) == 30
     scheduler.remove_job("30")
     scheduler.modify_job("31", args=["new"])
     runs = sorted((job.id, *job.args) for _ in range(4) for job in store.get_due_jobs(now))
@@ -390,14 +390,14 @@ def test_jobs_whose_keys_were_copied_one_by_one_run(start, now, client):
     scheduler.add_job(RUN, run_date=now, id="job")
     for item in list(client.kv.items("apscheduler/default/")):
         client.kv.put(item.key.replace("default", "copy"), item.value)
-    assert claimed(copy, now) == {"job": [now]}
+    assert reserved(copy, now) == {"job": [now]}
 
 
 def test_jobs_that_are_too_large_for_one_batch_all_run(start, now):
     scheduler, store = start()
     for name in "abc":
         scheduler.add_job(RUN, "interval", days=1, next_run_time=now, args=[bytes(800_000)], id=name)
-    assert sorted(name for _ in range(6) for name in claimed(store, now)) == ["a", "b", "c"]
+    assert sorted(name for _ in range(6) for name in reserved(store, now)) == ["a", "b", "c"]
 
 
 @pytest.mark.parametrize(
@@ -412,9 +412,9 @@ def test_only_the_time_of_the_store_is_added_to_the_grace_time(start, now, clock
     while clock.seconds < now.timestamp():
         clock.seconds += 1
         if waited != "for a host":
-            claimed(store, due - 10 * SECOND)
+            reserved(store, due - 10 * SECOND)
     if waited == "for another host":
-        assert list(claimed(store, due - SECOND)) == ["earlier"]
+        assert list(reserved(store, due - SECOND)) == ["earlier"]
         store = newcomer
     job = {job.id: job for job in store.get_due_jobs(now)}["job"]
     assert ((now - job.run_times[0]).total_seconds() <= job.misfire_grace_time) == runs
@@ -430,7 +430,7 @@ def test_the_time_that_a_host_was_frozen_in_a_batch_is_not_added_to_the_grace_ti
     assert [job.misfire_grace_time for job in due] == [1]
 
 
-def test_a_coroutine_that_is_claimed_in_time_runs_however_long_the_store_blocks_the_loop(client):
+def test_a_coroutine_that_is_reserved_in_time_runs_however_long_the_store_blocks_the_loop(client):
     async def main():
         store = JobStore(client)
         scheduler = AsyncIOScheduler(jobstores={"default": store}, timezone=UTC)

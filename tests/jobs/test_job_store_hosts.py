@@ -26,8 +26,8 @@ store = JobStore(name="forks")
 scheduler = BackgroundScheduler(jobstores={"default": store}, timezone=UTC)
 scheduler.start(paused=True)
 scheduler.add_job("os:getpid", id="the parent's")
-claimed = store.get_due_jobs(datetime.now(UTC))
-next(claimed)
+reserved = store.get_due_jobs(datetime.now(UTC))
+next(reserved)
 is_inside = threading.Event()
 
 def stay_inside():
@@ -70,7 +70,7 @@ def cluster(tmp_path_factory, releases):
         yield cluster
 
 
-def test_a_forked_child_uses_the_scheduler_and_leaves_the_claims_of_its_parent_alone(cluster):
+def test_a_forked_child_uses_the_scheduler_and_leaves_the_reservations_of_its_parent_alone(cluster):
     environment = {**os.environ, "REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": cluster.server.url}
     said = subprocess.check_output([sys.executable, "-c", FORKS], env=environment, text=True, timeout=PATIENCE_SECONDS)
     assert said == """["the child's"]\n"""

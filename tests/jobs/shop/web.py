@@ -1,4 +1,4 @@
-"""A web worker with an APScheduler. It adds its jobs at each start, as applications do, and records each claim and each run."""
+"""A web worker with an APScheduler. It adds its jobs at each start, as applications do, and records each reservation and each run."""
 
 import atexit
 import os
@@ -53,17 +53,17 @@ def record_run(run):
     record("ran", job=name_of(run.job_id), due=milliseconds(run.scheduled_run_time))
 
 
-def recorded_claim(timetable, moves, host, receipt, claim=Timetable.claim):
+def recorded_reservation(timetable, moves, host, receipt, reserve=Timetable.reserve):
     times = [(datetime.fromisoformat(move.stored.value.due), move.last_run) for move in moves]
     spans = [(name_of(move.stored.id), *map(milliseconds, span)) for move, span in zip(moves, times, strict=True)]
-    record("claims", token=receipt.token, spans=spans)
-    if not (revision := claim(timetable, moves, host, receipt)):
+    record("reserves", token=receipt.token, spans=spans)
+    if not (revision := reserve(timetable, moves, host, receipt)):
         record("too late", token=receipt.token)
     return revision
 
 
 def main():
-    Timetable.claim = recorded_claim
+    Timetable.reserve = recorded_reservation
     scheduler = make_scheduler()
     scheduler.add_listener(record_run, EVENT_JOB_EXECUTED)
     add_regular_jobs(scheduler)

@@ -1,0 +1,58 @@
+"""Decide how many jobs a scheduler reserves in one batch.
+
+A reserved run is lost if its host dies, so a scheduler reserves only what its executors will start soon. But each batch
+costs a wait for the cluster. So while jobs end quickly, a scheduler reserves more jobs than it has free workers.
+"""
+
+import time
+from collections import Counter
+from collections.abc import Iterable
+
+from apscheduler.job import Job
+
+from redpaxos.apscheduler.host import SchedulerHost
+from redpaxos.apscheduler.timetable import BATCH_COUNT
+
+_QUICK_SECONDS = 0.2
+"""A job is quick if it has ended within this time after its reservation."""
+_EXTRA_COUNT = 2
+"""For each quick job of the last batch, the next batch may have this many jobs that find no free worker at once."""
+
+
+class Pace:
+    """How one scheduler's last batch went, and so how large its next batch may be."""
+
+    def __init__(self, host: SchedulerHost) -> None:
+        self._host = host
+        self._largest_count = BATCH_COUNT
+        self._last_batch: Counter[str] = Counter()  # The number of its jobs, by the name of their executor.
+        self.reserved_at = 0.0  # When the cluster confirmed the last batch.
+
+    @property
+    def is_last_batch_recent(self) -> bool:
+        """Whether the last batch is so recent that those of its jobs that have ended count as quick."""
+        return time.time() - self.reserved_at < _QUICK_SECONDS
+
+    def batch_count(self, free_count: float) -> int:
+        """Return how many jobs to pick for the next batch, if the executors have `free_count` free workers in all."""
+        extra_count = _EXTRA_COUNT * self._last_batch.total() if self.is_last_batch_recent else 0
+        return int(min(self._largest_count, free_count + extra_count))
+
+    def has_room(self, job: Job, ahead_count: int) -> bool:
+        """Return whether the job's executor would start the job soon, after `ahead_count` jobs of the same batch."""
+        if ahead_count == 0:
+            return True
+        quick_count = 0
+        if self.is_last_batch_recent:
+            quick_count = max(0, self._last_batch[job.executor] - self._host.unfinished_count(job))
+        return ahead_count < self._host.free_workers(job) + _EXTRA_COUNT * quick_count
+
+    def note_success(self, jobs: Iterable[Job]) -> None:
+        """Note that the cluster has confirmed a batch of these jobs, and allow larger batches again."""
+        self.reserved_at = time.time()
+        self._largest_count = min(BATCH_COUNT, self._largest_count * 2)
+        self._last_batch = Counter(job.executor for job in jobs)
+
+    def note_failure(self, job_count: int) -> None:
+        """Halve the next batch, because one job that is edited all the time fails every batch that it is in."""
+        self._largest_count = max(1, job_count // 2)

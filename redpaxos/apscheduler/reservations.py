@@ -1,0 +1,350 @@
+"""Reserve the due runs for one scheduler, and give back the runs that the scheduler could not start.
+
+A scheduler *reserves* the due runs of a job by moving the job on to its next run, in a transaction that fails if the
+job has changed. So only one scheduler gets each run. Before that, the scheduler *picks* the job (backlog.py), which
+only tells other schedulers to try other jobs.
+
+A *look* is one call of get_due_jobs(). A look reserves one batch of jobs, and only for executors that have a free
+worker. That limits how many runs are lost if the host dies.
+"""
+
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from logging import getLogger
+from secrets import token_hex
+from typing import Any
+
+from apscheduler.triggers.date import DateTrigger
+
+from redpaxos.apscheduler.backlog import Backlog
+from redpaxos.apscheduler.host import Fate, ReservedJob, SchedulerHost
+from redpaxos.apscheduler.lateness import Streak, extend_grace_time, is_missed
+from redpaxos.apscheduler.pace import Pace
+from redpaxos.apscheduler.timetable import BATCH_COUNT, Due, Move, Receipt, Stored, Timetable, Value, text_of
+from redpaxos.errors import RedpaxosError, RejectedError
+from redpaxos.kv import Item
+
+POLL_SECONDS = 0.5
+"""How often a scheduler looks for the jobs that other schedulers have added or changed."""
+_RECHECK_SECONDS = 0.05
+"""How soon a scheduler looks again after it has found a job picked, since the other scheduler may leave the job due."""
+_BREAK_SECONDS = 2.0
+"""A scheduler that has not looked for this long was paused, was frozen, or had no free worker."""
+_SHORTEST_WAIT_SECONDS = 0.001
+
+_log = getLogger("redpaxos.apscheduler.job_store")
+
+
+@dataclass
+class _Reservation:
+    """The runs of one job, and the change to the store that reserves these runs."""
+
+    job: ReservedJob
+    move: Move
+    revision: int = 0  # The store's revision after the move; 0 until the move is made.
+    may_be_undone: bool = False  # Whether a request to undo the move got no answer.
+
+
+class Reservations:
+    """The reservations of one scheduler. The scheduler holds its lock during every call."""
+
+    def __init__(self, timetable: Callable[[], Timetable], host: SchedulerHost) -> None:
+        self._timetable = timetable
+        self._host = host
+        self._name = token_hex(8)  # Names this scheduler's receipt in the store.
+        self._backlog = Backlog(timetable)
+        self._pace = Pace(host)
+        # Since when the scheduler has looked for jobs without a break. That time does not make a run late.
+        self._looking = Streak(_BREAK_SECONDS)
+        # The batch that the cluster has neither confirmed nor refused yet.
+        self._unanswered: tuple[list[_Reservation], Receipt] | None = None
+        # The confirmed batch, until each of its jobs is with an executor or given back.
+        self._confirmed: deque[_Reservation] = deque()
+        self._has_failed = False  # Whether the cluster refused the last batch, whose jobs have to be listed again.
+        self._lacks_worker = False  # Whether the last look left jobs because their executor was busy.
+        self._is_cluster_away = False  # Whether the cluster did not answer the last look.
+        # The id of the job whose last run the scheduler is starting. The scheduler will ask to remove that job next.
+        self.finished: str | None = None
+
+    def look(self, now: datetime) -> Iterator[ReservedJob]:
+        """Reserve a batch of the jobs that are due, and yield each job for the scheduler to start."""
+        self._looking.begin()
+        self._is_cluster_away = False
+        self._lacks_worker = False
+        try:
+            # An exception may have ended the previous look before these two steps.
+            self._give_back()
+            self._send()
+            if not self._confirmed:
+                self._reserve_batch(now)
+            if not self._lacks_worker:  # A wait for a worker does make runs late, so it does not count as looking.
+                self._looking.end()
+            yield from self._hand_over()
+            self._give_back()
+        except RedpaxosError as error:
+            # An exception from here would end the scheduler's thread.
+            _log.error("no job is started until the cluster answers: %s", error)
+            self._looking = Streak(_BREAK_SECONDS)
+            self._is_cluster_away = True
+            with suppress(RedpaxosError):
+                self._backlog.clear()
+
+    def next_look(self) -> datetime:
+        """Return when the scheduler should look again: at once if jobs are left, or else soon or at the next run."""
+        now = datetime.now(UTC)
+        if self._is_cluster_away:
+            return now + timedelta(seconds=POLL_SECONDS)
+        has_jobs_left = bool(self._backlog) or self._has_failed
+        if has_jobs_left and not self._lacks_worker:
+            return now
+        soon = now + timedelta(seconds=self._pause_seconds(now))
+        are_all_workers_busy = self._lacks_worker and not self._host.free_count()
+        if has_jobs_left or are_all_workers_busy:
+            return soon  # A further job could not start before that, so there is no need to read the next run.
+        try:
+            self._looking.begin()
+            next_run = self._timetable().next_run(self._backlog.listed_at)
+        except RedpaxosError:
+            return soon
+        if not self._lacks_worker:
+            self._looking.end()
+        return min(next_run or soon, soon)
+
+    def give_up(self) -> None:
+        """Give back all runs that no executor has got, because the scheduler ends.
+
+        Such runs are left if an exception, for example from a signal handler, has ended a look.
+        """
+        try:
+            self._send()
+            self._give_back()
+            self._backlog.clear()
+        except RedpaxosError as error:
+            in_doubt = self._unanswered[0] if self._unanswered else self._confirmed
+            for reservation in in_doubt:
+                _log_doubt(reservation, error)
+
+    def _pause_seconds(self, now: datetime) -> float:
+        """Return the longest time that the scheduler may pause before its next look."""
+        seconds = _RECHECK_SECONDS if self._backlog.has_met_another else POLL_SECONDS
+        if not self._lacks_worker:
+            return seconds
+        # No event tells that a worker is free again. The longer the jobs take, the less often it is worth asking.
+        busy_seconds = now.timestamp() - self._pace.reserved_at
+        return min(seconds, max(_SHORTEST_WAIT_SECONDS, busy_seconds / 4))
+
+    def _reserve_batch(self, now: datetime) -> None:
+        """Pick due jobs that this scheduler can start soon, and ask the cluster to reserve their runs."""
+        backlog = self._backlog
+        free_count = self._host.free_count()
+        if not free_count:
+            self._lacks_worker = True
+            if not self._pace.is_last_batch_recent:
+                backlog.clear()  # The workers are slow, so idle hosts should have the batch that was picked ahead.
+            return
+        if not backlog:
+            backlog.fill(now)
+            self._has_failed = False
+        reservations = self._plan_next_batch(self._pace.batch_count(free_count), now)
+        if not reservations:
+            return
+        if any(is_missed(reservation.job, self._looking.since) for reservation in reservations):
+            self._count_others_looking()
+        # A full batch means a burst. The next batch is then picked during this reservation, and read while these jobs
+        # start. That saves two waits for the cluster.
+        finish_picking = backlog.start_picking(BATCH_COUNT) if len(reservations) == BATCH_COUNT else None
+        receipt = Receipt(token_hex(8), self._looking.since, time.time())
+        self._unanswered = (reservations, receipt)
+        self._send()
+        backlog.drop_picks()
+        if finish_picking:
+            finish_picking()
+
+    def _plan_next_batch(self, count: int, now: datetime) -> list[_Reservation]:
+        """Pick batches of up to `count` jobs until one has runs for this scheduler, and return their reservations."""
+        while self._backlog:
+            if reservations := self._plan_batch(self._backlog.batch(count), now):
+                return reservations
+            self._backlog.drop_picks()
+        return []
+
+    def _plan_batch(self, batch: list[tuple[Due, Stored]], now: datetime) -> list[_Reservation]:
+        """Return the reservations that this scheduler should make for a batch of picked jobs.
+
+        The first job whose executor has no room goes back into the backlog, with all jobs after it.
+        """
+        planned: dict[str, _Reservation] = {}  # By id, because a job that changed during the listing is listed twice.
+        count_by_executor: Counter[str] = Counter()
+        tried_count = 0
+        for due, stored in batch:
+            if reservation := self._plan(due, stored, now):
+                job = reservation.job
+                if not self._pace.has_room(job, count_by_executor[job.executor]):
+                    break
+                planned[stored.id] = reservation
+                count_by_executor[job.executor] += 1
+            tried_count += 1
+        self._backlog.put_back(tried_count)
+        return list(planned.values())
+
+    def _plan(self, due: Due, stored: Stored, now: datetime) -> _Reservation | None:
+        """Return the reservation of a job's runs until `now`, which is not sent yet.
+
+        Returns None if the job has no such runs, or if this scheduler could not start them.
+        """
+        item = stored.job
+        value = stored.value
+        if item is None or value is None or value.due != due.time:
+            self._backlog.skip(due, lambda: False)  # The job was removed or moved after this scheduler picked it.
+            return None
+        job = self._host.restore(item, ReservedJob)
+        if job is None:
+            self._backlog.skip(due, lambda: self._host.restore(item))
+            return None
+        if not self._can_start(job, item):
+            self._backlog.skip(due, lambda: self._can_start(job, item))
+            return None
+        try:
+            following = _move_on(job, now)
+        except Exception as error:
+            self._host.log_left(item, f"cannot compute its next run: {error!r}")
+            self._backlog.refuse(job.id)
+            return None
+        job.set_at = value.set_at
+        self._host.watch_executor(job)
+        if not job.run_times:
+            return None
+        return _Reservation(job, Move(stored, following, job.run_times[-1]))
+
+    def _can_start(self, job: ReservedJob, item: Item) -> bool:
+        """Return whether the job's executor has a free worker. Note a busy executor, and log a missing one."""
+        if self._host.free_workers(job) > 0:
+            return True
+        if self._host.has_executor(job):
+            self._lacks_worker = True
+        else:
+            self._host.log_left(item, f"has no executor {job.executor!r}")
+        return False
+
+    def _count_others_looking(self) -> None:
+        """Count the time in which other schedulers were looking for jobs as this scheduler's own.
+
+        A run is not late for the time in which it waited for a looking scheduler. Without the others' time, a scheduler
+        that starts during a burst would drop the waiting runs as late.
+        """
+        since = self._looking.since
+        others = [receipt.since for receipt in self._timetable().receipts() if receipt.until > since - _BREAK_SECONDS]
+        self._looking.since = min([since, *others])
+
+    def _send(self) -> None:
+        """Ask the cluster to reserve the batch that has no answer yet, if there is one.
+
+        If no answer comes, this raises an exception, and the next look sends the same batch again.
+        """
+        if self._unanswered is None:
+            return
+        reservations, receipt = self._unanswered
+        moves = [reservation.move for reservation in reservations]
+        try:
+            revision = self._timetable().reserve(moves, self._name, receipt)
+        except RejectedError:
+            if len(reservations) == 1:
+                self._unanswered = None
+                self._backlog.refuse(reservations[0].job.id)
+                raise
+            revision = 0  # Together the jobs are larger than a command may be, so a smaller batch has to follow.
+        for reservation in reservations:
+            reservation.revision = revision
+        self._confirmed = deque(reservations if revision else ())
+        self._unanswered = None
+        if revision:
+            self._pace.note_success(reservation.job for reservation in reservations)
+        else:
+            self._has_failed = True
+            self._pace.note_failure(len(reservations))
+
+    def _hand_over(self) -> Iterator[ReservedJob]:
+        """Yield the reserved jobs. The scheduler submits each job to its executor before it asks for the next."""
+        for reservation in list(self._confirmed):
+            job = reservation.job
+            if self._host.is_stopped or not self._host.has_executor(job):
+                continue  # _give_back() returns the job's runs to the store.
+            self._looking.end()
+            extend_grace_time(job, self._looking.since)
+            # The scheduler asks the trigger again, and removes the job if there is no next run. A trigger with jitter
+            # may then name no next run although the reservation has stored one.
+            may_be_removed = reservation.move.following is None or getattr(job.trigger, "jitter", None)
+            self.finished = job.id if may_be_removed else None
+            with self._host.removable(job):
+                yield job
+            self.finished = None
+            if job.fate is Fate.REFUSED:
+                self._backlog.refuse(job.id)
+            else:
+                job.fate = Fate.TAKEN
+
+    def _give_back(self) -> None:
+        """Undo the reservations whose runs no executor has got, and forget the other reservations."""
+        self.finished = None
+        while self._confirmed:
+            # A reservation is removed only after its undoing, so that the next look tries again after an exception.
+            reservation = self._confirmed[0]
+            if reservation.job.fate is not Fate.TAKEN:
+                reservation.job.fate = Fate.REFUSED
+                self._undo(reservation)
+            self._confirmed.popleft()
+
+    def _undo(self, reservation: _Reservation) -> None:
+        """Move a job back to its reserved runs, so that any scheduler can reserve them again.
+
+        If the job has changed since the reservation, moving it back could repeat a later run. Each reserved run then
+        becomes a job of its own.
+        """
+        timetable = self._timetable()
+        was_asked_before = reservation.may_be_undone
+        reservation.may_be_undone = True
+        if timetable.undo(reservation.move, reservation.revision):
+            return
+        if was_asked_before:
+            # The earlier request may be what has changed the job, and then a job of its own would run twice.
+            _log_doubt(reservation, "the cluster did not answer its return")
+            return
+        reservation.may_be_undone = False
+        _store_runs_as_jobs(timetable, reservation)
+
+
+def _store_runs_as_jobs(timetable: Timetable, reservation: _Reservation) -> None:
+    """Store each reserved run as a job that runs once, with the id `ID@TIME`."""
+    job = reservation.job
+    value = reservation.move.stored.value
+    state = value.state() if value else {}
+    for run in job.run_times:
+        single = {**state, "id": f"{job.id}@{text_of(run)}", "trigger": DateTrigger(run, UTC), "next_run_time": run}
+        try:
+            timetable.replace(Stored(single["id"], None, None), Value.of(single, job.set_at))
+        except RejectedError as error:
+            _log.error("the run of job %.100r at %s is left out: %s", job.id, run, error)
+
+
+def _log_doubt(reservation: _Reservation, reason: object) -> None:
+    _log.error("the run of job %.100r at %s may be left out: %s", reservation.job.id, reservation.move.last_run, reason)
+
+
+def _move_on(job: ReservedJob, now: datetime) -> Value | None:
+    """Set the job's `run_times` to its runs until `now`, and return the value to store in the job's place.
+
+    That value has the first run after `now` as its next run. Returns None if the job has no further run.
+    """
+    job.run_times = []
+    following = job.next_run_time
+    while following and following.astimezone(UTC) <= now.astimezone(UTC):
+        job.run_times.append(following)
+        following = job.trigger.get_next_fire_time(following, now)
+    if job.coalesce:  # With this option of APScheduler, only the latest of several due runs is started.
+        del job.run_times[:-1]
+    state: Any = job.__getstate__()
+    return Value.of({**state, "next_run_time": following}) if following else None
