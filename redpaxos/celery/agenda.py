@@ -1,6 +1,7 @@
 """Keep the order in which beat sends its tasks, so that no task holds up another.
 
-Celery's own `tick()` does not: in version 5.5 it ends beat if a timetable raises an error, and waits for ever behind an expired task.
+Celery's own `tick()` does not: in version 5.5 it ends beat if a timetable raises an error, and waits for ever behind an
+expired task.
 """
 
 import heapq
@@ -14,12 +15,16 @@ from redpaxos.celery.timetables import aware
 
 _SHORTEST_SECONDS = 0.001
 _LONGEST_SECONDS = 300.0
-"""The agenda asks each timetable at least this often, because its estimate may be wrong when summer time begins."""
+"""The agenda asks each timetable at least this often, because an estimate may be wrong when summer time begins."""
 _FAILED_SECONDS = 10.0
+"""How soon the agenda asks a timetable again that has raised an error."""
 
 
 class Agenda:
-    """When to ask each entry of a schedule whether it is due. Of the entries that are due at first, the longest unsent comes first."""
+    """When to ask each entry of a schedule whether it is due.
+
+    Of the entries that are due when the agenda is made, the entry that has not been sent for the longest time is first.
+    """
 
     def __init__(
         self, schedule: dict[Any, Any], is_due: Callable[[Any], Any], now: datetime, failures: Failures
@@ -27,11 +32,14 @@ class Agenda:
         self._is_due = is_due
         self._failures = failures
         self._numbers = count()  # Names may be of any type, so the heap must not compare them.
-        self._heap: list[tuple[float, int, Any]] = []
+        self._heap: list[tuple[float, int, Any]] = []  # For each entry: when to ask it, a number, and its name.
         begin = now.timestamp()
         for name, entry in schedule.items():
             is_due_now, seconds = self._ask(entry)
-            self._push(name, min(begin, aware(entry.last_run_at).timestamp()) if is_due_now else begin + seconds)
+            if is_due_now:
+                self._push(name, min(begin, aware(entry.last_run_at).timestamp()))
+            else:
+                self._push(name, begin + seconds)
 
     def send_next(self, schedule: dict[Any, Any], now: datetime, send: Callable[[Any], None]) -> float:
         """Call `send` with one entry that is due, and return 0. If none is due, return how many seconds to pause."""
@@ -44,17 +52,21 @@ class Agenda:
                 self._push(name, begin + seconds)
                 continue
             send(entry)
-            # An entry that is still in the schedule was not sent, and knows itself when to try again.
-            self._push(name, begin if schedule[name] is entry else begin + seconds)
+            # Beat replaces an entry that it has sent. An entry that was not sent knows itself when to try again.
+            was_sent = schedule[name] is not entry
+            self._push(name, begin + seconds if was_sent else begin)
             return 0
         return self._heap[0][0] - begin if self._heap else _LONGEST_SECONDS
 
     def _ask(self, entry: Any) -> tuple[bool, float]:
         """Return whether the entry is due, and after how many seconds to ask again."""
-        is_due, seconds = False, _FAILED_SECONDS
+        is_due = False
+        seconds = _FAILED_SECONDS
         with self._failures.contain(entry.name, "is not sent, because its time cannot be computed"):
             answer, delay = self._is_due(entry)
-            is_due, seconds = bool(answer), _LONGEST_SECONDS if delay is None else float(delay)
+            said_due = bool(answer)
+            seconds = _LONGEST_SECONDS if delay is None else float(delay)
+            is_due = said_due  # Last, so that an answer with an unusable delay sends nothing.
         return is_due, min(_LONGEST_SECONDS, max(_SHORTEST_SECONDS, seconds))
 
     def _push(self, name: Any, timestamp: float) -> None:

@@ -1,9 +1,10 @@
-"""Schedule the tasks in the tables of django-celery-beat on any number of hosts. Each run of a task is sent at most once.
+"""Schedule the tasks in the tables of django-celery-beat on any number of hosts. Each run is sent at most once.
 
     redpaxos lock run beat -- celery -A shop beat -S redpaxos.celery:DatabaseScheduler
 
-It sends as `Scheduler` does: it notes the run in the cluster while it holds the lock, and then hands the task to the broker. The row
-gets its `last_run_at` after that. Before each task it checks whether the tables were edited, unless it has just read them.
+Beat sends as with `Scheduler`: it notes the run in the cluster while it holds the lock, and then hands the task to the
+broker. The row gets its `last_run_at` after that. Before each task, beat checks whether the tables were edited, unless
+it has just read them.
 """
 
 import time
@@ -20,7 +21,7 @@ from redpaxos.rpc.futures import FOREVER_SECONDS
 _REREAD_SECONDS = 300.0
 """How often beat reads the rows in any case, because `QuerySet.update()` and SQL leave no sign of an edit."""
 _REST_FACTOR = 3
-"""After beat has read the rows it ignores edits for so many times as long. So edits leave it three quarters of its time for sending."""
+"""After reading the rows, beat ignores edits this many times as long, so it keeps most of its time for sending."""
 _LONGEST_REST = timedelta(seconds=15)
 """A reading that the database has held up must not make beat ignore edits for long."""
 
@@ -37,7 +38,8 @@ class DatabaseScheduler(Scheduler):
     max_interval = 5.0  # So an edit counts after five seconds at the latest.
     _edited_at: datetime  # The last edit of the tables before the rows were read.
     _reread_at = 0.0  # When the rows are read again in any case, on the monotonic clock.
-    _rest: tuple[datetime, datetime]  # From when until when beat ignores edits.
+    _rest_from: datetime  # From this time until `_rest_until`, beat ignores edits.
+    _rest_until: datetime
     _is_sent = False  # Whether the broker may have got the task of this tick.
 
     def install_default_entries(self, data: Any) -> None:
@@ -72,11 +74,12 @@ class DatabaseScheduler(Scheduler):
                 self._tables.count_run(entry.row, sent_at)
 
     def _open(self, notes: Notes) -> None:
+        """Prepare the tables and the notes about their rows. The import waits until now, when Django is set up."""
         from redpaxos.celery import tables
 
         self._tables = tables
         self._row_notes = RowNotes(notes, self._failures)
-        # Before the tasks of the settings are written, which counts as an edit.
+        # This is read before the tasks of the settings are written, because that writing counts as an edit.
         self._edited_at = tables.last_edit()
 
     def _note_sent(self, entry: RowEntry) -> bool:
@@ -89,12 +92,14 @@ class DatabaseScheduler(Scheduler):
 
     def _follow_changes(self) -> None:
         """Read the rows again if they may have changed, or if the clock was put right."""
-        if self._rest[0] <= self._now() < self._rest[1]:
+        if self._rest_from <= self._now() < self._rest_until:
             return
         with self._tables.logging_errors():
             edited_at = self._tables.last_edit()
-            if edited_at != self._edited_at or time.monotonic() >= self._reread_at or self._was_clock_ahead():
-                self._edited_at, self._reread_at = edited_at, 0.0
+            may_have_changed = edited_at != self._edited_at or time.monotonic() >= self._reread_at
+            if may_have_changed or self._was_clock_ahead():
+                self._edited_at = edited_at
+                self._reread_at = 0.0  # So the next tick tries again if the database fails during this reading.
                 self._resume()
 
     def _resume(self) -> None:
@@ -103,7 +108,8 @@ class DatabaseScheduler(Scheduler):
         reading = Reading(self._edited_at, self._tables.last_id())
         rows = self._tables.read(self.app, self._failures)
         self._reread_at = time.monotonic() + _REREAD_SECONDS
-        now = self._ticked_at = self._now()
+        now = self._now()
+        self._ticked_at = now
         entries = self._row_notes.resume(rows, reading, self.app, now)
         if entries is None:
             raise SystemExit("beat stops: the lock was lost")
@@ -116,7 +122,8 @@ class DatabaseScheduler(Scheduler):
                     self._tables.disable_expired(entry.row)
         self._agenda = self._new_agenda()
         end = self._now()
-        self._rest = end, end + min(_REST_FACTOR * (end - begin), _LONGEST_REST)
+        self._rest_from = end
+        self._rest_until = end + min(_REST_FACTOR * (end - begin), _LONGEST_REST)
 
     def _retire(self, entry: RowEntry) -> None:
         """Disable a one-off row that was sent. Until that is done, its note keeps it from being sent again."""
@@ -126,4 +133,5 @@ class DatabaseScheduler(Scheduler):
             if self._tables.disable_spent(entry.row, self._row_notes.since(entry.row)):
                 self._row_notes.forget(entry.row)
                 return
+        # The row was edited, or the database has failed. The next reading of the rows tries again.
         self._reread_at = time.monotonic() + self.max_interval

@@ -12,14 +12,20 @@ _log = getLogger(__name__)
 
 
 class Failures:
-    """The errors that one beat has logged. An error is logged again only if its step has succeeded in between, or failed otherwise."""
+    """The errors that one beat has logged, so that a task that fails in each tick does not fill the log.
+
+    An error is logged again only if the same step of its task has succeeded in between, or has raised another error.
+    """
 
     def __init__(self) -> None:
-        self._logged: dict[tuple[Any, str], str] = {}
+        self._logged: dict[tuple[Any, str], str] = {}  # The digest of the last error, by task and outcome.
 
     @contextmanager
     def contain(self, name: Any, outcome: str, *, but_not: tuple[type[Exception], ...] = ()) -> Iterator[None]:
-        """Log an error of the block as `task NAME OUTCOME`, and go on after the block."""
+        """Log an error of the block as `task NAME OUTCOME`, and go on after the block.
+
+        An error of a class in `but_not` is raised instead.
+        """
         try:
             yield
         except but_not:
@@ -27,15 +33,12 @@ class Failures:
         except Exception as error:
             if self._logged.get((name, outcome)) != digest(error):
                 self._logged[name, outcome] = digest(error)
-                # The last line of a traceback has the error's text as it is, so only the frames follow.
-                frames = "".join(format_tb(error.__traceback__))
-                _log.error(
-                    "task %.100s %s: %s: %s\n%s",
-                    one_line(name),
-                    outcome,
-                    type(error).__name__,
-                    one_line(error),
-                    frames.rstrip(),
-                )
+                _log_error(name, outcome, error)
         else:
             self._logged.pop((name, outcome), None)
+
+
+def _log_error(name: Any, outcome: str, error: Exception) -> None:
+    # A whole traceback would end with the error's raw text, which could forge lines of the log. So log only its frames.
+    frames = "".join(format_tb(error.__traceback__)).rstrip()
+    _log.error("task %.100s %s: %s: %s\n%s", one_line(name), outcome, type(error).__name__, one_line(error), frames)

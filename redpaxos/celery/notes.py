@@ -1,10 +1,13 @@
-"""Keep beat's notes in the key-value store, so that beat goes on from there on the next host. They are written only while the lock is held.
+"""Keep beat's notes in the key-value store, so that beat goes on from there on the next host.
+
+Beat writes the notes only while it holds its lock. A *timetable* is the rule for when a task runs, such as a crontab.
 
     beat/LOCK/TASK       when the task was last sent; for a task that was never sent, since when its time counts
     beat/LOCK/##DIGEST   the timetables that the task has had lately
 
-A daily task that moves to 16:00 is not due for yesterday's 16:00, nor is a task that comes back after weeks. But in a rolling deployment
-hosts with the old and the new schedule take turns. So a timetable is only new if no host has had it for an hour.
+A daily task that moves to 16:00 is not due for yesterday's 16:00, nor is a task that comes back after weeks. But in a
+rolling deployment, hosts with the old and the new schedule alternate. So a timetable is only new if no host has had it
+for an hour.
 """
 
 from contextlib import suppress
@@ -49,11 +52,13 @@ class Notes:
         )
 
     def _write_together(self, operations: list[Operation]) -> bool:
+        """Write in one transaction, and try again until the cluster answers. Returns False if the lock was lost."""
         while True:
             try:
                 return self._store.txn([self._guard], operations).succeeded
             except (NotDoneError, OutcomeUnknownError):
-                continue  # Either the cluster comes back, or `redpaxos lock run` cannot keep the lock and ends this process.
+                # Either the cluster comes back, or `redpaxos lock run` cannot keep the lock and ends this process.
+                continue
 
 
 class TaskNotes:
@@ -69,47 +74,62 @@ class TaskNotes:
         return self._notes.write({self._key_of(name): _text_of(sent_at)})
 
     def resume(self, schedule: dict[Any, Any], zone: tzinfo, now: datetime) -> bool:
-        """Let the time of each of Celery's entries count from its note, and note what is new. Returns False if the lock was lost.
+        """Set the time of the last run in each of Celery's entries from its note, and note what is new.
 
-        An entry whose timetable is of no use is taken out of the schedule.
+        An entry whose timetable raises an error is taken out of the schedule. Returns False if the lock was lost.
         """
         found = self._notes.read(self._prefix)
+        # The next two dicts have the keys beat/LOCK/##DIGEST: what other hosts have noted, and what this host has.
         former = {key: _decode_timetables(value) for key, value in found.items() if self._has_timetables(key, value)}
         current: dict[str, str] = {}
         changes: dict[str, bytes] = {}
         for name in list(schedule):
-            entry, key, key_of_timetables = schedule.pop(name), self._key_of(name), self._key_of_timetables(name)
+            entry = schedule.pop(name)
+            key = self._key_of(name)
+            key_of_timetables = self._key_of_timetables(name)
             with self._failures.contain(name, "is left out, because its time cannot be computed"):
-                current[key_of_timetables] = timetable_of(entry, zone)
-                # Release 1 notes no timetables, so a task that has none is not new.
-                is_new = key_of_timetables in former and current[key_of_timetables] not in _recent(
-                    former[key_of_timetables], now
-                )
+                timetable = timetable_of(entry, zone)
+                current[key_of_timetables] = timetable
+                is_new = _is_new(timetable, former.get(key_of_timetables), now)
                 noted = _time_in(found.get(key, b""))
                 entry.last_run_at = (noted or aware(entry.last_run_at)).astimezone(zone_of(entry, zone))
+                # A task counts as sent now if a wrong clock has noted it, or if only a new timetable makes it due.
                 if is_ahead(name, entry.last_run_at, now) or (is_new and is_due(entry)):
                     entry.last_run_at = now.astimezone(entry.last_run_at.tzinfo)
                 if entry.last_run_at != noted:
                     changes[key] = _text_of(entry.last_run_at)
                 schedule[name] = entry
-        for key in former.keys() | current.keys():
-            timetables = _after_takeover(former.get(key, {}), current.get(key), now)
-            if timetables != former.get(key):
-                changes[key] = msgspec.json.encode(timetables)
-        return self._notes.write(changes)
+        return self._notes.write(changes | _changed_timetables(former, current, now))
 
     def _key_of(self, name: Any) -> str:
-        """Return the key of a task's note, which has the digest of a name that is too long for a key or no text."""
+        """Return the key of a task's note. A name that is no valid text, or too long, is replaced by its digest."""
         key = f"{self._prefix}{name}"
-        is_key = isinstance(name, str) and len(key) <= KEY_LENGTH and key.encode(errors="replace").decode() == key
-        return key if is_key else f"{self._prefix}#{digest(name)}"
+        is_text = isinstance(name, str) and key.encode(errors="replace").decode() == key
+        return key if is_text and len(key) <= KEY_LENGTH else f"{self._prefix}#{digest(name)}"
 
     def _key_of_timetables(self, name: Any) -> str:
         return f"{self._prefix}##{digest(name)}"
 
     def _has_timetables(self, key: str, value: bytes) -> bool:
-        """Return whether this is no note of a task whose name begins like the keys of timetables."""
+        """Return whether this note lists timetables. The key alone does not tell: a task's name may begin with ##."""
         return key.startswith(f"{self._prefix}##") and value.startswith(b"{")
+
+
+def _is_new(timetable: str, former: _Timetables | None, now: datetime) -> bool:
+    """Return whether no host has had this timetable for a task lately."""
+    if former is None:
+        return False  # Release 1 notes no timetables, so a task without any may have had this one.
+    return timetable not in _recent(former, now)
+
+
+def _changed_timetables(former: dict[str, _Timetables], current: dict[str, str], now: datetime) -> dict[str, bytes]:
+    """Return the notes of timetables that change when a host with the `current` timetables takes over."""
+    changes = {}
+    for key in former.keys() | current.keys():
+        timetables = _after_takeover(former.get(key, {}), current.get(key), now)
+        if timetables != former.get(key):
+            changes[key] = msgspec.json.encode(timetables)
+    return changes
 
 
 def _recent(timetables: _Timetables, now: datetime) -> _Timetables:
@@ -122,7 +142,10 @@ def _recent(timetables: _Timetables, now: datetime) -> _Timetables:
 
 
 def _after_takeover(timetables: _Timetables, current: str | None, now: datetime) -> _Timetables:
-    """Return a task's timetables after a host took over that has the current one, or does not have the task."""
+    """Return a task's timetables after this host has taken over: all but the `current` one are gone from now on.
+
+    `current` is None if this host does not have the task.
+    """
     others: _Timetables = {timetable: gone_at or now for timetable, gone_at in _recent(timetables, now).items()}
     return others if current is None else {**others, current: None}
 

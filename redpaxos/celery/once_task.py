@@ -51,11 +51,12 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     - Without `once_key` the task's id is its key. So a message counts once, and each `delay()` is another job.
     - `once_keep` is seven days.
 
-    With `once_keep=0` a task runs one at a time, and again afterwards. Its default key is then its name with its arguments.
+    With `once_keep=0` a task runs one at a time, and again afterwards. Its default key is then its name with its
+    arguments.
 
-    The broker delivers the task again if its worker dies. A worker that cannot begin, because the cluster is away or `once_wait` is over,
-    puts the task back into its queue. A message whose job is done never fails because of its result: if that is lost, or Celery
-    cannot write it, the task succeeds with `{"ResultNotStoredError": reason}`.
+    The broker delivers the task again if its worker dies. A worker that cannot begin, because the cluster is away or
+    `once_wait` is over, puts the task back into its queue. A message whose job is done never fails because of its
+    result: if that is lost, or Celery cannot write it, the task succeeds with `{"ResultNotStoredError": reason}`.
     """
 
     acks_late = True
@@ -71,7 +72,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     def __init__(self) -> None:
         """Check the options, so that a worker with a wrong one does not start."""
         super().__init__()
-        options = type(self)  # On the instance, a function would be a method.
+        options = type(self)  # Read from the instance, an option that is a function would become a method.
         self._cluster = checked_cluster(options.once_cluster)
         self._rules = Rules(self.once_if_died, self.once_keep, self.once_wait, self.once_ttl)
         self._key_of: Callable[..., Key] | None = None
@@ -90,17 +91,23 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
             return work()
         by_id = f"celery/{self.name}/{request.id}"
         key = Key(by_id, by_id) if self._key_of is None else self._key_of(*args, **kwargs)
+        job_work = partial(_raising_retry, work)
         if not is_delivered:
-            return Job(client_for_jobs(self._cluster), key, self._rules, self._codec).run(partial(_raising_retry, work))
+            return Job(client_for_jobs(self._cluster), key, self._rules, self._codec).run(job_work)
         request.is_once_running = True
-        return self._deliver(key, partial(_raising_retry, work))
+        return self._deliver(key, job_work)
 
     @cached_property
     def _codec(self) -> ResultCodec:
-        """Return how results are stored. Raises RejectedError if the annotation shows that Celery would fail the task after its work."""
+        """Return how results are stored.
+
+        Raises RejectedError if the return annotation shows that Celery would fail the task after its work.
+        """
         classes = result_classes(self.run, self._is_fine_for_celery)
-        records = list(filter(has_fields, classes))  # If Celery can write one of them, that one may convert the others.
-        if records and not any(map(self._is_fine_for_celery, records)) and not _dumps_models(self.run):
+        records = list(filter(has_fields, classes))
+        # If Celery can write one of these classes, that class may convert the others.
+        is_unwritable = bool(records) and not any(map(self._is_fine_for_celery, records))
+        if is_unwritable and not _dumps_models(self.run):
             advice = "return a dict, or a model of pydantic with the option pydantic=True"
             raise RejectedError(
                 f"the result of {self.name} has the class {records[0].__name__}, which Celery cannot store: {advice}"
@@ -110,44 +117,48 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
 
     def _is_fine_for_celery(self, kind: type) -> bool:
         """Return whether Celery can write a result of this class, or writes no results as JSON."""
-        if self.ignore_result or isinstance(self.backend, DisabledBackend) or _serializer_of(self.backend) != "json":
+        stores_no_results = self.ignore_result or isinstance(self.backend, DisabledBackend)
+        if stores_no_results or _serializer_of(self.backend) != "json":
             return True
         known = (str, int, float, list, tuple, ResultBase, Retry, *json.textual_types, *getattr(json, "_encoders", ()))
         return hasattr(kind, "__json__") or issubclass(kind, known)
 
     def _deliver(self, key: Key, work: Callable[[], Any]) -> Any:
-        """Run the job for a message. Only a failure of the job itself is reported as one."""
-        request, job, began = self.request, None, time.monotonic()
+        """Run the job for a message of the broker, and return what Celery should store as the result.
+
+        Celery sees a failure only if the job itself has failed. After other errors the message goes back into its
+        queue.
+        """
+        request = self.request
+        job = None
+        began = time.monotonic()
         can_go_back = self.acks_late and not request.is_eager
         rules = replace(self._rules, wait=self._within_time_limit(self._rules.wait)) if can_go_back else self._rules
         try:
             job = Job(client_for_jobs(self._cluster), key, rules, self._codec, ascii(request.id))
             result = job.run(work)
         except Exception as error:
-            if job and job.done and isinstance(error, ResultNotStoredError):
-                request.errbacks = None  # The work must not be undone.
-                if self._was_done_for_this_message(job.done):
+            done = job.done if job else None
+            if done and isinstance(error, ResultNotStoredError):
+                request.errbacks = None  # The work is done, so no error callback may undo it.
+                if self._was_done_for_this_message(done):
                     return self._answer_without_result(error)
             elif can_go_back and _comes_again(job, error):
                 time.sleep(max(0.0, began + _PAUSE_SECONDS - time.monotonic()))
                 raise Reject(error, requeue=True) from error
             raise
-        request.errbacks = None  # Celery would call them if it cannot reach its backend or its broker now.
+        request.errbacks = None  # Celery would call these error callbacks if its backend or broker failed now.
         return result if request.is_eager else self._writable(result)
 
     def _answer_without_result(self, error: ResultNotStoredError) -> dict[str, str]:
         """Answer a message that comes again although only its first delivery had the result.
 
-        That delivery may be about to give Celery the result, so wait for it. If its worker has died, succeed in its place, or the task
-        would be pending for ever.
+        The first delivery may be about to give Celery the result, so wait for that. If its worker has died, succeed in
+        its place, or the task would be pending for ever.
         """
         if self._stores_result():
             try:
-                for _ in range(ceil(self._within_time_limit(self._rules.ttl) / _POLL_SECONDS)):
-                    if self.backend.get_state(self.request.id) in READY_STATES:
-                        break
-                    time.sleep(_POLL_SECONDS)
-                is_pending = self.backend.get_state(self.request.id) not in READY_STATES
+                is_pending = self._stays_pending()
             except Exception as backend_error:  # Each backend has errors of its own.
                 time.sleep(_PAUSE_SECONDS)
                 raise Reject(backend_error, requeue=True) from backend_error
@@ -156,32 +167,45 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         _log.warning("%s came again and is ignored: %s", printable(f"{self.name}[{self.request.id}]"), error)
         raise Ignore from error
 
+    def _stays_pending(self) -> bool:
+        """Wait up to `once_ttl` until Celery's backend has an outcome of this task, and return True if it gets none."""
+        for _ in range(ceil(self._within_time_limit(self._rules.ttl) / _POLL_SECONDS)):
+            if self.backend.get_state(self.request.id) in READY_STATES:
+                break
+            time.sleep(_POLL_SECONDS)
+        return self.backend.get_state(self.request.id) not in READY_STATES
+
     def _writable(self, result: Any) -> Any:
-        """Return the result, or a stand-in if Celery would fail the task because it cannot store the result or send it on."""
+        """Return the result, or a stand-in if Celery would fail the task because it cannot store or send the result."""
         request = self.request
         try:
             if self._stores_result() or request.chord:
-                registry.dumps(self.backend.prepare_value(result), _serializer_of(self.backend))  # type: ignore[no-untyped-call]
-            for following in (*(request.callbacks or ()), *(request.chain or ())[-1:]):
-                if not following.get("immutable"):
-                    default = getattr(
-                        self.app.tasks.get(following["task"]), "serializer", self.app.conf.task_serializer
-                    )
-                    registry.dumps(result, following.get("options", {}).get("serializer") or default)  # type: ignore[no-untyped-call]
+                _try_to_write(self.backend.prepare_value(result), _serializer_of(self.backend))
+            next_in_chain = (request.chain or ())[-1:]  # Celery keeps the rest of a chain in reverse order.
+            for following in (*(request.callbacks or ()), *next_in_chain):
+                if not following.get("immutable"):  # An immutable task does not get the result.
+                    _try_to_write(result, self._serializer_for_sending(following))
         except EncodeError as error:
             return self._stand_in(f"the task is done, but Celery cannot write its result: {error!a:.200}")
         return result
 
+    def _serializer_for_sending(self, following: Any) -> Any:
+        """Return the serializer with which Celery will send a following task, which it describes as a signature."""
+        task = self.app.tasks.get(following["task"])
+        default = getattr(task, "serializer", self.app.conf.task_serializer)
+        return following.get("options", {}).get("serializer") or default
+
     def _stand_in(self, reason: str) -> dict[str, str]:
+        """Log why the task has no result, and return the dict with which the task succeeds instead."""
         _log.error("%s succeeds without its result: %s", printable(f"{self.name}[{self.request.id}]"), reason)
         return {ResultNotStoredError.__name__: reason}
 
     def _stores_result(self) -> bool:
         """Return whether Celery stores the result of this delivery."""
         ignores_result = vars(self.request).get("ignore_result")  # The sender's choice comes before the task's.
-        return not (self.ignore_result if ignores_result is None else ignores_result) and not isinstance(
-            self.backend, DisabledBackend
-        )
+        if ignores_result is None:
+            ignores_result = self.ignore_result
+        return not ignores_result and not isinstance(self.backend, DisabledBackend)
 
     def _within_time_limit(self, seconds: float) -> float:
         """Return how long this delivery may wait: these seconds, or less if it has a time limit."""
@@ -189,33 +213,45 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         return min([seconds, *(_WAITING_SHARE * float(limit) for limit in limits if limit)])
 
     def _was_done_for_this_message(self, done: Note) -> bool:
+        """Return whether an earlier delivery of this same message did the job, and not another message with its key."""
         if done.message:
             return done.message == ascii(self.request.id)
-        # Release 3 did not note the message.
+        # Release 3 did not note the message. It is the same if the key is its id, and probably if it is redelivered.
         return self._key_of is None or bool((self.request.delivery_info or {}).get("redelivered"))
 
 
 def _comes_again(job: Job | None, error: Exception) -> bool:
-    """Return whether the error says nothing about the job's outcome, so that the next delivery has to find it out."""
+    """Return whether the message should go back into its queue, because the error does not tell the job's outcome."""
     if job is None or not job.has_started:
-        return isinstance(error, NotDoneError | OutcomeUnknownError | SoftTimeLimitExceeded) and not isinstance(
-            error, WorkerDiedError
-        )
-    # The successor of a worker that was replaced may have succeeded. A retry has sent its own message.
-    return job.has_finished or (job.was_replaced and not isinstance(error, TaskPredicate))
+        if isinstance(error, WorkerDiedError):
+            return False  # With once_if_died="raise", this error is the outcome.
+        return isinstance(error, NotDoneError | OutcomeUnknownError | SoftTimeLimitExceeded)
+    if job.has_finished:
+        return True  # The work has succeeded, and only storing its result has failed.
+    # The successor of a worker that was replaced may have succeeded. But a retry has sent a message of its own.
+    return job.was_replaced and not isinstance(error, TaskPredicate)
+
+
+def _try_to_write(value: Any, serializer: Any) -> None:
+    """Raise EncodeError if this serializer of kombu cannot write the value."""
+    registry.dumps(value, serializer)  # type: ignore[no-untyped-call]
 
 
 def _serializer_of(backend: Any) -> str:
-    """Return the serializer by which a backend stores results, or pickle, which writes nearly anything, if that is not one of kombu's."""
-    # Before Celery 5.7 the backend for SQLAlchemy pickles results, whatever its setting says. Importing it would need SQLAlchemy.
-    is_database = VERSION < (5, 7) and any(
-        kind.__module__ == "celery.backends.database" for kind in type(backend).__mro__
-    )
-    return "pickle" if is_database or backend.serializer not in registry.name_to_type else str(backend.serializer)
+    """Return the serializer by which a backend stores results.
+
+    A serializer that kombu does not know counts as pickle, which writes nearly anything.
+    """
+    # Before Celery 5.7 the backend for SQLAlchemy pickles results, whatever its setting says. It is recognised by the
+    # name of its module, because importing it would need SQLAlchemy.
+    is_database = any(kind.__module__ == "celery.backends.database" for kind in type(backend).__mro__)
+    if is_database and VERSION < (5, 7):
+        return "pickle"
+    return str(backend.serializer) if backend.serializer in registry.name_to_type else "pickle"
 
 
 def _dumps_models(run: Callable[..., Any]) -> bool:
-    """Return whether the task has the option `pydantic=True`. Its only trace is a wrapper around the task's function."""
+    """Return whether the task has the option `pydantic=True`, whose only trace is a wrapper around the function."""
 
     def is_celerys(function: Any) -> bool:
         return hasattr(function, "__code__") and function.__code__.co_qualname.startswith("pydantic_wrapper.")
@@ -224,8 +260,9 @@ def _dumps_models(run: Callable[..., Any]) -> bool:
 
 
 def _raising_retry(work: Callable[[], Any]) -> Any:
-    """Run the task. One that returns `retry(throw=False)` is not done, as one that raises it."""
-    if isinstance(result := work(), Retry):
+    """Run the task, and raise a Retry that it returns. After `return retry(throw=False)` the job is not done."""
+    result = work()
+    if isinstance(result, Retry):
         raise result
     return result
 

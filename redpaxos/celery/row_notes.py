@@ -22,7 +22,7 @@ _SECOND = timedelta(seconds=1)
 
 
 class Row(msgspec.Struct, frozen=True):
-    """A periodic task as its table had it. All times are in UTC."""
+    """A periodic task as its table had it. All times are in UTC. A one-off row is sent once, and then disabled."""
 
     id: int
     changed_at: datetime
@@ -36,7 +36,10 @@ class Row(msgspec.Struct, frozen=True):
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """How far the tables had got just before beat read the rows. The next reading tells by it what has happened to a row since."""
+    """How far the tables had got just before beat read the rows.
+
+    By comparing two readings, beat learns when a row was edited, and whether the row is new.
+    """
 
     edited_at: datetime  # The last edit of any table.
     last_id: int  # A row with a higher primary key is new.
@@ -63,9 +66,8 @@ class _Note(msgspec.Struct, frozen=True):
     """What beat knows of a row."""
 
     timetable: str  # A digest; empty while the row is disabled.
-    since: (
-        datetime | None
-    )  # When the row was last sent, or got its timetable. None for an interval that waits for its start.
+    # When the row was last sent, or got its timetable. None for an interval that waits for its start.
+    since: datetime | None
     is_spent: bool = False  # Whether the row is one-off and was sent, so that beat has only to disable it.
 
 
@@ -80,29 +82,29 @@ class RowNotes:
             int(key.removeprefix(self._prefix)): msgspec.json.decode(value, type=_Note)
             for key, value in notes.read(self._prefix).items()
         }
-        self._before_sending: dict[int, _Note | None] = {}
+        self._before_sending: dict[int, _Note | None] = {}  # The note that the last write_sent() has replaced.
         self._key_of_reading = f"{notes.prefix}#tables"
-        # Release 3 notes no reading.
-        self._reading = msgspec.json.decode(
-            notes.read(self._key_of_reading).get(self._key_of_reading, b"null"), type=Reading | None
-        )
+        noted_reading = notes.read(self._key_of_reading).get(self._key_of_reading, b"null")  # Release 3 notes none.
+        self._reading = msgspec.json.decode(noted_reading, type=Reading | None)
 
     def resume(self, rows: list[Row], reading: Reading, app: Any, now: datetime) -> dict[str, RowEntry] | None:
         """Return the entries of the enabled rows, whose times count from their notes, and note what has changed.
 
         Returns None if the lock was lost.
         """
-        notes: dict[int, _Note | None] = dict.fromkeys(self._known)
+        notes: dict[int, _Note | None] = dict.fromkeys(self._known)  # A note that stays None is deleted.
         entries = {}
         for row in rows:
             known = self._known.get(row.id)
-            # A one-off row that is enabled again is sent again. So it needs no note, and there may be many.
+            # A disabled row keeps its time in a note. A disabled one-off row needs no note, because it is sent again
+            # once it is enabled, and there may be many such rows.
             if not row.is_one_off:
                 notes[row.id] = _Note("", known.since if known else row.last_run_at)
             if row.task:
                 with self._failures.contain(row.task["name"], "is left out, because its time cannot be computed"):
                     entry = RowEntry(app=app, row=row, **row.task)
-                    notes[row.id] = self._resume(entry, app.timezone, now, min(now, self._edit_of(row, reading) or now))
+                    edited_at = min(now, self._edit_of(row, reading) or now)
+                    notes[row.id] = self._resume(entry, app.timezone, now, edited_at)
                     entries[entry.name] = entry
         # The reading is written last, so that a beat that dies here leaves the next one the same view of the edits.
         changes = {} if reading == self._reading else {self._key_of_reading: msgspec.json.encode(reading)}
@@ -116,7 +118,7 @@ class RowNotes:
         return self._write({row.id: _Note(known.timetable, now, row.is_one_off)})
 
     def take_back(self) -> None:
-        """Take back the last write_sent()."""
+        """Restore the note that the last write_sent() has replaced, because the broker has refused the task."""
         self._write(self._before_sending)
 
     def forget(self, row: Row) -> None:
@@ -132,51 +134,52 @@ class RowNotes:
         return self._known[row.id].is_spent
 
     def _edit_of(self, row: Row, reading: Reading) -> datetime | None:
-        """Return when a row that has changed since the last reading did so, at the latest. Returns None if the edit left no sign."""
-        if self._reading and row.changed_at > self._reading.edited_at:
+        """Return the latest time at which a changed row may have been edited, or None if no edit has left a sign."""
+        former = self._reading
+        if former and row.changed_at > former.edited_at:
             return row.changed_at
-        # The edit was one of its timetable, or an action of Django's admin. Those leave only the time of the last edit of any table.
-        return (
-            None
-            if self._reading and self._reading.edited_at == reading.edited_at
-            else max(reading.edited_at, row.changed_at)
-        )
+        if former and former.edited_at == reading.edited_at:
+            return None
+        # An edit of the row's timetable, or an action of Django's admin, leaves only the last edit time of any table.
+        return max(reading.edited_at, row.changed_at)
 
-    def _is_back(self, row: Row) -> bool:
-        """Return whether an enabled row was one-off and disabled before."""
-        if known := self._known.get(row.id):
-            # A beat has disabled the row, and died before it deleted the note.
-            return known.is_spent and not row.has_run and row.last_run_at == known.since
-        return self._reading is not None and row.id <= self._reading.last_id
+    def _is_enabled_again(self, row: Row) -> bool:
+        """Return whether an enabled row was a disabled one-off row before."""
+        known = self._known.get(row.id)
+        if known is None:
+            # Of the rows that existed at the last reading, only the disabled one-off rows have no note.
+            return self._reading is not None and row.id <= self._reading.last_id
+        # A beat may have disabled the row, and died before it deleted the note. Disabling leaves these two values.
+        was_disabled_by_beat = not row.has_run and row.last_run_at == known.since
+        return known.is_spent and was_disabled_by_beat
 
     def _resume(self, entry: RowEntry, zone: tzinfo, now: datetime, edited_at: datetime) -> _Note:
-        """Set the entry's time of the last run, and return its note. If the row has changed, it did so at `edited_at`."""
-        row, is_back = entry.row, self._is_back(entry.row)
-        known = None if is_back else self._known.get(row.id)
+        """Set the entry's time of the last run, and return the row's new note.
+
+        If the row has changed since its last note, the edit was at `edited_at`.
+        """
+        row = entry.row
+        is_enabled_again = self._is_enabled_again(row)
+        known = None if is_enabled_again else self._known.get(row.id)
         timetable = digest((timetable_of(entry, zone), row.starts_at and row.starts_at.timestamp(), row.is_one_off))
-        # Django's own scheduler may have sent the row, before this one or in between.
-        times = [
-            known.since if known else None,
-            row.last_run_at if row.last_run_at and row.last_run_at <= now + CLOCK_ERROR else None,
-        ]
-        since = max(filter(None, times), default=None)
-        if since is None and not (row.starts_at and hasattr(entry.schedule, "run_every")):
-            since = row.changed_at
-        if since and is_ahead(entry.name, since, now):
-            since = now
+        has_new_timetable = known is not None and known.timetable != timetable
+        since = _counts_since(entry, known, now)
         _count_from(entry, since, zone)
-        if is_back or (known and known.timetable != timetable and is_due(entry)):
-            # A row that was edited or enabled is not due for the times before.
-            since = max(filter(None, (since, edited_at)))
+        if is_enabled_again or (has_new_timetable and is_due(entry)):
+            # A row that was edited or enabled is not due for the times before the edit.
+            since = edited_at if since is None else max(since, edited_at)
             _count_from(entry, since, zone)
-        is_spent = known.is_spent and known.timetable == timetable if known else row.is_one_off and row.has_run
-        return _Note(timetable, since, is_spent)
+        if known is None:
+            return _Note(timetable, since, is_spent=row.is_one_off and row.has_run)
+        return _Note(timetable, since, is_spent=known.is_spent and not has_new_timetable)
 
     def _write(self, notes: dict[int, _Note | None]) -> bool:
+        """Store the notes that have changed, and delete those that are None. Returns False if the lock was lost."""
         changes = {row_id: note for row_id, note in notes.items() if note != self._known.get(row_id)}
-        if not self._notes.write(
-            {f"{self._prefix}{row_id}": msgspec.json.encode(note) if note else b"" for row_id, note in changes.items()}
-        ):
+        encoded = {
+            f"{self._prefix}{row_id}": msgspec.json.encode(note) if note else b"" for row_id, note in changes.items()
+        }
+        if not self._notes.write(encoded):
             return False
         for row_id, note in changes.items():
             if note is None:
@@ -186,8 +189,28 @@ class RowNotes:
         return True
 
 
+def _counts_since(entry: RowEntry, known: _Note | None, now: datetime) -> datetime | None:
+    """Return when the row was last sent, or else when it was saved; None for an interval that waits for its start."""
+    row = entry.row
+    times = []
+    if known and known.since:
+        times.append(known.since)
+    # Django's own scheduler may have sent the row, before this scheduler or in between.
+    if row.last_run_at and row.last_run_at <= now + CLOCK_ERROR:
+        times.append(row.last_run_at)
+    is_interval_with_start = row.starts_at is not None and hasattr(entry.schedule, "run_every")
+    if not times and is_interval_with_start:
+        return None
+    since = max(times, default=row.changed_at)
+    return now if is_ahead(entry.name, since, now) else since
+
+
 def _count_from(entry: RowEntry, since: datetime | None, zone: tzinfo) -> None:
-    """Set the entry's time of the last run. An interval is first due at the row's start, a crontab at its first time from then on."""
+    """Set the entry's time of the last run to `since`, from which Celery computes the next run.
+
+    A row that has not been sent since its start gets a time just before the start. So an interval is first due at the
+    row's start, and a crontab at its first time from then on.
+    """
     start = entry.row.starts_at
     if start and (since is None or since < start):
         since = start - getattr(entry.schedule, "run_every", _SECOND)

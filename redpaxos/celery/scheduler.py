@@ -1,13 +1,14 @@
-"""Schedule Celery's tasks on any number of hosts. One host at a time sends them, and each run of a task is sent at most once.
+"""Schedule Celery's tasks on any number of hosts. One host at a time sends them, and each run is sent at most once.
 
     redpaxos lock run beat -- celery -A shop beat -S redpaxos.celery:Scheduler
 
-The key-value store has when each task was last sent, and the next host goes on from there (see `notes`). Beat notes this before it
-sends the task, and only while the lock is held. So no run is sent twice, even by a host that was frozen or suspended.
+The key-value store has when each task was last sent, and the next host goes on from there (see `notes`). Beat notes
+this before it sends the task, and only while the lock is held. So no run is sent twice, even by a host that was frozen
+or suspended.
 
 - While the broker is away or refuses a task, which was then certainly not sent, beat tries again.
-- If the connection to the broker breaks while a task is on its way, or beat dies after the note, beat cannot know whether the task was
-  sent. It is then not sent again before it is next due.
+- If the connection to the broker breaks while a task is on its way, or beat dies after the note, beat cannot know
+  whether the task was sent. It is then not sent again before it is next due.
 - A beat that is told to end first sends the task that it has noted.
 """
 
@@ -36,15 +37,17 @@ from redpaxos.celery.notes import Notes, TaskNotes
 from redpaxos.celery.timetables import CLOCK_ERROR
 from redpaxos.client import Client
 
-# Celery's handler of SIGTERM makes a scheduler if there is none yet. It may interrupt one that is about to connect. So connect() must have
-# nothing left to import, or the handler would find half-imported modules.
+# Celery's handler of SIGTERM makes a scheduler if there is none yet, and may interrupt a scheduler that is about to
+# connect. So connect() must have nothing left to import, or the handler would find half-imported modules.
 import_module("redpaxos.client.environment")
 import_module("redpaxos.transport.open")
 import_module("redpaxos.transport.redis.threaded")
 
 _VARIABLES = ("REDPAXOS_LOCK", "REDPAXOS_LOCK_TOKEN", "REDPAXOS_CLUSTER", "REDPAXOS_REDIS")
 _RETRY_SECONDS = 10.0
-_SIGN_SECONDS = 1.0
+"""How long a task waits after the broker was away, or has refused the task."""
+_WATCHDOG_SECONDS = 1.0
+"""If `redpaxos lock run` has a watchdog, beat touches the watchdog's file at least this often."""
 
 
 class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
@@ -54,9 +57,8 @@ class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
     def __init__(self, *arguments: Any, retry_at: float = 0.0, **named: Any) -> None:
         super().__init__(*arguments, **named)
         self.options: dict[str, Any] = {**self.options, "retry": False}
-        self.retry_at = (
-            retry_at  # The task is not due before this time of the monotonic clock, as after the broker has refused it.
-        )
+        # The task is not due before this time of the monotonic clock, as after the broker has refused the task.
+        self.retry_at = retry_at
 
     def is_due(self) -> Any:
         """Return whether to send the task now, and after how many seconds to ask again."""
@@ -67,8 +69,8 @@ class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
 class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     """Send the tasks of `beat_schedule` from one of many hosts, each run at most once.
 
-    It finds the cluster and the lock in the environment, as `redpaxos lock run beat -- celery -A shop beat` sets it. Name it with
-    `-S redpaxos.celery:Scheduler`, or in the settings::
+    It finds the cluster and the lock in the environment, as `redpaxos lock run beat -- celery -A shop beat` sets it.
+    Name it with `-S redpaxos.celery:Scheduler`, or in the settings::
 
         app.conf.beat_scheduler = "redpaxos.celery:Scheduler"
     """
@@ -117,7 +119,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     def tick(self, *arguments: Any, **options: Any) -> float:
         """Send one task that is due, and return how many seconds to pause."""
         watchdog_file = os.environ.get("REDPAXOS_WATCHDOG_FILE")
-        if watchdog_file and self._reaches_broker:
+        if watchdog_file and self._reaches_broker:  # Without a broker, the watchdog should let another host try.
             Path(watchdog_file).touch()
         self._follow_changes()
         self._ticked_at = self._now()
@@ -127,7 +129,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         if pause > 0:
             # The broker may be gone when the next task is due, and only a new connection tells.
             self.connection.release()
-        return min(pause, _SIGN_SECONDS) if watchdog_file else pause
+        return min(pause, _WATCHDOG_SECONDS) if watchdog_file else pause
 
     def apply_async(self, entry: ScheduleEntry, producer: Any = None, advance: bool = True, **options: Any) -> Any:
         """Note that the task is sent, and send it. An error is logged. Raises SystemExit if the lock was lost."""
@@ -140,7 +142,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
             try:
                 result = super().apply_async(entry, producer=producer, advance=advance, **options)
             except SchedulingError as error:
-                # Celery may also fail after that, while it publishes an event about the task.
+                # Celery may also fail after the broker has taken the task, while it publishes an event about the task.
                 if self._is_published or not self._was_refused(error):
                     raise
                 self._note_refused(entry)
@@ -148,15 +150,18 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         return result
 
     def _new_agenda(self) -> Agenda:
+        """Plan when to ask each entry, and keep a copy of the schedule, by which tick() notices a change."""
         self.old_schedulers = dict(self.schedule)
         return Agenda(self.schedule, self.is_due, self._now(), self._failures)
 
     def _send(self, entry: TaskEntry) -> None:
+        """Send a task that is due, and let no signal end beat meanwhile."""
         with _ending_afterwards():
-            self.reserve(entry)
+            self.reserve(entry)  # Celery replaces the entry by one for the next run.
             self.apply_entry(entry, producer=self.producer)
 
     def _reach_broker(self, entry: TaskEntry) -> None:
+        """Connect to the broker before the task is noted as sent. If that fails, plan a retry and raise."""
         self._reaches_broker = False
         try:
             self.connection.ensure_connection(max_retries=1, interval_start=0)
@@ -165,9 +170,11 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         self._reaches_broker = True
 
     def _note_published(self, **details: Any) -> None:
+        """Note that the broker has taken a task. Celery calls this for its signal `after_task_publish`."""
         self._is_published = True
 
     def _open(self, notes: Notes) -> None:
+        """Prepare the notes of this kind of scheduler, once beat is connected to the cluster."""
         self._task_notes = TaskNotes(notes, self._failures)
 
     def _note_sent(self, entry: Any) -> bool:
@@ -175,10 +182,11 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         return self._task_notes.write(entry.name, self.app.now())
 
     def _note_refused(self, entry: Any) -> None:
-        """Take that note back."""
+        """Take back the note that the task is sent, because the broker has refused the task."""
         self._task_notes.write(entry.name, entry.last_run_at)
 
     def _follow_changes(self) -> None:
+        """Read the notes again if the clock was put back. Each tick begins with this."""
         if self._was_clock_ahead():
             self._resume()
 
@@ -194,17 +202,17 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         self._agenda = None
 
     def _retry_later(self, entry: TaskEntry, error: Exception) -> SchedulingError:
-        """Let the task be due again, which the broker has certainly not got. Returns the error to log."""
+        """Let a task that the broker has certainly not got be due again after a pause. Returns the error to log."""
         entry.retry_at = time.monotonic() + _RETRY_SECONDS
         self.schedule[entry.name] = entry
         return SchedulingError(f"it was not sent, and is tried again in {_RETRY_SECONDS:.0f} s: {error}")
 
     def _was_refused(self, error: BaseException | None) -> bool:
-        """Return whether the broker was not there, or has answered with an error. Otherwise it may have got the task."""
-        while error is not None:
-            is_answer = isinstance(error, self.connection.channel_errors) and not isinstance(
-                error, self.connection.connection_errors
-            )
+        """Return whether the broker has certainly not got the task: it was not there, or has answered with an error."""
+        connection = self.connection
+        while error is not None:  # Celery and kombu wrap the broker's error in errors of their own.
+            is_of_connection = isinstance(error, connection.connection_errors)
+            is_answer = isinstance(error, connection.channel_errors) and not is_of_connection
             if is_answer or isinstance(error, ConnectionRefusedError):
                 return True
             error = error.__cause__ or error.__context__
@@ -224,21 +232,23 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
 
 @contextmanager
 def _ending_afterwards() -> Iterator[None]:
-    """Put SIGTERM and SIGINT off until the block is over. Celery's handler would end beat between a task's note and the broker.
+    """Put SIGTERM and SIGINT off until the block is over.
 
-    A signal mask would not do, because another thread would get the signal. If the block hangs, the supervisor's SIGKILL ends beat.
+    Celery's handler would end beat after a task is noted as sent, and before the broker has the task. A signal mask
+    would not do, because another thread would get the signal. If the block hangs, the supervisor's SIGKILL ends beat.
     """
     received: list[int] = []
-    numbers = (signal.SIGTERM, signal.SIGINT) if threading.current_thread() is threading.main_thread() else ()
-    handlers = {
+    is_main_thread = threading.current_thread() is threading.main_thread()  # No other thread may set a handler.
+    numbers = (signal.SIGTERM, signal.SIGINT) if is_main_thread else ()
+    former_handlers = {
         number: signal.signal(number, lambda number, _: received.append(number))
         for number in numbers
-        if signal.getsignal(number) is not None
+        if signal.getsignal(number) is not None  # A handler that was not set from Python could not be restored.
     }
     try:
         yield
     finally:
-        for number, handler in handlers.items():
+        for number, handler in former_handlers.items():
             signal.signal(number, handler)
         if received:
             signal.raise_signal(received[0])

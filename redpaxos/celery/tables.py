@@ -1,6 +1,7 @@
 """Read and update the tables of django-celery-beat. Django has to be set up before this module is imported.
 
-Every update is one statement that sets only beat's own columns. So a host that was frozen cannot undo an edit, or bring a row back.
+Every update is one statement that sets only beat's own columns. So a host that was frozen cannot undo an edit, or bring
+a row back.
 """
 
 from collections.abc import Iterator
@@ -29,7 +30,7 @@ from redpaxos.celery.row_notes import Row
 from redpaxos.celery.timetables import aware, one_line
 
 _NEVER = datetime(1970, 1, 1, tzinfo=UTC)
-_OF_NO_ROW = (InterfaceError, InternalError, OperationalError, ProgrammingError)
+_DATABASE_ERRORS = (InterfaceError, InternalError, OperationalError, ProgrammingError)
 """The errors that the database has as a whole. Any other error comes from the values of a row."""
 _UNREADABLE = "is left out, because its row cannot be read"
 
@@ -49,7 +50,7 @@ def logging_errors() -> Iterator[None]:
 def last_edit() -> datetime:
     """Return when a row of any table was last saved or deleted."""
     close_old_connections()
-    return _local(PeriodicTasks.last_change()) or _NEVER
+    return _in_utc(PeriodicTasks.last_change()) or _NEVER
 
 
 def last_id() -> int:
@@ -59,29 +60,31 @@ def last_id() -> int:
 
 def add(name: str, fields: dict[str, Any], app: Any, failures: Failures) -> None:
     """Write a task of the settings into its row. A task that no row can hold is logged."""
-    with failures.contain(name, "of the settings is left out", but_not=_OF_NO_ROW):
+    with failures.contain(name, "of the settings is left out", but_not=_DATABASE_ERRORS):
         ModelEntry.from_entry(name, app=app, **fields)
 
 
 def read(app: Any, failures: Failures) -> list[Row]:
-    """Return all rows but the one-off rows that are disabled, which pile up. A row that cannot be read is logged, and has no task."""
-    models = PeriodicTask.objects.exclude(one_off=True, enabled=False).select_related(
-        "interval", "crontab", "solar", "clocked"
-    )
-    return _rows_of(models.order_by("pk"), app, failures)
+    """Return all rows but the disabled one-off rows, which pile up.
+
+    A row that cannot be read is logged, and has no task.
+    """
+    models = PeriodicTask.objects.exclude(one_off=True, enabled=False)
+    with_timetables = models.select_related("interval", "crontab", "solar", "clocked")
+    return _rows_of(with_timetables.order_by("pk"), app, failures)
 
 
 def count_run(row: Row, sent_at: datetime) -> None:
     """Show in the row that it was sent."""
     PeriodicTask.objects.filter(pk=row.id).update(
-        last_run_at=_stored(sent_at), total_run_count=F("total_run_count") + 1
+        last_run_at=_for_column(sent_at), total_run_count=F("total_run_count") + 1
     )
 
 
 def disable_spent(row: Row, sent_at: datetime | None) -> bool:
-    """Disable a one-off row that was sent. Returns False, and leaves the row alone, if it was edited since it was read."""
+    """Disable a one-off row that was sent. Returns False, and changes nothing, if the row was edited meanwhile."""
     unchanged = PeriodicTask.objects.filter(pk=row.id, **row.version)
-    return bool(unchanged.update(enabled=False, total_run_count=0, last_run_at=sent_at and _stored(sent_at)))
+    return bool(unchanged.update(enabled=False, total_run_count=0, last_run_at=sent_at and _for_column(sent_at)))
 
 
 def disable_expired(row: Row) -> None:
@@ -90,26 +93,32 @@ def disable_expired(row: Row) -> None:
 
 
 def _rows_of(models: Any, app: Any, failures: Failures) -> list[Row]:
-    """Return the rows of a query. One value, such as an unknown time zone, makes Django fail the whole query, which is then halved."""
+    """Return the rows of a query, which is ordered by primary key.
+
+    One bad value, such as an unknown time zone, makes Django fail the whole query. The query is then halved again and
+    again, until the bad row is alone. That row is logged, and returned without a task.
+    """
     try:
         return [_row_of(model, app, failures) for model in models.all()]
-    except _OF_NO_ROW:
+    except _DATABASE_ERRORS:
         raise
     except Exception:
         found = list(models.values_list("pk", "name"))
         if len(found) == 1:
-            with failures.contain(found[0][1], _UNREADABLE):
+            _, name = found[0]
+            with failures.contain(name, _UNREADABLE):  # It logs the error, and goes on after the block.
                 raise
     if len(found) <= 1:
         return [Row(id=row_id, changed_at=_NEVER) for row_id, _ in found]
-    middle = found[len(found) // 2][0]
-    return _rows_of(models.filter(pk__lt=middle), app, failures) + _rows_of(
-        models.filter(pk__gte=middle), app, failures
-    )
+    middle_id, _ = found[len(found) // 2]
+    first_half = _rows_of(models.filter(pk__lt=middle_id), app, failures)
+    second_half = _rows_of(models.filter(pk__gte=middle_id), app, failures)
+    return first_half + second_half
 
 
 def _row_of(model: Any, app: Any, failures: Failures) -> Row:
-    # Before ModelEntry fills in `last_run_at`.
+    """Return the row for a PeriodicTask of Django."""
+    # The version is taken first, because _task_of() makes a ModelEntry, which fills in an empty `last_run_at`.
     version = {"date_changed": model.date_changed, "last_run_at": model.last_run_at}
     return Row(
         id=model.pk,
@@ -119,14 +128,17 @@ def _row_of(model: Any, app: Any, failures: Failures) -> Row:
         last_run_at=model.last_run_at and aware(model.last_run_at),
         starts_at=model.start_time and aware(model.start_time),
         expires_at=model.expires and aware(model.expires),
-        changed_at=_local(model.date_changed) or _NEVER,
+        changed_at=_in_utc(model.date_changed) or _NEVER,
         task=_task_of(model, app, failures) if model.enabled else None,
         version=version,
     )
 
 
 def _task_of(model: Any, app: Any, failures: Failures) -> dict[str, Any] | None:
-    """Return the arguments of the row's entry, as django-celery-beat reads them. A row that it cannot read is logged."""
+    """Return the arguments of the row's entry, as django-celery-beat reads them.
+
+    A row that it cannot read is logged.
+    """
     with failures.contain(model.name, _UNREADABLE):
         entry = ModelEntry(model, app=app)
         # ModelEntry logs and disables a row whose arguments are no JSON.
@@ -135,10 +147,15 @@ def _task_of(model: Any, app: Any, failures: Failures) -> dict[str, Any] | None:
     return None
 
 
-def _local(time: datetime | None) -> datetime | None:
-    """Return a time that Django wrote in UTC. Without USE_TZ it wrote the time of TIME_ZONE."""
-    return time and (time if time.tzinfo else time.replace(tzinfo=timezone.get_default_timezone())).astimezone(UTC)
+def _in_utc(time: datetime | None) -> datetime | None:
+    """Convert a time that Django has set itself to UTC. Without USE_TZ, Django writes the time of TIME_ZONE."""
+    if time is None:
+        return None
+    if time.tzinfo is None:
+        time = time.replace(tzinfo=timezone.get_default_timezone())
+    return time.astimezone(UTC)
 
 
-def _stored(time: datetime) -> datetime:
+def _for_column(time: datetime) -> datetime:
+    """Return a time as django-celery-beat stores `last_run_at`: without USE_TZ, in UTC and without a zone."""
     return time if settings.USE_TZ else time.astimezone(UTC).replace(tzinfo=None)

@@ -1,4 +1,7 @@
-"""Compare and evaluate the timetables of Celery's entries alike on all hosts."""
+"""Compare and evaluate the timetables of Celery's entries alike on all hosts.
+
+A *timetable* is the rule for when a task runs, such as a crontab or an interval: the `schedule` of an entry.
+"""
 
 import re
 from contextlib import suppress
@@ -11,26 +14,33 @@ from redpaxos.text import printable
 
 CLOCK_ERROR = timedelta(minutes=1)
 """The clocks of two hosts may differ by this much. What the faster one has sent must not be due again on the other."""
-_ADDRESS = re.compile(r" at 0x[0-9a-f]+")
+_ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # A memory address in a repr differs from process to process.
 
 _log = getLogger(__name__)
 
 
 def timetable_of(entry: Any, zone: tzinfo) -> str:
-    """Return the digest of an entry's timetable. Celery pickles the same arguments, so they do not change with its version."""
+    """Return the digest of an entry's timetable and time zone.
+
+    The digest covers the class and the arguments by which Celery pickles the timetable, because those do not change
+    with Celery's version.
+    """
     return digest((entry.schedule.__reduce__()[:2], str(zone)))
 
 
 def zone_of(entry: Any, zone: tzinfo) -> tzinfo:
     """Return the time zone in which Celery evaluates the entry's timetable.
 
-    Celery adds days to the time of the last run. With the offset of another zone or season the sum would be an hour off.
+    Celery adds days to the time of the last run. With the offset of another zone or season the sum would be an hour
+    off.
     """
-    return (entry.schedule.nowfun and entry.default_now().tzinfo) or zone
+    if not entry.schedule.nowfun:
+        return zone
+    return entry.default_now().tzinfo or zone  # The timetable has a clock of its own, which may be in another zone.
 
 
 def is_ahead(name: Any, sent_at: datetime, now: datetime) -> bool:
-    """Return whether the note is from a host whose clock was wrong, and log that."""
+    """Return whether a task's last run is so far in the future that a wrong clock has noted it, and log that."""
     is_in_future = sent_at.astimezone(UTC) > now + CLOCK_ERROR
     if is_in_future:
         _log.warning(

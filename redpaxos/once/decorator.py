@@ -33,18 +33,21 @@ def once(
         def pay(number: int) -> str:
             return bank.transfer(number)
 
-    - `cluster` is a client, or a function that connects, which each process calls once. By default that is `redpaxos.connect`.
-    - `key` names the job in the whole cluster. It is a format string over the arguments, or a function of the same arguments.
-      A key that would hold a memory address raises RejectedError.
-    - `if_died` says what the next caller does if a worker died in the job: "repeat" the job, or "raise" WorkerDiedError.
+    - `cluster` is a client, or a function that connects, which each process calls once. By default that is
+      `redpaxos.connect`.
+    - `key` names the job in the whole cluster. It is a format string over the arguments, or a function of the same
+      arguments. A key that would hold a memory address raises RejectedError.
+    - `if_died` says what the next caller does if a worker died in the job: "repeat" the job, or "raise"
+      WorkerDiedError.
     - `keep` is how many seconds the result is kept, by default without end. After that the job runs again.
       With 0, only the callers that waited get the result: the job runs one at a time, and again afterwards.
-    - `wait` is how many seconds a caller waits for another one. Then it raises NotDoneError, as it does if the cluster is away.
+    - `wait` is how many seconds a caller waits for another one. Then it raises NotDoneError, as it does if the cluster
+      is away.
     - `ttl` is after how many seconds a silent worker counts as dead.
 
-    The caller that does the work gets the function's own value, and the others an equal one or ResultNotStoredError. A return annotation
-    that cannot be stored raises RejectedError before the work. An exception is not stored: the next caller tries again. A worker that was
-    replaced during a pause raises LockLostError, and its result is dropped.
+    The caller that does the work gets the function's own value, and the others an equal one or ResultNotStoredError. A
+    return annotation that cannot be stored raises RejectedError before the work. An exception is not stored: the next
+    caller tries again. A worker that was replaced during a pause raises LockLostError, and its result is dropped.
     """
     rules = Rules(if_died, keep, wait, ttl)
     checked_cluster(cluster)
@@ -53,7 +56,8 @@ def once(
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise RejectedError(f"{function.__name__} is a generator, which has no result to store: return a list")
         key_of = key_function(key, function)
-        codec = cache(partial(codec_of, function))  # The annotation may name a class that is defined further down.
+        # The codec is made at the first call, because the annotation may name a class that is defined further down.
+        codec = cache(partial(codec_of, function))
 
         def job_for(key: Key) -> Job:
             return Job(client_for_jobs(cluster), key, rules, codec())
@@ -75,6 +79,9 @@ def once(
 
 
 def client_for_jobs(cluster: Cluster) -> Client:
-    """Return the client as client_of() does. Where a test has replaced `redpaxos.connect`, its function is the default."""
+    """Return this process's client for a `cluster` argument: a client, a function that connects, or None.
+
+    None stands for `redpaxos.connect`. If a test has replaced that function, the replacement is called.
+    """
     is_replaced = redpaxos.connect is not redpaxos._OWN_CONNECT  # noqa: SLF001
     return client_of(redpaxos.connect if cluster is None and is_replaced else cluster)

@@ -1,9 +1,10 @@
-"""Write a value with the names of its types, for a result that plain JSON would change: bytes, tuples, NaN, odd file names.
+"""Write a value with the names of its types, for a result that plain JSON would change, such as bytes, tuples or NaN.
 
-The text is Python's JSON, which has NaN and any string. Null, booleans, numbers and strings stand for themselves. Every other value is a
-pair of its class's name and its content, such as `["builtins:tuple", [1, 2]]`.
+The text is Python's JSON, which has NaN and any string. Null, booleans, numbers and strings stand for themselves. Every
+other value is a pair of its class's name and its content, such as `["builtins:tuple", [1, 2]]`.
 
-A reader imports nothing, and builds only classes of data: collections, paths, dataclasses, models of pydantic, and what msgspec knows.
+A reader imports nothing, and builds only classes of data: collections, paths, dataclasses, models of pydantic, and what
+msgspec knows.
 """
 
 import dataclasses
@@ -36,7 +37,7 @@ def has_fields(kind: type) -> bool:
 
 
 class ExactJson:
-    """Writes and reads such text. It finds a class among the given ones, or else in the modules that are loaded."""
+    """Writes and reads values in this form. It looks a class up among the given classes, and then in loaded modules."""
 
     def __init__(self, classes: Iterable[type] = ()) -> None:
         self._classes = {_name_of(kind): kind for kind in classes}
@@ -50,9 +51,12 @@ class ExactJson:
         return self._read(json.loads(text))
 
     def _written(self, value: Any) -> Any:
+        """Return the value for JSON: a simple value as it is, and any other as its class's name and content."""
         if value is None or type(value) in (bool, int, float, str):
             return value
-        kind = dict if isinstance(value, dict) and type(value) not in _DICTS else type(value)
+        kind = type(value)
+        if isinstance(value, dict) and kind not in _DICTS:
+            kind = dict
         content = self._content_of(value, kind)
         if self._class_named(_name_of(kind)) is not kind:
             raise UnstorableError(
@@ -61,6 +65,7 @@ class ExactJson:
         return [_name_of(kind), content]
 
     def _content_of(self, value: Any, kind: type) -> Any:
+        """Return the content from which _value_of() builds the value again. Raises UnstorableError if there is none."""
         if kind in COLLECTIONS:
             return list(map(self._written, value))
         if kind in _DICTS:
@@ -71,16 +76,17 @@ class ExactJson:
             return self._written(value.__getstate__())
         if issubclass(kind, PurePath):
             return str(value)
-        try:
+        try:  # What is left may be a class that msgspec knows, such as a date. Trying it out shows that.
             content = msgspec.to_builtins(value, str_keys=True)
             back = self._value_of(json.loads(json.dumps(content)), kind)
         except (TypeError, ValueError, msgspec.MsgspecError):
             raise UnstorableError(f"JSON cannot hold a value of the class {kind.__name__}") from None
-        if back != value and repr(back) != repr(value):  # NaN equals nothing.
+        if back != value and repr(back) != repr(value):  # NaN equals nothing, so the same text is enough.
             raise UnstorableError(f"JSON would change a value of the class {kind.__name__}")
         return content
 
     def _read(self, written: Any) -> Any:
+        """Return the value for what _written() has returned. Raises LookupError if its class is not found."""
         if not isinstance(written, list):
             return written
         name, content = written
@@ -89,12 +95,13 @@ class ExactJson:
         return self._value_of(content, kind)
 
     def _value_of(self, content: Any, kind: type[Any]) -> Any:
+        """Build a value of the class `kind` from what _content_of() has returned."""
         if kind in COLLECTIONS:
             return kind(map(self._read, content))
         if kind in _DICTS:
             return kind({self._read(key): self._read(value) for key, value in content})
         if dataclasses.is_dataclass(kind):
-            instance = object.__new__(kind)  # Its __post_init__ has had its effect on the fields.
+            instance = object.__new__(kind)  # Not by __init__, or __post_init__ would change the fields twice.
             for field in dataclasses.fields(kind):
                 object.__setattr__(instance, field.name, self._read(content[field.name]))
             return instance
@@ -107,6 +114,7 @@ class ExactJson:
         return kind(content) if issubclass(kind, PurePath) else msgspec.convert(content, kind, str_keys=True)
 
     def _class_named(self, name: str) -> type | None:
+        """Return the class with the name `MODULE:PATH`, or None if it is neither given nor in a loaded module."""
         module, _, path = name.partition(":")
         found: object = sys.modules.get(module)
         for step in path.split("."):
@@ -115,14 +123,15 @@ class ExactJson:
 
 
 def _fields_of(kind: type) -> Iterable[str] | None:
-    """Return the names of the fields of a dataclass, a Struct or a named tuple."""
+    """Return the names of the fields of a dataclass, a Struct or a named tuple; None for any other class."""
     if dataclasses.is_dataclass(kind):
         return [field.name for field in dataclasses.fields(kind)]
     return getattr(kind, "_fields" if issubclass(kind, tuple) else "__struct_fields__", None)
 
 
 def _name_of(kind: type) -> str:
-    module = (
-        "pathlib" if kind.__module__.startswith("pathlib.") else kind.__module__
-    )  # Python 3.13 has its paths in a submodule.
+    """Return the name by which other processes find the class, whichever Python they have."""
+    module = kind.__module__
+    if module.startswith("pathlib."):  # Python 3.13 has its paths in a submodule.
+        module = "pathlib"
     return f"{module}:{kind.__qualname__}"

@@ -1,9 +1,11 @@
 """Run one call of a job: return the stored result, or do the work while holding the job's lock.
 
-- Before the work the caller notes that it has started. The next holder of the lock that finds this note knows that the worker died.
+- Before the work the caller notes that it has started. The next holder of the lock that finds this note knows that the
+  worker died.
 - After the work the caller replaces that note by the result. If the work raised an exception, it deletes the note.
 - A cancellation, Ctrl-C and SystemExit leave the note, as a death does: they end the work at any line.
-- With `keep=0` a result counts only for callers that came before it. A later caller replaces it by the note of its own start.
+- With `keep=0` a result counts only for callers that came before it. A later caller replaces it by the note of its own
+  start.
 """
 
 import inspect
@@ -72,7 +74,8 @@ def current_token() -> int:
 
         database.execute("UPDATE stock SET count = 6, token = :token WHERE token <= :token", {"token": current_token()})
     """
-    if (working := _working.get()) is None or working.process != os.getpid():
+    working = _working.get()
+    if working is None or working.process != os.getpid():
         raise RejectedError("only a function that `once` runs has a token: pass it to other processes as an argument")
     return working.token
 
@@ -89,10 +92,12 @@ class Rules:
     def __post_init__(self) -> None:
         if self.if_died not in get_args(IfDied):
             raise RejectedError(f'if_died must be "repeat" or "raise", found {reprlib.repr(self.if_died)}')
-        if self.keep is not None and checked_seconds("keep", self.keep) and self.keep > LONGEST_TTL_SECONDS:
-            raise RejectedError(
-                f"keep must be a number of seconds up to 100 years, or None for ever, found {self.keep}"
-            )
+        if self.keep is not None:
+            checked_seconds("keep", self.keep)
+            if self.keep > LONGEST_TTL_SECONDS:
+                raise RejectedError(
+                    f"keep must be a number of seconds up to 100 years, or None for ever, found {self.keep}"
+                )
         checked_seconds("wait", self.wait)
         checked_seconds("ttl", self.ttl)
 
@@ -101,13 +106,15 @@ class Job:
     """One call of a job. In Celery, `message` is the id of the message that is delivered."""
 
     def __init__(self, client: Client, key: Key, rules: Rules, codec: ResultCodec, message: str = "") -> None:
-        self._note = LockedNote(client, [key.text] if rules.keep == 0 else key, rules.ttl)  # Release 3 has no `keep=0`.
+        # Release 3 knows the job by the key as it is printed, but has no jobs with `keep=0`.
+        keys = [key.text] if rules.keep == 0 else [key.text, key.as_printed]
+        self._note = LockedNote(client, keys, rules.ttl)
         self._key = self._note.key
         self._rules = rules
         self._codec = codec
         self._message = message
         self._start: Note | None = None  # The note with which this caller has last tried to start.
-        self._working: _Working | None = None
+        self._working: _Working | None = None  # What this caller has put into the context for its work.
         self.done: Note | None = None  # The note of another caller that has done the job.
         self.has_started = False  # Whether this caller has begun the work.
         self.has_finished = False  # Whether its work has returned.
@@ -152,26 +159,30 @@ class Job:
             return await run_in_greenlet(partial(self._finish, result))
 
     def _enter_work(self) -> None:
+        """Put the job's fencing token into the context, where current_token() finds it."""
         self.has_started = True
         self._working = _Working(self._note.token, os.getpid(), _working.get())
         _working.set(self._working)
 
     def _leave_work(self, error: BaseException | None = None) -> bool:
-        """Take the token out of the context, and return whether the work has failed, so that the next caller may try again.
+        """Take the token out of the context, and return whether the work has failed with an ordinary exception.
 
-        The collector closes a coroutine in the middle of other code. There it must neither set a context variable nor wait.
+        Only then may the caller delete its note, so that the next caller tries again.
         """
-        if isinstance(error, GeneratorExit) or self._working is None or _working.get() is not self._working:
+        if isinstance(error, GeneratorExit):
+            # The collector closes a coroutine in the middle of other code, where it must not set a variable or wait.
             return False
+        if self._working is None or _working.get() is not self._working:
+            return False  # The token is not in this context: it was never put in, or is taken out already.
         _working.set(self._working.outer)
         return isinstance(error, Exception)
 
     def _begin(self) -> Note | None:
-        """Return the note of a job that is done. Otherwise hold the lock, and note that this caller starts."""
+        """Return the note of a job that is done. Otherwise take the lock, note the start, and return None."""
         note = self._note
         note.read()
         outdated = note.known if self._is_outdated(note.known) else None
-        while note.known is None or note.known.state == "started" or note.known == outdated:
+        while not _is_done(note.known) or note.known == outdated:
             if not note.acquire(self._rules.wait):
                 raise NotDoneError(f"another caller still runs {self._key!r} after {self._rules.wait} s")
             if self._try_to_start():
@@ -181,14 +192,21 @@ class Job:
         return self.done
 
     def _is_outdated(self, first: Note | None) -> bool:
-        """Return whether the note that this caller finds first is of an earlier run. A message that comes again counts once."""
-        return self._rules.keep == 0 and first is not None and not (self._message and first.message == self._message)
+        """Return whether the note that this caller finds on arrival is of an earlier run, whose result does not count.
+
+        That is so only with `keep=0`. A Celery message that comes again does get the result of its own first delivery.
+        """
+        if self._rules.keep != 0 or first is None:
+            return False
+        is_same_message = bool(self._message) and first.message == self._message
+        return not is_same_message
 
     def _try_to_start(self) -> bool:
         """Note the start, and return True, unless the note has changed since it was read or the lock is lost."""
-        # An attempt of this caller that got no answer may have left its note.
         known = self._note.known
-        has_died = known is not None and known.state == "started" and known != self._start
+        was_started = known is not None and known.state == "started"
+        # The note may be this caller's own, from an attempt that got no answer.
+        has_died = was_started and known != self._start
         if has_died and self._rules.if_died == "raise":
             if self._note.is_unchanged():
                 self._note.release()
@@ -198,17 +216,18 @@ class Job:
                 )
             return False
         self._start = Note("started", self._note.token)
-        # This note must outlast any work. Its ttl only lets a cluster that is too old for `keep` refuse before the work.
-        is_started = self._note.replace(self._start, None if self._rules.keep is None else LONGEST_TTL_SECONDS)
+        # The note must outlast any work. Its ttl only makes a cluster that is too old for `keep` refuse in time.
+        ttl = None if self._rules.keep is None else LONGEST_TTL_SECONDS
+        is_started = self._note.replace(self._start, ttl)
         if is_started and has_died:
             _log.warning("a worker started %.200r and left no result: the job runs again", self._key)
         return is_started
 
     def _finish(self, result: T) -> T:
-        """Store the result, or why that cannot be, and return it."""
+        """Store the result, or the reason why it cannot be stored, and return the result."""
         self.has_finished = True
         if self._note.is_forked:
-            return result  # The job is its parent's.
+            return result  # The work has forked this process, and the parent stores the result.
         for note in self._codec.notes_with(result, Note("done", self._note.token, message=self._message)):
             if not note.has_result:
                 _log.error(
@@ -216,18 +235,21 @@ class Job:
                 )
                 self._end(note)
                 break
-            with suppress(RejectedError):  # It is too large.
+            with suppress(RejectedError):  # The cluster finds the note too large, so try the next, shorter one.
                 self._end(note)
                 break
         return result
 
     def _fail(self) -> None:
-        """Let the next caller try again. The exception of the work matters more than one from here."""
+        """Delete the note, so that the next caller tries again. An error here must not hide that of the work."""
         with suppress(RedpaxosError):
             self._end(None)
 
     def _end(self, last: Note | None) -> None:
-        """Replace the note of this caller's start. Raises LockLostError if another caller has replaced it."""
+        """Replace the note of this caller's start by `last`, or delete the note, and release the lock.
+
+        Raises LockLostError if another caller has replaced the note first.
+        """
         while self._note.known == self._start:
             # If the lock was lost, the work still counts unless another caller has started since.
             self._note.acquire_again()
@@ -244,3 +266,7 @@ class Job:
             return self._codec.result_in(note)
         except UnstorableError as error:
             raise ResultNotStoredError(f"{self._key!r} is done, but {error}") from None
+
+
+def _is_done(note: Note | None) -> bool:
+    return note is not None and note.state == "done"

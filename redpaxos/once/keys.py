@@ -1,7 +1,8 @@
 """Make a job's key from the arguments of a call, so that it means the same call in every process.
 
-The key is the text that Python gives the arguments, changed where equal values print differently: sets and dicts are sorted, and 7.0
-becomes 7. Text that does not tell calls apart is refused, such as a memory address, which the next object gets too.
+The key is the text that Python gives the arguments, changed where equal values print differently: sets and dicts are
+sorted, and 7.0 becomes 7. Text that does not tell calls apart is refused, such as a memory address, which the next
+object gets too.
 """
 
 import gc
@@ -17,7 +18,8 @@ from typing import Any, NamedTuple
 
 from redpaxos.errors import RejectedError
 
-# The id of an object. Shorter ones, such as that of None in some builds of Python, may be the number of an order.
+# A number that may be the id() of an object. A shorter id, such as that of None in some builds of Python, is not looked
+# for, because it could as well be the number of an order.
 _NUMBER = re.compile(r"0x[0-9a-fA-F]{9,16}|[1-9][0-9]{10,19}")
 _MOST_DIGITS = 100
 """A decimal with a larger exponent stays as it prints, because writing it out could fill the memory."""
@@ -25,34 +27,35 @@ _ADDRESS = "a memory address"
 _VAGUE = {
     _ADDRESS: re.compile(r" at 0x[0-9a-f]+>"),
     "a model that is not saved": re.compile(r" object \(None\)"),  # As Django prints it.
-    "a collection that is cut short": re.compile(
-        r"\s\.\.\.[\s,]|\(remaining elements truncated\)"
-    ),  # As NumPy, pandas and Django do.
+    # As NumPy, pandas and Django print a long one.
+    "a collection that is cut short": re.compile(r"\s\.\.\.[\s,]|\(remaining elements truncated\)"),
 }
+"""What makes a text fit different values, each with the pattern that finds it."""
 
 
 class Key(NamedTuple):
     """The name of a job."""
 
-    text: str
-    as_printed: str  # Without those changes. Release 3 uses this text as the key.
+    text: str  # The same for equal arguments.
+    as_printed: str  # As Python prints the arguments. Release 3 uses this text as the key.
 
 
 def key_function(key: str | Callable[..., str], function: Callable[..., Any]) -> Callable[..., Key]:
-    """Return a function that makes a job's key from the arguments of `function`. Raises RejectedError if `key` names others."""
+    """Return a function that makes a job's key from the arguments of `function`.
+
+    `key` is a format string, or a function of the same arguments. Raises RejectedError if the format string names an
+    argument that `function` does not have.
+    """
     if callable(key):
-        return lambda *args, **kwargs: Key(_checked(text := key(*args, **kwargs), [*args, *kwargs.values()]), f"{text}")
+        return _checking(key)
     if not isinstance(key, str):
         raise RejectedError(f"key must be a format string or a function, found {reprlib.repr(key)}")
     signature = inspect.signature(function)
-    for _, field, _, _ in Formatter().parse(key):
-        if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
-            raise RejectedError(
-                f"the key {key!r} has {{{field}}}, but the arguments are: {', '.join(signature.parameters) or 'none'}"
-            )
+    _check_fields(key, signature)
 
     def key_of(*args: Any, **kwargs: Any) -> Key:
-        arguments, formatter = _by_name(signature, args, kwargs), _PlainFormatter()
+        arguments = _by_name(signature, args, kwargs)
+        formatter = _PlainFormatter()
         text = formatter.vformat(key, (), arguments)
         return Key(_checked(text, [key, *formatter.values]), key.format_map(arguments))
 
@@ -65,13 +68,35 @@ def key_of_all_arguments(prefix: str, function: Callable[..., Any]) -> Callable[
 
     def key_of(*args: Any, **kwargs: Any) -> Key:
         arguments = _plain(_by_name(signature, args, kwargs))
-        return Key(text := _checked(prefix + saferepr(arguments), [arguments]), text)
+        text = _checked(prefix + saferepr(arguments), [arguments])
+        return Key(text, text)
 
     return key_of
 
 
+def _checking(make_text: Callable[..., str]) -> Callable[..., Key]:
+    """Return a function that calls the user's function for a key, and checks the text that it returns."""
+
+    def key_of(*args: Any, **kwargs: Any) -> Key:
+        text = make_text(*args, **kwargs)
+        return Key(_checked(text, [*args, *kwargs.values()]), f"{text}")
+
+    return key_of
+
+
+def _check_fields(key: str, signature: inspect.Signature) -> None:
+    """Raise RejectedError if a field of the format string does not begin with the name of an argument."""
+    for _, field, _, _ in Formatter().parse(key):
+        if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
+            names = ", ".join(signature.parameters) or "none"
+            raise RejectedError(f"the key {key!r} has {{{field}}}, but the arguments are: {names}")
+
+
 class _PlainFormatter(Formatter):
-    """Formats as `str.format` does, but each field without a format in its plain form. It keeps the values that it has printed."""
+    """Formats as `str.format` does, but prints a field that has no format in its plain form, such as 7 for 7.0.
+
+    The formatter keeps the values that it has printed, so that the text can be checked against them.
+    """
 
     def __init__(self) -> None:
         self.values: list[object] = []
@@ -84,84 +109,124 @@ class _PlainFormatter(Formatter):
         return super().format_field(value if format_spec else self._made_plain(value), format_spec)
 
     def _made_plain(self, value: Any) -> Any:
-        if (plain := _plain(value)) is not value:
+        """Return the value's plain form, and keep that form too, because it is what the text shows."""
+        plain = _plain(value)
+        if plain is not value:
             self.values.append(plain)
         return plain
 
 
 def _plain(value: Any, holders: tuple[int, ...] = ()) -> Any:
-    """Return an equal value that prints as the others that equal it: 7 for 7.0, and a dict in the order of its keys."""
+    """Return an equal value that prints as all equal values do: 7 for 7.0, and a dict in the order of its keys.
+
+    `holders` has the ids of the collections that the value is inside of.
+    """
     kind = type(value)
     if id(value) in holders:  # A list or dict that holds itself.
         return value
     holders = (*holders, id(value))
     if kind is float and value.is_integer():
         return int(value)
-    if kind is Decimal and value.is_finite() and abs(value.adjusted()) < _MOST_DIGITS:
+    if kind is Decimal and _can_be_written_out(value):
         return int(value) if value == int(value) else Decimal(f"{value:f}".rstrip("0"))
     if kind in (list, tuple, set, frozenset):
         return kind(_plain(member, holders) for member in value)
     if kind is dict:
-        return dict(sorted((_plain(pair, holders) for pair in value.items()), key=lambda pair: repr(pair[0])))
+        pairs = [_plain(pair, holders) for pair in value.items()]
+        return dict(sorted(pairs, key=lambda pair: repr(pair[0])))
     return value
 
 
+def _can_be_written_out(number: Decimal) -> bool:
+    return number.is_finite() and abs(number.adjusted()) < _MOST_DIGITS
+
+
 def _by_name(signature: inspect.Signature, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the arguments of a call by their names, with the defaults of those that the caller has left out."""
     bound = signature.bind(*args, **kwargs)
     bound.apply_defaults()
     return bound.arguments
 
 
 def _checked(text: str, values: list[object]) -> str:
-    """Return the key for a text that was made of these values. Raises RejectedError if other calls may get the same text."""
+    """Return the key for a text that was made of these values, with each set in the text sorted.
+
+    Raises RejectedError if calls with other values may get the same text.
+    """
     if not text or not isinstance(text, str):
         raise RejectedError(f"the key of a job must be text, found {reprlib.repr(text)}")
-    text = f"{text}"
+    text = f"{text}"  # A subclass of str, such as an enum, becomes plain text.
     parts = _parts_of(values, text)
     if flaw := _flaw_in(text, parts):
-        raise RejectedError(
-            f'the key {text!r:.200} has {flaw}, so other calls may get it too: name a field, as in "pay/{{order.id}}"'
-        )
+        advice = 'name a field, as in "pay/{order.id}"'
+        raise RejectedError(f"the key {text!r:.200} has {flaw}, so other calls may get it too: {advice}")
     return _with_sorted_sets(text, parts)
 
 
 def _parts_of(values: list[object], text: str) -> list[Any]:
-    """Return the values and what they hold, the nearest first. An object may hold the whole program, so the text's length is a limit.
+    """Return the values and the objects that they refer to, the nearest first: all that `text` may have printed.
 
-    Look at their type(), because isinstance() makes a lazy object load itself.
+    An object may refer to the whole program, so the search ends at a limit that grows with the text's length. Code that
+    uses the parts has to look at their type(), because isinstance() makes a lazy object load itself.
     """
-    parts, limit = {id(value): value for value in values}, 1000 + 4 * len(text)
-    queue = list(parts.values())
-    for part in queue:
-        if len(queue) > limit:
+    limit = 1000 + 4 * len(text)
+    seen = {id(value): value for value in values}
+    parts = list(seen.values())
+    for part in parts:  # The list grows during the loop.
+        if len(parts) > limit:
             break
-        if not issubclass(type(part), type | ModuleType | FunctionType):
-            # The collector leaves out the keys of a dict that are text.
-            held = [*part, *part.values()] if type(part) is dict else gc.get_referents(part)
-            queue += (parts.setdefault(id(one), one) for one in held[:limit] if id(one) not in parts)
-    return queue
+        for held in _held_by(part)[:limit]:
+            if id(held) not in seen:
+                seen[id(held)] = held
+                parts.append(held)
+    return parts
+
+
+def _held_by(part: Any) -> list[Any]:
+    """Return the objects to which this one refers, but none for a class, a module or a function."""
+    if issubclass(type(part), type | ModuleType | FunctionType):
+        return []
+    if type(part) is dict:
+        return [*part, *part.values()]  # The collector leaves out the keys of a dict that are text.
+    return gc.get_referents(part)
 
 
 def _flaw_in(text: str, parts: list[Any]) -> str:
-    """Return what keeps the text from telling calls apart, if anything. What the caller has passed as text is never a flaw."""
-    if not {int(number, 0) for number in _NUMBER.findall(text)}.isdisjoint(map(id, parts)):
+    """Return what keeps the text from telling calls apart, or "" if nothing does. `parts` are the objects behind it."""
+    numbers = {int(number, 0) for number in _NUMBER.findall(text)}
+    if not numbers.isdisjoint(map(id, parts)):
         return _ADDRESS
     for flaw, pattern in _VAGUE.items():
         for found in set(pattern.findall(text)):
-            if not any(found in f"{part}{part!r}" for part in parts if issubclass(type(part), str | bytes)):
+            if not _was_passed_as_text(found, parts):
                 return flaw
     return ""
 
 
+def _was_passed_as_text(piece: str, parts: list[Any]) -> bool:
+    """Return whether a piece of a key comes from the caller's own text, which is no flaw however it looks."""
+    return any(piece in f"{part}{part!r}" for part in parts if issubclass(type(part), str | bytes))
+
+
 def _with_sorted_sets(text: str, parts: list[Any]) -> str:
-    for part in parts if "{" in text else ():
-        if issubclass(type(part), set | frozenset):
-            members = list(map(repr, part))
-            if (unsorted := f"{{{', '.join(members)}}}") in text:
-                members = [
-                    _with_sorted_sets(shown, _parts_of([member], shown))
-                    for member, shown in zip(part, members, strict=True)
-                ]
-                members.sort(key=lambda shown: (len(shown), shown))  # So 9 comes before 10.
-                text = text.replace(unsorted, f"{{{', '.join(members)}}}")
+    """Sort the members of each set among the parts that the text shows. Processes print a set in different orders."""
+    if "{" not in text:
+        return text
+    for part in parts:
+        if not issubclass(type(part), set | frozenset):
+            continue
+        printed = list(map(repr, part))
+        unsorted = _in_braces(printed)
+        if unsorted not in text:
+            continue
+        # A member may be a set too, or hold one.
+        members = [
+            _with_sorted_sets(shown, _parts_of([member], shown)) for member, shown in zip(part, printed, strict=True)
+        ]
+        members.sort(key=lambda shown: (len(shown), shown))  # So 9 comes before 10.
+        text = text.replace(unsorted, _in_braces(members))
     return text
+
+
+def _in_braces(members: list[str]) -> str:
+    return "{" + ", ".join(members) + "}"

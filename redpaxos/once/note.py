@@ -1,10 +1,11 @@
 """Keep what the cluster knows of a job: nothing, that a caller has started it, or its result.
 
-A job has the lock `once/KEY`, and its note is JSON under the key `once/KEY`. Only the holder of the lock writes the note, and only if the
-note is still the one that it has read. A KEY that no lock can have as its name is replaced by its beginning and its digest.
+A job has the lock `once/KEY`, and its note is JSON under the key `once/KEY`. Only the holder of the lock writes the
+note, and only if the note is still the one that it has read. A KEY that no lock can have as its name is replaced by its
+beginning and its digest.
 
-Some calls had another KEY in release 3 (keys.py). Such a call takes the locks of both keys and writes its note under both, in one
-transaction. So a host of release 3 waits for it and finds its result, and the other way round.
+Some calls had another KEY in release 3 (keys.py). Such a call takes the locks of both keys and writes its note under
+both, in one transaction. So a host of release 3 waits for it and finds its result, and the other way round.
 """
 
 import re
@@ -57,7 +58,7 @@ def key_of_note(key: str) -> str:
 
 
 def _name_of_lock(key: str) -> str:
-    return key.replace("/#", "/%23")  # No lock's name has "/#". Two jobs that share a lock only take turns.
+    return key.replace("/#", "/%23")  # No lock's name has "/#". Jobs that share a lock only wait for each other.
 
 
 class LockedNote:
@@ -68,11 +69,12 @@ class LockedNote:
         self.keys = list(dict.fromkeys(map(key_of_note, keys)))
         self.key = self.keys[0]
         self._store = client._store(ttl)  # noqa: SLF001 - a part of the client.
-        self._holdings = {key: self._new_holding(key) for key in self.keys}  # The last ones, which may be over.
-        self.known: Note | None = None  # As this caller has last read or written it.
-        self._values = dict.fromkeys(self.keys, b"")  # The same as the store has it.
+        # The latest attempt to hold the lock of each key. The attempt may be over, or may not have begun.
+        self._holdings = {key: self._new_holding(key) for key in self.keys}
+        self.known: Note | None = None  # The note as this caller has last read or written it.
+        self._values = dict.fromkeys(self.keys, b"")  # The bytes of that note under each key; empty for no note.
         self._client = client
-        self.may_block = True  # False in a task.
+        self.may_block = True  # False in a task of asyncio, whose thread must not wait at the end of the `with`.
 
     def __enter__(self) -> None:
         Block.of(self).end = self._give_up
@@ -88,7 +90,7 @@ class LockedNote:
 
     @property
     def token(self) -> int:
-        """The fencing token, or 0 if the lock is not held."""
+        """The fencing token, or 0 unless the locks of all keys are held."""
         tokens = [holding.token for holding in self._holdings.values()]
         return max(tokens) if all(tokens) else 0
 
@@ -102,7 +104,7 @@ class LockedNote:
         self._learn_from([self._client.kv.get(key) for key in self.keys])
 
     def is_unchanged(self) -> bool:
-        """Return whether the lock is held and the note is the known one. If not, learn as replace() does."""
+        """Return whether the lock is held and the stored note is the known one. If the note differs, learn it."""
         return self._if_unchanged([])
 
     def replace(self, note: Note | None, ttl: float | None = None) -> bool:
@@ -114,12 +116,10 @@ class LockedNote:
         if note and len(values[self.key]) > _LARGEST_COPY_BYTES:
             short = msgspec.json.encode(Note("done", note.token, why_not_stored="only release 4 and later can read it"))
             values |= dict.fromkeys(self.keys[1:], short)
-        puts = [Put(key, value) for key, value in values.items()]
-        if not self._if_unchanged(
-            [Delete(put.key) if note is None else put if ttl is None else Expiring(put, ttl) for put in puts]
-        ):
+        if not self._if_unchanged([_write_of(key, value, ttl) for key, value in values.items()]):
             return False
-        self.known, self._values = note, values
+        self.known = note
+        self._values = values
         return True
 
     def acquire(self, wait: float) -> bool:
@@ -127,7 +127,8 @@ class LockedNote:
         wait = min(wait, FOREVER_SECONDS)
         for key in self.keys:
             if not self._holdings[key].token:
-                holding = self._holdings[key] = self._new_holding(key)
+                holding = self._new_holding(key)
+                self._holdings[key] = holding
                 began = time.monotonic()
                 if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT)):
                     return False
@@ -153,10 +154,15 @@ class LockedNote:
         return Holding(self._store.session, ClaimQueue(self._store, _name_of_lock(key)).line, f"the lock of {key!r}")
 
     def _give_up(self) -> None:
+        """Give up the locks without waiting for the cluster, which is safe even in a finalizer."""
         for holding in self._holdings.values():
             holding.give_up()
 
     def _if_unchanged(self, writes: list[Operation]) -> bool:
+        """Carry out the writes, and return True, if the lock is held and the stored note is the known one.
+
+        Otherwise learn the stored note. If that is the known one, the lock was lost, and this caller lets go of it.
+        """
         conditions = [holding.guard for holding in self._holdings.values()]
         conditions += (Condition(key, Subject.VALUE, "=", value) for key, value in self._values.items())
         outcome = self._until_answered(conditions, writes)
@@ -164,10 +170,11 @@ class LockedNote:
             before = self._values
             self._learn_from([next(iter(cast(Found, found).items), None) for found in outcome.results])
             if self._values == before:
-                self.release()  # So it was a guard that failed.
+                self.release()  # The note is the same, so the condition that failed was the guard of a lock.
         return outcome.succeeded
 
     def _until_answered(self, conditions: list[Condition], writes: list[Operation]) -> Branch:
+        """Send the transaction until the cluster answers. If its conditions fail, the answer has the stored notes."""
         while True:
             with suppress(NotDoneError, OutcomeUnknownError):
                 return self._client.kv.txn(conditions, writes, [Get(key) for key in self.keys])
@@ -175,7 +182,8 @@ class LockedNote:
 
     def _check_waiting(self) -> None:
         """Raise OutcomeUnknownError if it is of no use to wait for the cluster."""
-        if (connection := self._store.session.thread.engine.connection).other_cluster is not None:
+        connection = self._store.session.thread.engine.connection
+        if connection.other_cluster is not None:
             raise connection.doubt(f"the state of job {self.key!r} is unknown")
         if not can_wait():
             raise OutcomeUnknownError(
@@ -185,17 +193,25 @@ class LockedNote:
             raise OutcomeUnknownError(f"the state of job {self.key!r} is unknown, because the client was closed", "")
 
     def _learn_from(self, items: list[Item | None]) -> None:
-        """Take the note from what the keys have. If they differ, a job that is done counts first, and then the later start."""
+        """Take the note from what the keys have. If they differ, prefer a job that is done, then the later start."""
         notes = [_decode(item) for item in items if item]
         self.known = max(notes, key=lambda note: (note.state == "done", note.has_result, note.token), default=None)
         self._values = {key: item.value if item else b"" for key, item in zip(self.keys, items, strict=True)}
 
 
+def _write_of(key: str, value: bytes, ttl: float | None) -> Operation:
+    """Return the operation that stores the value for `ttl` seconds or for ever. An empty value deletes the key."""
+    if not value:
+        return Delete(key)
+    put = Put(key, value)
+    return put if ttl is None else Expiring(put, ttl)
+
+
 def _decode(item: Item) -> Note:
+    """Return the note under a key. Raises RejectedError if the key has a value of another program."""
     with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return msgspec.json.decode(item.value, type=Note)
     if done := _WITH_ANY_RESULT.fullmatch(item.value):
         return Note("done", int(done[1]), msgspec.Raw(done[2]))
-    raise RejectedError(
-        f"the key {item.key!r} has a value that `once` did not write, {reprlib.repr(item.value)}: choose another key"
-    )
+    found = reprlib.repr(item.value)
+    raise RejectedError(f"the key {item.key!r} has a value that `once` did not write, {found}: choose another key")
