@@ -5,8 +5,8 @@
         async with cluster.lock("invoices") as lock:
             await cluster.kv.txn([lock.guard], [Put("invoice/7", b"paid")])
 
-No call takes a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting at once: it leaves the queue for a lock, and
-any other request of it may be done, now or later.
+No call takes a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting at once: it leaves the
+queue for a lock, and any other request of it may be done, now or later.
 
     lock     a lock for tasks
     leader   runs a coroutine on one of many processes
@@ -65,8 +65,8 @@ class KeyValueStore(AsyncWrapper[kv.KeyValueStore], kv.AdvisesOnNames):
     ) -> AsyncGenerator[kv.Change, None]:
         """Yield every change to keys that begin with `prefix`, in order, with none missing and none twice.
 
-        Without `from_revision` it begins when the first change is awaited, not when this is called. Everything else is as in
-        kv.KeyValueStore.watch().
+        Without `from_revision` it begins when the first change is awaited, not when this is called. Everything else is
+        as in kv.KeyValueStore.watch().
         """
         return self._watch(prefix, from_revision, node=node, timeout=timeout)
 
@@ -138,7 +138,10 @@ class Client(RecipeFactories):
     def lead(
         self, name: str, work: Callable[[Term], Awaitable[object]], *, holder: str = "", ttl: float = 10.0
     ) -> Leader:
-        """Campaign for leadership in a task, and run `work(term)` whenever this process leads. At a loss the work is cancelled."""
+        """Campaign for leadership in a task, and run `work(term)` whenever this process leads.
+
+        At a loss the work is cancelled.
+        """
         return Leader(self._wrapped._store(ttl), name, work, holder)  # noqa: SLF001 - the client that this wraps.
 
     def machine(self, name: str) -> MachineClient:
@@ -157,7 +160,7 @@ class Client(RecipeFactories):
 
 
 class _Connecting:
-    """The result of connect(): `await` it to get a client, or use it in an `async with`, which also closes the client."""
+    """The result of connect(): `await` it to get a client, or use it in an `async with`, which closes the client."""
 
     def __init__(self, connect: Callable[[], client.Client]) -> None:
         self._connect = connect
@@ -166,15 +169,15 @@ class _Connecting:
     def __getattr__(self, name: str) -> NoReturn:
         """Say that this is no client yet, if a program uses it as one."""
         if hasattr(Client, name):
-            raise NotAwaitedError(
-                f"connect() has no {name!r} before you await it: use `await connect(…)` or `async with connect(…) as client`"
-            )
+            advice = "use `await connect(…)` or `async with connect(…) as client`"
+            raise NotAwaitedError(f"connect() has no {name!r} before you await it: {advice}")
         raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
 
     def __await__(self) -> Generator[Any, None, Client]:
         return self._connected().__await__()
 
     async def _connected(self) -> Client:
+        """Connect on another thread. If the task is cancelled meanwhile, the new client is closed."""
         return Client(await in_thread(self._connect, methodcaller("close")))
 
     async def __aenter__(self) -> Client:
@@ -188,7 +191,8 @@ class _Connecting:
         return client
 
     async def __aexit__(self, *error: object) -> None:
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         assert client is not None
         await client.close()
 
@@ -205,9 +209,9 @@ def connect(
     login_command: "str | Sequence[str] | None" = None,
     transport: "OwnTransport | None" = None,
 ) -> _Connecting:
-    """Connect to a cluster, with the arguments of redpaxos.connect(): `await connect(…)` or `async with connect(…) as cluster`.
+    """Connect to a cluster, with the arguments of redpaxos.connect().
 
-    Without arguments it reads the environment::
+    Write `await connect(…)` or `async with connect(…) as cluster`. Without arguments it reads the environment::
 
         cluster = await redpaxos.asyncio.connect()
     """
@@ -218,11 +222,12 @@ def connect(
         secret=secret,
         timeout=timeout,
         cluster_id=cluster_id,
+        second_secret=second_secret,
+        login_file=login_file,
+        login_command=login_command,
         transport=transport,
     )
-    return _Connecting(
-        partial(connect, second_secret=second_secret, login_file=login_file, login_command=login_command)
-    )
+    return _Connecting(connect)
 
 
 def serve(name: str | None = None, **options: Unpack["NodeOptions"]) -> Node[_Connecting]:

@@ -1,6 +1,8 @@
 """Let a task await a call that would put its thread to sleep.
 
-The call runs in a greenlet. Where it would sleep (redpaxos/rpc/futures.py), the event loop goes on.
+The call runs in a greenlet, which has a stack of its own. Where the call would sleep until another thread settles a
+reply (redpaxos/rpc/futures.py), it switches back to the task. The task awaits the reply, so the event loop goes on, and
+then switches to the call again.
 """
 
 import asyncio
@@ -34,27 +36,35 @@ class _LoopWaker:
         self._loop = ref(loop)
         # Weak references, so that a task whose loop was closed can be collected, and then releases what it holds.
         self._settled: deque[ref[asyncio.Future[None]]] = deque()
-        self._is_waking = False
+        self._is_waking = False  # Whether the loop was asked to call _settle_all(), and has not done so yet.
 
     def wake(self, waiting: "ref[asyncio.Future[None]]") -> None:
         """Wake the task that waits for this future. Any thread may call this."""
         self._settled.append(waiting)
-        if self._is_waking or (loop := self._loop()) is None:
+        if self._is_waking:
+            return
+        loop = self._loop()
+        if loop is None:
             return
         self._is_waking = True
         with suppress(RuntimeError):  # The loop is closed.
             loop.call_soon_threadsafe(self._settle_all)
 
     def rearm(self) -> None:
-        """Let the next future wake the loop again. Each new wait does this too, since Ctrl-C may have ended the last waking early."""
+        """Let the next future wake the loop again.
+
+        Each new wait calls this too, because Ctrl-C may have come before the loop ran _settle_all().
+        """
         self._is_waking = False
 
     def _settle_all(self) -> None:
+        """On the loop's thread, wake the tasks of all futures that wake() has got."""
         self.rearm()
         while self._settled:
-            if (settled := self._settled[0]()) is not None:
+            settled = self._settled[0]()
+            if settled is not None:
                 _settle(settled)
-            self._settled.popleft()
+            self._settled.popleft()  # Only now, so that Ctrl-C in the lines above loses no future.
 
 
 _wakers: WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopWaker] = WeakKeyDictionary()
@@ -63,19 +73,23 @@ _wakers: WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopWaker] = WeakKeyDicti
 async def _settled(future: Reply[Any], timeout: float | None) -> None:
     """Wait until another thread has settled the future, or the time is over."""
     loop = asyncio.get_running_loop()
-    if (waker := _wakers.get(loop)) is None:
-        waker = _wakers[loop] = _LoopWaker(loop)
+    waker = _wakers.get(loop)
+    if waker is None:
+        waker = _LoopWaker(loop)
+        _wakers[loop] = waker
     waker.rearm()
     settled = loop.create_future()
-    future.wakers[wake := partial(waker.wake, ref(settled))] = None
+    wake = partial(waker.wake, ref(settled))
+    future.wakers[wake] = None  # The keys of this dict are called when the future is settled.
     # The loop's timer also keeps a reference to the waiting task, which could otherwise be collected.
-    over = loop.call_later(FOREVER_SECONDS if timeout is None else min(timeout, FOREVER_SECONDS), _settle, settled)
+    seconds = FOREVER_SECONDS if timeout is None else min(timeout, FOREVER_SECONDS)
+    timer = loop.call_later(seconds, _settle, settled)
     try:
         if not future.done():
             await settled
     finally:
         future.wakers.pop(wake, None)
-        over.cancel()
+        timer.cancel()
 
 
 def _settle(settled: "asyncio.Future[None]") -> None:
@@ -94,6 +108,7 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
     context.run(ACQUIRING.set, None)  # A task that a call has started has a copy of its context.
     worker.gr_context = context
     try:
+        # Each switch returns the future and the timeout that the function waits for, or at the end its result.
         found = worker.switch()
         while not worker.dead:
             try:
@@ -106,7 +121,9 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
                 found = worker.switch()
         return cast(T, found)
     except BaseException:
-        if (holding := context.get(ACQUIRING)) is not None:
+        # The caller will never get a lock that the function had begun to acquire, so nothing else would release it.
+        holding = context.get(ACQUIRING)
+        if holding is not None:
             holding.give_up()
         raise
 
@@ -136,12 +153,9 @@ class AsyncMethod(Generic[S, P, T]):
     def __get__(
         self, wrapper: AsyncWrapper[S] | None, kind: type[AsyncWrapper[S]]
     ) -> Callable[P, Coroutine[Any, Any, T]]:
-        # Looked up on the class, as mocks with a spec do, this is the function.
-        return (
-            cast(Callable[P, Coroutine[Any, Any, T]], self._call)
-            if wrapper is None
-            else MethodType(self._call, wrapper)
-        )
+        if wrapper is None:  # The method is looked up on the class, as mocks with a spec do.
+            return cast(Callable[P, Coroutine[Any, Any, T]], self._call)
+        return MethodType(self._call, wrapper)
 
 
 class AsyncProxy(AsyncWrapper[S]):
@@ -173,8 +187,9 @@ class AsyncIteration(Generic[S, P, T]):
     def __get__(self, wrapper: AsyncWrapper[S], kind: type[AsyncWrapper[S]]) -> Callable[P, AsyncGenerator[T, None]]:
         @wraps(self._method)
         async def iterate(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
-            end = object()
-            method: Callable[P, Iterator[T]] = getattr(wrapper._wrapped, self._method.__name__)  # noqa: SLF001 - its own descriptor.
+            end = object()  # What next() returns at the end, because StopIteration cannot pass through a coroutine.
+            wrapped = wrapper._wrapped  # noqa: SLF001 - its own descriptor.
+            method: Callable[P, Iterator[T]] = getattr(wrapped, self._method.__name__)
             found = await run_in_greenlet(partial(method, *args, **kwargs))
             while (item := await run_in_greenlet(partial(next, found, end))) is not end:
                 yield cast(T, item)
@@ -183,15 +198,17 @@ class AsyncIteration(Generic[S, P, T]):
 
 
 async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = lambda _: None) -> T:
-    """Call a function that blocks on a thread of its own. `discard` gets the result if the task was cancelled meanwhile.
+    """Call a function that blocks on a thread of its own, and return its result.
 
-    The pool of asyncio.to_thread() will not do, because it refuses work once the main thread has returned.
+    If the task is cancelled meanwhile, `discard` gets the result. The pool of asyncio.to_thread() will not do, because
+    it refuses work once the main thread has returned.
     """
     reply: Reply[T] = Reply()
 
     def call() -> None:
         try:
-            if not reply.finish(result := function()):
+            result = function()
+            if not reply.finish(result):  # Only the first finish() counts, so the task was cancelled before.
                 discard(result)
         except BaseException as error:
             reply.finish(None, error)
@@ -200,7 +217,9 @@ async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = 
     try:
         await _settled(reply, None)
     except BaseException as error:
-        if not reply.finish(None, error) and reply.outcomes[0][1] is None:
-            start_thread("redpaxos-blocking", partial(discard, reply.take()))
+        if not reply.finish(None, error):  # The function has ended just before the cancellation.
+            _, its_error = reply.outcomes[0]
+            if its_error is None:
+                start_thread("redpaxos-blocking", partial(discard, reply.take()))
         raise
     return reply.take()

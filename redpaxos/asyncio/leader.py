@@ -85,26 +85,32 @@ class Leader(AsyncWrapper[locks.Leader]):
             self._wrapped.stop(0)
             return
         await self.stop()
-        # If the cluster is away, it still waits for an answer.
-        if (campaign := self._campaign()) is not None:
+        # If the cluster is away, the campaign's task is still waiting for an answer.
+        campaign = self._campaign()
+        if campaign is not None:
             campaign.cancel()
 
     async def _run(self) -> None:
+        """Run the campaign of the wrapped leader in a greenlet, until the campaign is stopped."""
         try:
             await run_in_greenlet(self._wrapped.run)
         finally:
             self._wrapped._end()  # noqa: SLF001 - its twin, whose greenlet cannot end if another thread ends this task.
 
-    def _run_work(self, term: locks.Term) -> None:
-        """Run the work in a task, and wait in the campaign's greenlet until it has ended."""
+    async def _await_work(self, term: locks.Term) -> None:
+        """Await the user's work for one term. SystemExit and its like become an ordinary failure of the work."""
+        try:
+            await self._work(Term(term.token, term.guard, Event(term.stop)))
+        except (Exception, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):
+            raise
+        except BaseException as error:  # It would end the campaign, and SystemExit the event loop too.
+            raise RuntimeError(f"the work has raised {error!r}") from error
 
-        async def work() -> None:
-            try:
-                await self._work(Term(term.token, term.guard, Event(term.stop)))
-            except (Exception, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):
-                raise
-            except BaseException as error:  # It would end the campaign, and SystemExit the event loop too.
-                raise RuntimeError(f"the work has raised {error!r}") from error
+    def _run_work(self, term: locks.Term) -> None:
+        """Run the work in a task, and wait in the campaign's greenlet until the task has ended.
+
+        The task is cancelled when the term's `stop` is set. An exception of the work is raised here.
+        """
 
         def cancel() -> None:
             with suppress(RuntimeError):  # The loop is closed.
@@ -112,16 +118,16 @@ class Leader(AsyncWrapper[locks.Leader]):
 
         def cancel_once() -> None:
             # Two threads may set `stop` together, and a second cancellation would end the work's cleaning up.
-            if cancelled.finish():
+            if cancelled.finish():  # Only the first call returns True.
                 task.cancel()
 
         cancelled: Reply[None] = Reply()
         ended: Reply[None] = Reply()
-        task = self._loop.create_task(work(), context=self._context.copy())
+        task = self._loop.create_task(self._await_work(term), context=self._context.copy())
         task.add_done_callback(lambda _: ended.finish())
-        term.stop.future.wakers[cancel] = None
+        term.stop.future.wakers[cancel] = None  # Whichever thread sets `stop` calls the keys of this dict.
         if term.stop.is_set():
-            term.stop.set()  # Calls what was added too late.
+            term.stop.set()  # The event was set before it had cancel(). Setting it again calls that.
         try:
             wait_for(ended)
         except asyncio.CancelledError:

@@ -25,9 +25,11 @@ _callbacks: set["asyncio.Future[None]"] = set()
 
 
 _calling_task: ContextVar[Caller | None] = ContextVar("redpaxos.asyncio.lock.calling_task", default=None)
+"""The task that has called the lock's method whose coroutine is running, even if another task runs that coroutine."""
 
 
 def _current_task() -> Caller:
+    """Return the running task as the caller of a lock."""
     try:
         task = asyncio.current_task()
     except RuntimeError:  # This thread has no event loop.
@@ -37,6 +39,7 @@ def _current_task() -> Caller:
 
 
 async def _act_for(method: Callable[..., Awaitable[T]], task: Caller, /, *args: Any, **kwargs: Any) -> T:
+    """Await a method of a lock, which meanwhile takes `task` for its caller."""
     former = _calling_task.set(task)
     try:
         return await method(*args, **kwargs)
@@ -46,11 +49,14 @@ async def _act_for(method: Callable[..., Awaitable[T]], task: Caller, /, *args: 
 
 
 class _NotingCaller(partial[Any]):
-    """Notes the task at the call, before the coroutine runs. As a partial, it still counts as a coroutine function."""
+    """Passes the calling task to _act_for() at the call, because the coroutine may run in another task later.
+
+    As a partial, it still counts as a coroutine function.
+    """
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         if self.__name__ == "acquire":  # type: ignore[attr-defined]
-            begin_flow()
+            begin_flow()  # So the lock recognises the tasks that this task starts while it holds the lock.
         return super().__call__(_current_task(), *args, **kwargs)
 
 
@@ -68,9 +74,12 @@ class _Tasks(Callers):
     """Tell the callers of a lock apart by their tasks."""
 
     def current(self) -> Caller:
-        return _current_task() if (named := _calling_task.get()) is None else named
+        """Return the task for which a method of the lock is running, or else the current task."""
+        calling_task = _calling_task.get()
+        return _current_task() if calling_task is None else calling_task
 
     def bind(self, on_lost: Callable[[], object]) -> Callable[[], object]:
+        """Return a function by which any thread has `on_lost` called on the caller's event loop."""
         loop = asyncio.get_running_loop()
 
         def call_soon() -> None:
@@ -81,9 +90,12 @@ class _Tasks(Callers):
 
 
 def _call(on_lost: Callable[[], object]) -> None:
+    """Call the user's `on_lost`, and log its failure. If it is a coroutine function, run it in a task."""
     with _logging_failure():
-        if inspect.isawaitable(result := on_lost()):
-            _callbacks.add(task := asyncio.ensure_future(_await_callback(result)))
+        result = on_lost()
+        if inspect.isawaitable(result):
+            task = asyncio.ensure_future(_await_callback(result))
+            _callbacks.add(task)
             task.add_done_callback(_callbacks.discard)
 
 
@@ -155,7 +167,10 @@ class Lock(AsyncWrapper[locks.Lock]):
 
     @property
     def guard(self) -> Condition:
-        """Return a condition for `kv.txn()` that is true only while the lock is held. Raises RejectedError before it is acquired."""
+        """Return a condition for `kv.txn()` that is true only while the lock is held.
+
+        Raises RejectedError before it is acquired.
+        """
         return self._wrapped.guard
 
     @property
@@ -164,7 +179,10 @@ class Lock(AsyncWrapper[locks.Lock]):
         return Event(self._wrapped.lost)
 
     def release_nowait(self) -> None:
-        """Release the lock if this task has acquired it, without waiting for an answer. This does not tell whether it was lost."""
+        """Release the lock if this task has acquired it, without waiting for an answer.
+
+        This does not tell whether it was lost.
+        """
         self._wrapped.release_nowait()
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
@@ -180,6 +198,7 @@ class Lock(AsyncWrapper[locks.Lock]):
         return locked
 
     async def __aenter__(self) -> Self:
+        """Acquire the lock, and tie it to this `async with`, so that the end of the block releases it in any task."""
         lock = self._wrapped
         block = lock._begin_block(self)  # noqa: SLF001 - its twin, as below.
         try:

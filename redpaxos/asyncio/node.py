@@ -55,10 +55,15 @@ class Node(Generic[Connecting]):
         return self._connecting(partial(self._node.connect, timeout=timeout))
 
     async def wait(self, timeout_seconds: float | None = None) -> bool:
-        """Wait until the node has stopped. Returns False if the time is over, and raises NodeFailedError if the node has failed."""
+        """Wait until the node has stopped.
+
+        Returns False if the time is over, and raises NodeFailedError if the node has failed.
+        """
         deadline = math.inf if timeout_seconds is None else time.monotonic() + timeout_seconds
-        while not (has_ended := self._node.wait(0.0)) and time.monotonic() < deadline:
+        has_ended = self._node.wait(0.0)
+        while not has_ended and time.monotonic() < deadline:
             await asyncio.sleep(_POLL_SECONDS)
+            has_ended = self._node.wait(0.0)
         return has_ended
 
     async def leave(self) -> None:
@@ -94,5 +99,6 @@ class Node(Generic[Connecting]):
 
 
 def _stop_unused(starting: "asyncio.Future[node.Node]") -> None:
+    """Stop a node that has started after its task was cancelled. Stopping blocks, so it gets a thread."""
     if not starting.cancelled() and starting.exception() is None:
         threading.Thread(target=starting.result().stop, name="redpaxos-stop").start()

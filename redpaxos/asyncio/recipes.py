@@ -59,7 +59,9 @@ class ReadWriteLock(AsyncWrapper[recipes.ReadWriteLock]):
 
     def __init__(self, behind: recipes.ReadWriteLock) -> None:
         super().__init__(behind)
-        self.name, self.read, self.write = behind.name, SharedLock(behind.read), SharedLock(behind.write)
+        self.name = behind.name
+        self.read = SharedLock(behind.read)
+        self.write = SharedLock(behind.write)
 
 
 class QueueItem(AsyncWrapper[recipes.QueueItem]):
@@ -77,13 +79,11 @@ class QueueItem(AsyncWrapper[recipes.QueueItem]):
     def __init__(self, behind: recipes.QueueItem) -> None:
         super().__init__(behind)
         self._abandon = behind._abandon  # noqa: SLF001 - its twin.
-        self.id, self.value, self.attempt, self.token, self.guard = (
-            behind.id,
-            behind.value,
-            behind.attempt,
-            behind.token,
-            behind.guard,
-        )
+        self.id = behind.id
+        self.value = behind.value
+        self.attempt = behind.attempt
+        self.token = behind.token
+        self.guard = behind.guard
 
     @property
     def lost(self) -> Event:
@@ -161,7 +161,8 @@ class Barrier(AsyncWrapper[recipes.Barrier]):
 
     def __init__(self, behind: recipes.Barrier) -> None:
         super().__init__(behind)
-        self.name, self.parties = behind.name, behind.parties
+        self.name = behind.name
+        self.parties = behind.parties
 
 
 class Party(AsyncWrapper[recipes.Party]):
@@ -190,7 +191,10 @@ class Party(AsyncWrapper[recipes.Party]):
 
     @property
     def guard(self) -> Condition:
-        """Return a condition for `kv.txn()` that is true only while this object is a member. Raises RejectedError before join()."""
+        """Return a condition for `kv.txn()` that is true only while this object is a member.
+
+        Raises RejectedError before join().
+        """
         return self._wrapped.guard
 
     async def __aenter__(self) -> Self:
@@ -204,7 +208,7 @@ class Party(AsyncWrapper[recipes.Party]):
 
 
 class RecipeFactories(AsyncWrapper[client.Client]):
-    """The methods of a client for tasks that make recipes, with the arguments that they have in the client for threads."""
+    """The methods by which a client for tasks makes recipes. They have the arguments of the client for threads."""
 
     def semaphore(
         self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]

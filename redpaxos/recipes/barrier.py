@@ -1,8 +1,11 @@
 """Let callers wait until a number of them have arrived, and then let these pass together.
 
-Each waiting caller has a place, which ends with its session. One more key, the gate, has the revision of the last place that has passed.
-A caller that counts enough places beyond the gate moves the gate behind them. A caller that gives up writes the gate too, so that no count
-made before can open it. The last caller to leave removes the gate, since all later places are beyond it anyway.
+Each waiting caller has a *place*: a key that ends with the caller's session, and whose value is its `parties`. Places
+are ordered by their revisions. One more key, the *gate*, has the revision of the last place that has passed.
+
+A caller that counts enough places beyond the gate moves the gate behind them. A caller that gives up writes the gate
+too, so that no count made before can open the gate. The last caller to leave removes the gate, since all later places
+are beyond it anyway.
 """
 
 from contextlib import suppress
@@ -25,24 +28,27 @@ class Barrier:
     ...     list(threads.map(cluster.barrier("start", 3).wait, [10, 10, 10]))
     [None, None, None]
 
-    A caller that dies stops counting after `ttl` seconds. If callers disagree about `parties`, the largest number among them counts.
+    A caller that dies stops counting after `ttl` seconds. If callers disagree about `parties`, the largest number among
+    them counts.
     """
 
     def __init__(self, store: KeyValueStore, name: str, parties: int) -> None:
         prefix = prefix_of("barrier", name)
-        self._gate, self._places = f"{prefix}gate", f"{prefix}place/"
+        self._gate = f"{prefix}gate"
+        self._places = f"{prefix}place/"
         self._store = store
         self.name = name
         self.parties = checked_count("parties", parties)
 
     def wait(self, timeout: float | None = None) -> None:
-        """Return when `parties` callers wait, this one included. `timeout` limits the wait for them; by default there is no limit.
+        """Return when `parties` callers wait, this one included.
 
-        Raises NotDoneError if the caller has left and was not counted. Raises OutcomeUnknownError if it may have been counted: the cluster
-        did not hear from it for `ttl` seconds, or did not answer when `timeout` ended.
+        `timeout` limits the wait for them; by default there is no limit. Raises NotDoneError if the caller has left and
+        was not counted. Raises OutcomeUnknownError if it may have been counted: the cluster did not hear from it for
+        `ttl` seconds, or did not answer when `timeout` ended.
         """
         deadline = Deadline(self._store, timeout)
-        # With a second place the call could be counted twice.
+        # A caller that loses its place takes no second one, because it could then be counted twice.
         line = Line(self._places, b"%d" % self.parties, lookahead=0, is_placed_once=True)
         place = Holding(self._store.session, line, f"the place in {self.name!r}")
         try:
@@ -62,42 +68,53 @@ class Barrier:
         """Wait until the gate is behind the place. Return False if the caller has left before that."""
         while True:
             try:
-                if (outcome := self._step(place, deadline)) is not None:
-                    return outcome
+                has_passed = self._step(place, deadline)
             except (NotDoneError, OutcomeUnknownError):
-                # Until the deadline, wait for the cluster to come back.
-                if not place.token or not deadline.left() or self._store.is_closed:
+                # Until the deadline, a caller that still has its place waits for the cluster to come back.
+                is_still_waiting = place.token and deadline.left()
+                if not is_still_waiting or self._store.is_closed:
                     raise
+                continue
+            if has_passed is not None:
+                return has_passed
 
     def _step(self, place: Holding, deadline: Deadline) -> bool | None:
-        """Read the keys once, and pass, open, leave or wait. Return None if the keys have to be read again."""
+        """Read the keys once, and then pass the gate, move the gate, wait for a change, or leave.
+
+        Returns True if the caller has passed, False if it has left, and None if the keys have to be read again.
+        """
         # The gate is read first: a place that is still there afterwards was there when the gate was moved.
         found = self._store.ls(self._gate, timeout=deadline.answer_seconds())
         items = list(self._store.items(self._places, timeout=deadline.answer_seconds()))
         gate = found.items[0] if found.items else Item(self._gate, b"0", 0, 0, 0)
-        passed = int(gate.value)
+        passed = int(gate.value)  # The revision of the last place that has passed. A place's token is its revision.
         if place.token not in (item.revision for item in items):
             place.give_up()
             raise OutcomeUnknownError(_LOST, "")
         if place.token <= passed:
             return True
-        if last := _last_of_group([item for item in items if item.revision > passed]):
-            self._write(gate, last, deadline)
-        elif deadline.left():
+        last = _last_of_group([item for item in items if item.revision > passed])
+        if last:
+            self._write_gate(gate, last, deadline)
+            return None
+        if deadline.left():
             deadline.await_change(self._gate, found.revision)
-        elif self._write(gate, passed, deadline, Delete(place.guard.key)):
-            return False
-        return None
+            return None
+        # Writing the gate with its old value fails the write of any caller that has counted this place.
+        has_left = self._write_gate(gate, passed, deadline, Delete(place.guard.key))
+        return False if has_left else None
 
-    def _write(self, gate: Item, passed: int, deadline: Deadline, *more: Operation) -> bool:
-        """Write the gate, and return True, unless it has changed since it was read."""
+    def _write_gate(self, gate: Item, passed: int, deadline: Deadline, *more: Operation) -> bool:
+        """Set the gate to `passed`, carry out `more`, and return True, unless the gate changed after it was read."""
         unchanged = Condition(gate.key, Subject.REVISION, "=", gate.revision)
-        return self._store.txn(
-            [unchanged], [Put(gate.key, b"%d" % passed), *more], timeout=deadline.answer_seconds()
-        ).succeeded
+        writes = [Put(gate.key, b"%d" % passed), *more]
+        return self._store.txn([unchanged], writes, timeout=deadline.answer_seconds()).succeeded
 
     def _tidy_up(self, place: Holding) -> None:
-        """Remove the place, and the gate too if no other place is left. If that fails, the barrier's next callers remove the gate."""
+        """Remove the place, and the gate too if no other place is left.
+
+        If that fails, the barrier's next callers remove the gate.
+        """
         with suppress(NotDoneError, OutcomeUnknownError):
             leaving: list[Operation] = [Delete(place.guard.key), Get(self._gate), Range(self._places, limit=1)]
             _, gates, places = self._store.txn([], leaving, timeout=ROUND_TRIP_SECONDS / 2).results
@@ -107,7 +124,10 @@ class Barrier:
 
 
 def _last_of_group(waiting: list[Item]) -> int:
-    """Return the revision of the place that completes the first group, or 0 if too few callers wait."""
+    """Return the revision of the place that completes the first group, or 0 if too few callers wait.
+
+    A group is complete when it is as large as the largest `parties` among its own places.
+    """
     needed = 0
     for count, item in enumerate(waiting, 1):
         needed = max(needed, int(item.value))

@@ -2,6 +2,7 @@
 
 import reprlib
 import time
+from random import SystemRandom
 
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.kv import Found, Get, Item, KeyValueStore, Put
@@ -10,7 +11,9 @@ from redpaxos.paxos.machines.kv.messages import AMOUNT_LIMIT, CLAIM_RELEASE, Add
 from redpaxos.recipes.keys import is_whole, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.kv_messages import expect
-from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM
+
+SYSTEM_RANDOM = SystemRandom()
+"""It has no state, so forked processes pause differently, and the program's own `random` is left alone."""
 
 
 class Counter:
@@ -31,9 +34,10 @@ class Counter:
         return _number(self._store.get(self._key, timeout=timeout))
 
     def add(self, amount: int = 1, *, timeout: float = CLIENT_TIMEOUT) -> int:
-        """Add `amount`, which may be negative, and return the new value. It takes one command, however many callers there are.
+        """Add `amount`, which may be negative, and return the new value.
 
-        Raises NotDoneError if nothing was added within `timeout` seconds, and OutcomeUnknownError if the amount may have been added.
+        It takes one command, however many callers there are. Raises NotDoneError if nothing was added within `timeout`
+        seconds, and OutcomeUnknownError if the amount may have been added.
         """
         if not is_whole(amount):
             raise RejectedError(f"amount must be a whole number, found {reprlib.repr(amount)}")
@@ -41,33 +45,37 @@ class Counter:
         deadline = time.monotonic() + seconds
         if self._store.release == 1:
             self._store.ls(self._key, limit=0, timeout=seconds)  # A client learns the release from its first answer.
-        if self._store.release >= CLAIM_RELEASE and abs(amount) < AMOUNT_LIMIT:
+        can_store_add = self._store.release >= CLAIM_RELEASE and abs(amount) < AMOUNT_LIMIT
+        if can_store_add:
             added = self._store.call(Add(self._key, int(amount)), _answer_seconds(seconds, deadline))
             if isinstance(added, Found):
                 return _number(added.items[0])
         return self._add_by_comparing(amount, seconds, deadline)
 
     def _add_by_comparing(self, amount: int, seconds: float, deadline: float) -> int:
-        """Add where the store cannot: before release 4, and with numbers that are too long for it or written in another way."""
+        """Read the number, and write the sum if the number is unchanged, until that works or the deadline is over.
+
+        This adds where the store cannot: before release 4, and with numbers that are too long for the store or written
+        in another way.
+        """
         pause_seconds = 0.0
         while True:
             began = time.monotonic()
             before = self._store.get(self._key, timeout=_answer_seconds(seconds, deadline))
             value = _number(before) + amount
             revision = before.revision if before else 0
-            if self._store.cas(
-                self._key, str(value), revision=revision, timeout=_answer_seconds(seconds, deadline)
-            ).succeeded:
+            swap = self._store.cas(self._key, str(value), revision=revision, timeout=_answer_seconds(seconds, deadline))
+            if swap.succeeded:
                 return value
             if time.monotonic() >= deadline:
                 raise NotDoneError(
                     f"nothing was added to counter {self.name!r}: for {seconds} s other callers changed it first"
                 )
-            # Each addition makes all callers try again that have read before it. So they spread out, the more the slower the answers are.
+            # Each addition fails all callers that have read before it. So they pause for a random time, which grows
+            # with each failure and with the time that the answers take.
             pause_seconds = min(3 * max(pause_seconds, time.monotonic() - began), seconds / 2)
-            self._store.session.thread.pause(
-                min(SYSTEM_RANDOM.uniform(0.0, pause_seconds), deadline - time.monotonic())
-            )
+            drawn_seconds = SYSTEM_RANDOM.uniform(0.0, pause_seconds)
+            self._store.session.thread.pause(min(drawn_seconds, deadline - time.monotonic()))
 
 
 class Ids:
@@ -84,8 +92,9 @@ class Ids:
         self.name = name
 
     def next(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
-        """Return an id that is higher than every id given before the call. It takes one command, however many callers there are.
+        """Return an id that is higher than every id given before the call.
 
+        It takes one command, however many callers there are.
         After NotDoneError or OutcomeUnknownError call it again. After OutcomeUnknownError an id may be skipped.
         """
         # The store counts the writes of a key.
@@ -94,11 +103,15 @@ class Ids:
 
 
 def _answer_seconds(seconds: float, deadline: float) -> float:
-    """Return the time limit of one answer. A write that is cut off at the deadline itself would often end as unknown."""
+    """Return the time limit of one answer: a little beyond the deadline, but at most the call's own `seconds`.
+
+    A write that is cut off at the deadline itself would often end as unknown.
+    """
     return min(seconds, round(max(0.0, deadline - time.monotonic()) + ROUND_TRIP_SECONDS / 2, 1))
 
 
 def _number(item: Item | None) -> int:
+    """Return the number in a counter's key, or 0 without the key. Raises RejectedError if the key has no number."""
     if item is None:
         return 0
     try:

@@ -11,18 +11,23 @@ from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Found, Free
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_seconds
 from redpaxos.rpc.kv_messages import checked_key, decode_answer, encode_query, expect
 
-_MARK = "/#"
+_NAME_END = "/#"
 """Ends a name, so that the keys of "a" and "a/b" stay apart."""
 _NAME_LENGTH = 900
 
 
 def prefix_of(kind: str, name: object) -> str:
     """Return what all keys of the recipe with this name begin with. Raises RejectedError if the name is invalid."""
-    if not isinstance(name, str) or not 0 < len(name) <= _NAME_LENGTH or _MARK in name:
-        raise RejectedError(
-            f"the name of a {kind} must be text of 1 to {_NAME_LENGTH} characters without {_MARK}, found {reprlib.repr(name)}"
-        )
-    return checked_key(f"{kind}/{name}{_MARK}")
+    if not _is_name(name):
+        rule = f"text of 1 to {_NAME_LENGTH} characters without {_NAME_END}"
+        raise RejectedError(f"the name of a {kind} must be {rule}, found {reprlib.repr(name)}")
+    return checked_key(f"{kind}/{name}{_NAME_END}")
+
+
+def _is_name(name: object) -> bool:
+    if not isinstance(name, str):
+        return False
+    return 0 < len(name) <= _NAME_LENGTH and _NAME_END not in name
 
 
 def is_whole(number: object) -> bool:
@@ -51,30 +56,37 @@ class Deadline:
         return max(0.0, self._end - time.monotonic())
 
     def answer_seconds(self) -> float:
-        """Return the time limit of the next answer: the client's, but only a round trip beyond the end of a call that waits at all."""
+        """Return the time limit of the next answer: the client's timeout, but at most a round trip beyond the end."""
         limit = self._store.seconds(CLIENT_TIMEOUT)
-        return min(limit, round(self.left() + ROUND_TRIP_SECONDS, 1)) if self._seconds else limit
+        if self._seconds == 0:
+            return limit  # A timeout of 0 means "do not wait for other callers", not "do not wait for the cluster".
+        return min(limit, round(self.left() + ROUND_TRIP_SECONDS, 1))
 
     def is_overdue(self) -> bool:
         """Return whether the call has also used up the time that it has for answers after its end."""
         return time.monotonic() >= self._end + self.answer_seconds()
 
     def await_change(self, prefix: str, revision: int) -> None:
-        """Wait until a key with this prefix has changed after `revision`, but not beyond the end. May return earlier."""
+        """Wait until a key with this prefix has changed after `revision`, but not beyond the end.
+
+        May return earlier.
+        """
         # If the cluster is away, the caller's next read says so.
         thread = self._store.session.thread
         thread.run(await_change, thread.engine, prefix, revision, self.left())
 
     def has_free(self, free: Free) -> bool:
-        """Return whether a key of this range is free now."""
+        """Return whether a key of this range is free now, which means that no caller has claimed the key."""
         thread = self._store.session.thread
-        body = thread.run(
-            thread.engine.reads.ask, KEY_VALUE, encode_query(free), "linearizable", "", self.answer_seconds()
-        )
+        query = encode_query(free)
+        body = thread.run(thread.engine.reads.ask, KEY_VALUE, query, "linearizable", "", self.answer_seconds())
         return bool(expect(decode_answer(body), Found).items)
 
     def await_free(self, free: Free) -> bool:
-        """Wait until a key of this range is free for this caller, and return True. Return False at the end, or earlier."""
+        """Wait until a key of this range is free for this caller, and return True.
+
+        Returns False when the time is over, and may do so earlier.
+        """
         thread = self._store.session.thread
         body = thread.run(thread.engine.reads.watch_leader, KEY_VALUE, encode_query(free), self.left())
         return body is not None and bool(expect(decode_answer(body), Found).items)

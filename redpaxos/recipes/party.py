@@ -1,4 +1,7 @@
-"""Know which members of a party are alive. A member is a claim that never has to wait."""
+"""Know which members of a party are alive.
+
+A member has a *place*: a claim that never has to wait, and that ends with the member's session.
+"""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -23,34 +26,48 @@ class Party:
     ...     party.members()
     ['10.0.0.7:8000']
 
-    A member is gone when it leaves, when its client is closed, or when the cluster has not heard from it for `ttl` seconds.
+    A member is gone when it leaves, when its client is closed, or when the cluster has not heard from it for `ttl`
+    seconds.
     """
 
     def __init__(self, store: KeyValueStore, name: str, holder: str = "") -> None:
         self._line = Line(prefix_of("party", name), holder_value(holder), lookahead=0)
         self._store = store
         self._what = f"the place in {name!r}"
-        # All callers share one place. Callers that join together make one each, and the first counts.
+        # All callers of this object share one place. Threads that join at the same time make one each, and the first
+        # counts. The dict is a set that keeps its order, and each change to it is atomic, so it needs no lock.
         self._places = {Holding(store.session, self._line, self._what): None}
         self._losses = Losses()
         self.name = name
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set before the others can see this member go, as `Lock.lost` is. Then call join() again."""
+        """Return an event that is set before the others can see this member go, as `Lock.lost` is.
+
+        Then call join() again.
+        """
         return self._losses.of(self._place())
 
     @property
     def guard(self) -> Condition:
-        """Return a condition for `kv.txn()` that is true only while this object is a member. Raises RejectedError before join()."""
+        """Return a condition for `kv.txn()` that is true only while this object is a member.
+
+        Raises RejectedError before join().
+        """
         return self._place().guard
 
     def join(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
-        """Become a member, unless this object is one. Raises NotDoneError if there is no answer within `timeout` seconds."""
+        """Become a member, unless this object is one.
+
+        Raises NotDoneError if there is no answer within `timeout` seconds.
+        """
         self._join(timeout, Block())
 
     def leave(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
-        """Stop being a member, if this object is one. After OutcomeUnknownError it is gone when `ttl` is over at the latest."""
+        """Stop being a member, if this object is one.
+
+        After OutcomeUnknownError it is gone when `ttl` is over at the latest.
+        """
         if (place := self._place()).token:
             with suppress(LockLostError):
                 place.release(self._store.seconds(timeout))
@@ -60,11 +77,15 @@ class Party:
         return [item.value.decode(errors="replace") for item in self._store.items(self._line.prefix, timeout=timeout)]
 
     def observe(self) -> Iterator[list[str]]:
-        """Yield the members now, and then whenever they differ. Raises NotDoneError if the cluster is away for the client's timeout."""
+        """Yield the members now, and then whenever they differ.
+
+        Raises NotDoneError if the cluster is away for the client's timeout.
+        """
         known: list[str] | None = None
         while True:
             revision = self._store.ls(self._line.prefix, limit=0).revision
-            if (members := self.members()) != known:
+            members = self.members()
+            if members != known:
                 known = members.copy()
                 yield members
             Deadline(self._store, None).await_change(self._line.prefix, revision)
@@ -89,23 +110,27 @@ class Party:
 
     def _place(self) -> Holding:
         """Return the first place that is held, or else the last one."""
-        places = list(self._places.copy())
+        places = list(self._places.copy())  # Other threads may change the dict meanwhile.
         return next((place for place in places if place.token), places[-1])
 
     def _join(self, timeout: float, block: Block) -> None:
-        place, timeout = self._place(), self._store.seconds(timeout)
-        if not place.token or place.is_set():
-            former, place = place, Holding(self._store.session, self._line, self._what)
-            former.give_up()
-            try:
-                place.acquire(0.0, timeout)
-                self._losses.settle(place)
-                self._places[place] = None
-                self._places.pop(former, None)
-                if place is not self._place():
-                    place.give_up()
-                    self._places.pop(place, None)
-                block.end = self._place().give_up
-            except BaseException:
+        """Take a place unless this object has one, and let the end of the `with` in `block` give the new place up."""
+        former = self._place()
+        seconds = self._store.seconds(timeout)
+        is_member = former.token and not former.is_set()  # A holding is set once it counts as lost.
+        if is_member:
+            return
+        place = Holding(self._store.session, self._line, self._what)
+        former.give_up()
+        try:
+            place.acquire(0.0, seconds)
+            self._losses.settle(place)
+            self._places[place] = None
+            self._places.pop(former, None)
+            if place is not self._place():  # Another thread has joined at the same time, and its place counts.
                 place.give_up()
-                raise
+                self._places.pop(place, None)
+            block.end = self._place().give_up
+        except BaseException:
+            place.give_up()
+            raise

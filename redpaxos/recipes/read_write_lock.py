@@ -1,7 +1,8 @@
 """Give a lock to many readers or to one writer, in the order of asking.
 
-Readers and writers share one queue of claims. A writer waits for all claims ahead, and a reader for the writers ahead. So a reader that
-comes later does not pass a waiting writer, and neither kind starves. Hunt and others, "ZooKeeper" (2010), section 2.4.
+Readers and writers share one queue of claims. A writer waits for all claims ahead, and a reader for the writers ahead.
+So a reader that comes later does not pass a waiting writer, and neither kind starves. Hunt and others, "ZooKeeper"
+(2010), section 2.4.
 """
 
 from collections.abc import Sequence
@@ -21,12 +22,14 @@ class _Side(Lock):
 
     def __init__(self, store: KeyValueStore, name: str, holder: str = "", **options: Unpack[LockOptions]) -> None:
         super().__init__(store, name, holder, **options)
-        self.line = Line(
-            self.line.prefix, self.MODE + self.line.value, _nearest_writer if self.MODE == ReadLock.MODE else nearest
-        )
+        obstacle = _nearest_writer if self.MODE == ReadLock.MODE else nearest
+        self.line = Line(self.line.prefix, self.MODE + self.line.value, obstacle)
 
     def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
-        """Return the claims that hold the lock: those of readers, or that of one writer. claims() also has those that wait."""
+        """Return the claims that hold the lock: those of readers, or that of one writer.
+
+        claims() also has those that wait.
+        """
         readers: list[Claim] = []
         for item in self._store.items(self._prefix, timeout=timeout):
             if not _reads(item):
@@ -36,6 +39,7 @@ class _Side(Lock):
 
     @staticmethod
     def _to_claim(item: Item) -> Claim:
+        """Return the claim in a key, whose value is the mode, a space and the holder."""
         return Claim(item.value.partition(b" ")[2].decode(errors="replace"), item.revision)
 
 
@@ -85,6 +89,7 @@ class ReadWriteLock:
 
 
 def _nearest_writer(ahead: Sequence[Item]) -> str | None:
+    """Return the key of the nearest writer ahead, for whose removal a reader waits; None if the reader may read."""
     return next((item.key for item in ahead if not _reads(item)), None)
 
 

@@ -1,9 +1,11 @@
 """Let a number of callers hold a permit at a time, in the order of asking.
 
-A semaphore is a queue of claims, as a lock is. Each claim has the number of permits that its caller believes in. It is a claim's turn when
-fewer claims are ahead of it than the smallest of these numbers. So no holder ever sees more holders than it allows.
+A semaphore is a queue of claims, as a lock is. Each claim has the number of permits that its caller believes in. A
+claim gets a permit when fewer claims are ahead of it than the smallest of these numbers. So no holder ever sees more
+holders than it allows.
 """
 
+import math
 from collections.abc import Sequence
 from functools import partial
 from os.path import commonprefix
@@ -23,8 +25,8 @@ class Semaphore(Lock):
     ...     [claim.holder for claim in second.holders()], second.locked()
     (['ann', 'bob'], True)
 
-    Threads may share it. Each acquire() takes one permit, which ends with its holder, as a lock does. If callers disagree about
-    `permits`, the smallest number among the holders and the next caller counts.
+    Threads may share it. Each acquire() takes one permit, which ends with its holder, as a lock does. If callers
+    disagree about `permits`, the smallest number among the holders and the next caller counts.
     """
 
     ROOT = "semaphore/"
@@ -36,16 +38,15 @@ class Semaphore(Lock):
     ) -> None:
         super().__init__(store, name, holder, **options)
         self.permits = checked_count("permits", permits)
-        self.line = Line(
-            self.line.prefix, b"%d %b" % (permits, self.line.value), partial(_obstacle, permits), lookahead=permits
-        )
+        value = b"%d %b" % (permits, self.line.value)
+        self.line = Line(self.line.prefix, value, partial(_obstacle, permits), lookahead=permits)
 
     def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that have a permit, the oldest first. claims() also has those that wait."""
         holders: list[Claim] = []
-        allowed: int | None = None
+        allowed = math.inf  # The smallest number of permits among the claims so far.
         for item in self._store.items(self._prefix, timeout=timeout):
-            allowed = min(allowed or _permits_of(item), _permits_of(item))
+            allowed = min(_permits_of(item), allowed)
             if len(holders) >= allowed:
                 break
             holders.append(self._to_claim(item))
@@ -53,15 +54,20 @@ class Semaphore(Lock):
 
     @staticmethod
     def _to_claim(item: Item) -> Claim:
+        """Return the claim in a key, whose value is the number of permits, a space and the holder."""
         return Claim(item.value.partition(b" ")[2].decode(errors="replace"), item.revision)
 
 
 def _obstacle(permits: int, ahead: Sequence[Item]) -> str | None:
+    """Return None if a claim gets a permit. Otherwise return a prefix of keys, one of which has to go first.
+
+    `permits` is the claim's own number, and `ahead` has the claims before it, the nearest first.
+    """
     allowed = permits
     for count, item in enumerate(ahead, 1):
         allowed = min(allowed, _permits_of(item))
         if count >= allowed:
-            # One of these has to go. Few other keys begin as they all do, so a release wakes few callers.
+            # Few other keys have the common prefix of these claims, so the removal of a claim wakes few callers.
             return commonprefix([claim.key for claim in ahead[:count]])  # noqa: RUF071 - keys are no paths.
     return None
 

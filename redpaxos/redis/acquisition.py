@@ -1,7 +1,8 @@
 """Hold a lock as redis-py's users expect: a token names the holder, and a time limit ends the lock.
 
-The token is the value of the claim, so any process that knows it can release the lock. A caller waits with an ephemeral claim. At its
-turn, a time limit takes the place of the session: the lock then outlives its process, as a key in Redis does.
+The token is the value of the lock's claim, so any process that knows the token can release the lock. A caller waits
+with a claim that ends with its session. Once that claim is first, a time limit takes the place of the session: the lock
+then outlives its process, as a key in Redis does.
 """
 
 import hashlib
@@ -24,24 +25,29 @@ from redpaxos.locks.holding import Holding
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, can_wait
 
 _TTL_SECONDS = 10.0
-"""A lock without a time limit, and a place in the queue, last this long after the cluster has last heard from their process."""
+"""A waiting claim, or a lock without a time limit, lasts this long after the cluster last heard from its process."""
 
 
 class Acquisition:
-    """One time of holding a lock, or of trying to. Without a holding, it stands for a token that was acquired elsewhere."""
+    """One time of holding a lock, or of trying to.
 
-    queue: ClaimQueue  # From when it is bound.
+    Its `holding` keeps the claim in this process. An acquisition without a holding stands for a token that another
+    object or process has acquired.
+    """
+
+    queue: ClaimQueue  # The claims to the lock. bind() sets it.
 
     def __init__(self, token: Any, flow: Flow | None = None) -> None:
         self.token = token
-        self.caller = flow and ref(flow)  # Weakly, so that the acquisition is dropped with its caller.
+        # The reference is weak, so that the acquisition is dropped with its caller.
+        self.caller = None if flow is None else ref(flow)
         self.client: Client | None = None  # This reference keeps a shared client open.
-        self.login: Hashable = None  # That of the client.
+        self.login: Hashable = None  # The address and login with which `client` was made.
         self.holding: Holding | None = None
         self.claim: Item | None = None  # While it is held through `holding`.
         self.began_at = time.monotonic()
         self.forgotten_at = math.inf  # When its caller released it or failed to acquire it.
-        self.is_in_block = False
+        self.is_in_block = False  # Whether a `with` will release the lock.
         self._ends_at: float | None = None  # None if it has no time limit that this object knows of.
         self._has_moved = False  # Whether the holding belongs to a former client.
         self._process = os.getpid()
@@ -60,56 +66,68 @@ class Acquisition:
         """Say which lock this is about, and through which client to reach it from now on."""
         self._has_moved = self.client is not None
         self._store = client._store(_TTL_SECONDS)  # noqa: SLF001 - a part of the client.
-        self.queue, self.client, self.login = ClaimQueue(self._store, _to_name(name)), client, login
+        self.queue = ClaimQueue(self._store, _to_name(name))
+        self.client = client
+        self.login = login
 
     def acquire(self, wait: float, life: float | None) -> bool:
         """Wait for the lock, and hold it for `life` seconds or, without them, as long as the session lasts."""
-        holding = self.holding = Holding(
-            self._store.session, Line(self.queue.line.prefix, self.token), f"lock {self.queue.name!r}"
-        )
+        line = Line(self.queue.line.prefix, self.token)
+        holding = Holding(self._store.session, line, f"lock {self.queue.name!r}")
+        self.holding = holding
         if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT), life=life):
             return False
-        self.claim, self.began_at = holding.claim, time.monotonic()
+        self.began_at = time.monotonic()
+        self.claim = holding.claim
         if life:
             self._ends_at = self.began_at + life
         else:
-            # Another process may release it by its token, and this client must not keep the claim for ever then.
+            # Another process may release the lock by its token. This client must then stop keeping the claim alive.
             holding.watch().future.wakers[partial(_give_up_if_removed, ref(holding))] = None
         return True
 
     def is_owned(self) -> bool:
-        """Return whether this acquisition holds the lock. Where no answer can arrive, as in some finalizers, its clock decides."""
-        if self.holding is not None and not can_wait():
-            return (
-                self.claim is not None and not self.holding.is_set() and time.monotonic() < (self._ends_at or math.inf)
-            )
-        return self._find() is not None
+        """Return whether this acquisition holds the lock.
+
+        Where no answer of the cluster can arrive, as in some finalizers, this process's own clock decides.
+        """
+        if self.holding is None or can_wait():
+            return self._find() is not None
+        if self.claim is None or self.holding.is_set():  # A holding is set once it counts as lost.
+            return False
+        return self._ends_at is None or time.monotonic() < self._ends_at
 
     def release(self) -> bool:
         """Release the lock. Returns False if this acquisition does not hold it."""
         if self.holding is None or self._has_moved:
-            is_released = (claim := self._find()) is not None and self._store.txn(
-                [guard_for(claim)], [Delete(claim.key)]
-            ).succeeded
+            is_released = self._delete_claim()
             if self.holding is not None:
                 self.holding.give_up()
             return is_released
         try:
             self.holding.release(self._store.seconds(CLIENT_TIMEOUT))
+            is_released = True
         except LockLostError:
-            self.holding = self.claim = None
-            return False
-        self.holding = self.claim = None
-        return True
+            is_released = False
+        self.holding = None
+        self.claim = None
+        return is_released
 
     def abandon(self, error: BaseException | None = None) -> None:
-        """Give the lock up, unless its caller has released it or passed it on. With an error, as Holding.leave() does."""
-        if self.is_open and (holding := self.holding) is not None:
-            holding.give_up() if error is None else holding.leave(error)
+        """Give the lock up, unless its caller has released it or passed it on.
+
+        Without an error this does not wait. With the error that ends a `with`, it may wait briefly for the cluster.
+        """
+        holding = self.holding
+        if self.is_open and holding is not None:
+            if error is None:
+                holding.give_up()
+            else:
+                holding.leave(error)
         self.forget()
 
     def forget(self) -> None:
-        """Note that its caller is done with it."""
+        """Note that the caller is done with this acquisition, which is then no longer open."""
         self.forgotten_at = min(self.forgotten_at, time.monotonic())
 
     def seconds_left(self, at_most: float) -> float:
@@ -117,31 +135,51 @@ class Acquisition:
         return at_most if self._ends_at is None else max(0.0, self._ends_at - time.monotonic())
 
     def renew(self, life: float) -> bool:
-        """Let the lock end after `life` seconds, if that is above 0. Returns False if this acquisition does not hold it."""
+        """Let the lock end after `life` seconds. Returns False if this acquisition does not hold the lock.
+
+        With a `life` of 0 or less, the lock keeps its time limit.
+        """
         if life <= 0:
             return self.is_owned()
-        claim, ends_at = self.claim or self._find(), time.monotonic() + life
-        if (
-            claim is None
-            or not self._store.txn([guard_for(claim)], [Expiring(Put(claim.key, claim.value), float(life))]).succeeded
-        ):
+        claim = self.claim or self._find()
+        ends_at = time.monotonic() + life
+        if claim is None:
             return False
-        self.claim, self._ends_at = self.claim and replace(claim, session=0), ends_at
+        renewal = Expiring(Put(claim.key, claim.value), float(life))
+        if not self._store.txn([guard_for(claim)], [renewal]).succeeded:
+            return False
+        if self.claim is not None:
+            self.claim = replace(claim, session=0)  # The time limit has taken the place of the session.
+        self._ends_at = ends_at
         return True
 
+    def _delete_claim(self) -> bool:
+        """Delete this acquisition's claim without the help of a holding. Returns False if the claim is not first."""
+        claim = self._find()
+        if claim is None:
+            return False
+        return self._store.txn([guard_for(claim)], [Delete(claim.key)]).succeeded
+
     def _find(self) -> Item | None:
-        """Return the holder's claim, if it is this one. Two callers may choose the same token, so a claim of its own counts first."""
-        first = next(iter(self._store.ls(self.queue.line.prefix, limit=1).items), None)
-        return (
-            first
-            if first and (first.key == self.claim.key if self.claim else first.value == to_bytes(self.token))
-            else None
-        )
+        """Read the claim that holds the lock, and return it if it belongs to this acquisition."""
+        claims = self._store.ls(self.queue.line.prefix, limit=1).items
+        if not claims:
+            return None
+        first = claims[0]
+        own = self.claim
+        # Two callers may choose the same token, so the token decides only if the claim's key is not known.
+        is_own = first.key == own.key if own else first.value == to_bytes(self.token)
+        return first if is_own else None
 
 
 def _give_up_if_removed(lost: "ref[Holding]") -> None:
-    """Give up a holding that counts as lost, unless its client was only silent: it may then still hold the lock."""
-    if (holding := lost()) is not None and time.monotonic() < holding.sure_until():
+    """Give up a holding that counts as lost, if the reason is that another process has removed its claim.
+
+    After `sure_until()` the reason may be only that the cluster was silent, and the holding may then still have the
+    lock.
+    """
+    holding = lost()
+    if holding is not None and time.monotonic() < holding.sure_until():
         holding.give_up()
 
 
@@ -151,8 +189,8 @@ def to_bytes(value: Any) -> bytes:
 
 
 def _to_name(key: Any) -> str:
-    """Return the name of the lock for any key that Redis allows."""
-    name = to_bytes(key).decode(errors="backslashreplace").replace("/#", "/%23")
-    return (
-        name if 0 < len(name) <= NAME_LENGTH else name[: NAME_LENGTH // 2] + hashlib.sha256(name.encode()).hexdigest()
-    )
+    """Return the name of the lock for any key that Redis allows. An empty or very long key gets a digest."""
+    name = to_bytes(key).decode(errors="backslashreplace").replace("/#", "/%23")  # No lock's name has "/#".
+    if 0 < len(name) <= NAME_LENGTH:
+        return name
+    return name[: NAME_LENGTH // 2] + hashlib.sha256(name.encode()).hexdigest()

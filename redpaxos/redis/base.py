@@ -29,7 +29,11 @@ _log = logging.getLogger("redpaxos.locks")
 
 
 class OnCluster:
-    """A mixin for a lock of redis-py, which replaces its Lua scripts. Its errors have redis-py's words, which programs may look for."""
+    """A mixin for a lock of redis-py, which replaces its Lua scripts by calls to the cluster.
+
+    Its errors have redis-py's words, because programs may look for those. An *acquisition* is one time of holding the
+    lock, and is *open* until its caller releases the lock. A *block* is one `with` statement on the lock.
+    """
 
     name: Any
 
@@ -46,69 +50,85 @@ class OnCluster:
         *,
         cluster: Client | AsyncClient | str | None = None,
     ) -> None:
+        # A client for asyncio wraps one for threads, which does the work.
         self._cluster: Client | str | None = getattr(cluster, "_wrapped", cluster)  # type: ignore[arg-type]
-        self.redis, self.name, self.timeout, self.sleep = redis, name, timeout, sleep
-        self.blocking, self.blocking_timeout = blocking, blocking_timeout
-        self.thread_local, self.raise_on_release_error = bool(thread_local), raise_on_release_error
+        self.redis = redis
+        self.name = name
+        self.timeout = timeout
+        self.sleep = sleep
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
+        self.thread_local = bool(thread_local)
+        self.raise_on_release_error = raise_on_release_error
         self.local = ThreadLocal() if thread_local else Local()
         self.register_scripts()
 
     @property
     def local(self) -> Local:
-        """Return what has the caller's `token`. A program may assign an object of its own, whose token is then copied."""
+        """Return the object that has the caller's `token`. A program may assign its own, whose token is then copied."""
         return self._local
 
     @local.setter
     def local(self, given: Any) -> None:
-        self._local = (
-            given if isinstance(given, Local) else ThreadLocal() if isinstance(given, threading.local) else Local()
-        )
-        if given is not self._local and (token := getattr(given, "token", None)) is not None:
+        if isinstance(given, Local):
+            self._local = given
+            return
+        self._local = ThreadLocal() if isinstance(given, threading.local) else Local()
+        token = getattr(given, "token", None)
+        if token is not None:
             self._local.token = token
 
     @property
     def fencing_token(self) -> int:
-        """Return a number that is higher than that of every earlier holder. Raises LockError unless this caller has acquired the lock."""
+        """Return a number that is higher than that of every earlier holder.
+
+        Raises LockError unless this caller has acquired the lock.
+        """
         return self._claim().created
 
     @property
     def guard(self) -> Condition:
-        """Return a condition for `kv.txn()` that is true only while the lock is held. Raises LockError as `fencing_token` does."""
+        """Return a condition for `kv.txn()` that is true only while the lock is held.
+
+        Raises LockError as `fencing_token` does.
+        """
         return guard_for(self._claim())
 
     def register_scripts(self) -> None:
         """Do nothing: the cluster keeps the lock, and Redis runs no script."""
 
     def _claim(self) -> Item:
-        if (found := self.local.to_read()) is None or not found.is_open or (claim := found.claim) is None:
+        """Return the claim by which the caller holds the lock. Raises LockError if the caller has none."""
+        found = self.local.to_read()
+        claim = found.claim if found is not None and found.is_open else None
+        if claim is None:
             raise LockError("the lock is not acquired by this caller", lock_name=self.name)
         return claim
 
     def _bound(self, acquisition: Acquisition) -> Acquisition:
-        """Return the acquisition with its client. If the login has changed since, the former one may not work any more."""
+        """Give the acquisition a client of the cluster unless it has one that fits, and return the acquisition.
+
+        If the login of `redis` has changed, the acquisition gets another client, since the former login may be refused.
+        """
         cluster = self._cluster
         login = None if isinstance(cluster, Client) else login_of(self.redis)
-        if acquisition.client is None or (login != acquisition.login and can_wait()):
-            acquisition.bind(
-                cluster if isinstance(cluster, Client) else client_for(self.redis, cluster), login, self.name
-            )
+        should_move = login != acquisition.login and can_wait()  # Connecting has to wait, which a finalizer may not.
+        if acquisition.client is None or should_move:
+            client = cluster if isinstance(cluster, Client) else client_for(self.redis, cluster)
+            acquisition.bind(client, login, self.name)
         return acquisition
 
     def _acquire(self, token: Any, blocking: bool | None, blocking_timeout: float | None, sleep: float | None) -> bool:
-        wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
-        wait = FOREVER_SECONDS if wait is None else min(wait, FOREVER_SECONDS)
-        # redis-py tries only once if it would sleep longer than it may wait.
-        sleep = self.sleep if sleep is None else sleep
-        if not (self.blocking if blocking is None else blocking) or (wait < FOREVER_SECONDS and sleep > wait):
-            wait = 0.0
-        # `redpaxos lock ls` shows the token, so it names its process.
-        new = Acquisition(
-            to_bytes(f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(8)}" if token is None else token),
-            current_flows()[0],
-        )
+        """Acquire the lock, and note the attempt as the caller's latest. An argument that is None has its default."""
+        wait = self._wait_seconds(blocking, blocking_timeout, sleep)
+        if token is None:
+            # `redpaxos lock ls` shows the token, so the token names its process.
+            token = f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(8)}"
+        new = Acquisition(to_bytes(token), current_flows()[0])
         try:
             with _errors_of_redis():
-                if not (is_acquired := self._bound(new).acquire(wait, self.timeout)):
+                is_acquired = self._bound(new).acquire(wait, self.timeout)
+                if not is_acquired:
                     new.forget()
             self.local.add(new)
         except BaseException:
@@ -117,19 +137,36 @@ class OnCluster:
             raise
         return is_acquired
 
+    def _wait_seconds(self, blocking: bool | None, blocking_timeout: float | None, sleep: float | None) -> float:
+        """Return how long redis-py would wait for the lock, with these arguments or else those of the lock object."""
+        if blocking is None:
+            blocking = self.blocking
+        if blocking_timeout is None:
+            blocking_timeout = self.blocking_timeout
+        if sleep is None:
+            sleep = self.sleep
+        wait = FOREVER_SECONDS if blocking_timeout is None else min(blocking_timeout, FOREVER_SECONDS)
+        if not blocking:
+            return 0.0
+        if wait < FOREVER_SECONDS and sleep > wait:
+            return 0.0  # redis-py tries only once if it would sleep longer than it may wait.
+        return wait
+
     def _is_locked(self) -> bool:
         with _errors_of_redis():
             return self._bound(Acquisition(b"")).queue.locked()
 
     def _is_owned(self) -> bool:
         with _errors_of_redis():
-            return (found := self.local.to_act_on()) is not None and self._bound(found).is_owned()
+            found = self.local.to_act_on()
+            return found is not None and self._bound(found).is_owned()
 
     def _acquired(self, verb: str) -> Acquisition:
-        if (found := self.local.to_act_on()) is None:
-            raise LockError(
-                f"Cannot {verb} {_UNLOCKED if verb == 'release' else 'an unlocked lock'}", lock_name=self.name
-            )
+        """Return the acquisition that the caller may "release", "extend" or "reacquire", or raise as redis-py does."""
+        found = self.local.to_act_on()
+        if found is None:
+            what = _UNLOCKED if verb == "release" else "an unlocked lock"
+            raise LockError(f"Cannot {verb} {what}", lock_name=self.name)
         if verb != "release" and self.timeout is None:
             raise LockError(f"Cannot {verb} a lock with no timeout", lock_name=self.name)
         return found
@@ -139,11 +176,14 @@ class OnCluster:
             self._require(self._bound(acquisition).release(), "release")
 
     def _renew(self, verb: str, seconds: float, *, adds: bool = False) -> Literal[True]:
+        """Let the lock end after `seconds`, or with `adds` that much later than it would. `verb` is for errors."""
         with _errors_of_redis():
             found = self._bound(self._acquired(verb))
-            return self._require(found.renew(seconds + (found.seconds_left(self.timeout or 0) if adds else 0)), verb)
+            seconds_left = found.seconds_left(self.timeout or 0) if adds else 0
+            return self._require(found.renew(seconds + seconds_left), verb)
 
     def _require(self, is_owned: bool, verb: str) -> Literal[True]:
+        """Return True, as redis-py's methods do, or raise their error for a lock that was lost."""
         if not is_owned:
             raise LockNotOwnedError(f"Cannot {verb} a lock that's no longer owned", lock_name=self.name)
         return True
@@ -158,24 +198,42 @@ class OnCluster:
             raise
         acquisition.forget()
 
-    # ---- the `with` statement ----------------------------------------------------------------------------------------------------
+    # ---- the `with` statement ----------------------------------------------------------------------------------------
 
     def _fill_block(self, block: Block, before: Acquisition | None) -> None:
-        """Tie what acquire() has just added, if anything, to its `with`."""
-        if (new := self.local.own()) is not before and new is not None and new.is_open:
-            block.held, block.end, new.is_in_block = new, new.abandon, True
-            if new.holding is not None:
-                new.holding.is_in_block = True
+        """Tie the acquisition that acquire() has just added, if any, to the `with`, whose end then gives it up.
+
+        `before` is the acquisition that the caller had before that call.
+        """
+        new = self.local.own()
+        if new is None or new is before:
+            return
+        if not new.is_open:
+            return  # The attempt has failed.
+        block.held = new
+        block.end = new.abandon
+        new.is_in_block = True
+        if new.holding is not None:
+            new.holding.is_in_block = True
 
     def _cancel_block(self, block: Block, before: Acquisition | None) -> None:
-        """Undo what acquire() may have added. A signal handler may have raised just after it, and `__exit__` will not be called."""
+        """Give up what acquire() may have added, because `__enter__` fails and `__exit__` will not be called.
+
+        The lock may be held all the same: a signal handler may have raised an exception just after acquire().
+        """
         self._fill_block(block, before)
         block.note_end(None)
 
     def _empty_block(self, block: Block | None, held: Acquisition | None) -> None:
-        """Untie the acquisition from its `with` once release() has returned. That of a subclass may keep the lock on purpose."""
-        if block is not None and held is not None and held is block.held:
-            block.end, held.is_in_block = None, False
+        """Untie the acquisition from its `with` once release() has returned, so that the `with` does not give it up.
+
+        The release() of a subclass may keep the lock on purpose.
+        """
+        if block is None or held is None:
+            return
+        if held is block.held:
+            block.end = None
+            held.is_in_block = False
             if held.holding is not None:
                 held.holding.is_in_block = False
 
@@ -183,15 +241,19 @@ class OnCluster:
         return LockError("Unable to acquire lock within the time specified", lock_name=self.name)
 
     def _held_by(self, block: Block | None) -> Acquisition | None:
-        """Return what a `with` releases at its end. If the block has acquired the lock again, that counts."""
+        """Return the acquisition that a `with` releases at its end."""
         own = self.local.own()
-        if block is None or block.held is None:
+        if block is None or block.held is None:  # The program has called `__enter__` or `__exit__` by hand.
             return own or self.local.to_act_on()
         held: Acquisition = block.held
-        return own if own is not None and own.is_open and own.caller == held.caller and not own.is_in_block else held
+        if own is None or not own.is_open:
+            return held
+        # The code in the block may have released the lock and acquired it again. The newer acquisition counts then.
+        is_acquired_again = own.caller == held.caller and not own.is_in_block
+        return own if is_acquired_again else held
 
     def _release_for_block(self, held: Acquisition | None) -> None:
-        """Release what a `with` holds, although it ends in another flow or on another thread."""
+        """Release what a `with` holds, although the `with` ends in another task or thread than it began in."""
         if held is None or not held.is_open:
             raise LockError(f"Cannot release {_UNLOCKED}", lock_name=self.name)
         with self._releasing(held):
@@ -199,6 +261,7 @@ class OnCluster:
 
     @contextmanager
     def _ending_block(self) -> Iterator[None]:
+        """Turn an error of releasing at the end of a `with` into a warning, unless `raise_on_release_error` is set."""
         try:
             yield
         except LockError:

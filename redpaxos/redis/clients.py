@@ -32,23 +32,24 @@ def client_for(server: Any, cluster: str | None) -> Client:
 
 
 def login_of(server: Any) -> Hashable:
-    """Return what two clients of redis-py have in common if they log in alike, at the same server; None if that is not used."""
+    """Return a value that is equal for two clients of redis-py if they log in alike, at the same server.
+
+    Returns None if the environment names the Redis of the cluster, so that `server` is not used.
+    """
     if os.environ.get(variable_of("redis")):
         return None
     pool: Any = getattr(server, "connection_pool", None)
-    if hasattr(pool, "connection_kwargs") and not hasattr(pool, "sentinel_manager"):
+    has_one_server = hasattr(pool, "connection_kwargs") and not hasattr(pool, "sentinel_manager")
+    if has_one_server:
         return pool.connection_class.__name__, _fingerprint(pool.connection_kwargs)
     with suppress(TransportUrlError):  # Connecting raises that again, unless the configuration file names the servers.
-        addresses = addresses_of_client(server)
-        return tuple(
-            (each.service, _fingerprint(each.settings))
-            for address in addresses
-            for each in (address, *address.sentinels)
-        )
+        addresses = [each for address in addresses_of_client(server) for each in (address, *address.sentinels)]
+        return tuple((address.service, _fingerprint(address.settings)) for address in addresses)
     return type(server).__name__
 
 
 def _fingerprint(settings: dict[str, Any]) -> Hashable:
+    """Return those settings of a connection that make up its address and its login, in a form that can be hashed."""
     return frozenset(
         (name, _comparable(value))
         for name, value in settings.items()
@@ -57,6 +58,7 @@ def _fingerprint(settings: dict[str, Any]) -> Hashable:
 
 
 def _comparable(value: Any) -> Hashable:
+    """Return a setting in a form that can be hashed, and that is equal for equal logins."""
     if type(value) is UsernamePasswordCredentialProvider:
         return value.username, value.password
     return value if isinstance(value, Hashable) else repr(value)
@@ -67,7 +69,8 @@ def _for_threads(server: Any) -> Any:
     if not isinstance(server, redis.asyncio.Redis | redis.asyncio.RedisCluster):
         return server
     pool: Any = getattr(server, "connection_pool", None)
-    if (kind := _CONNECTIONS.get(getattr(pool, "connection_class", object))) is None:
+    kind = _CONNECTIONS.get(getattr(pool, "connection_class", object))
+    if kind is None:
         raise AddressError(
             "cannot copy the address of this client of redis.asyncio: set REDPAXOS_REDIS, or pass cluster=CLIENT"
         )

@@ -1,4 +1,4 @@
-"""Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`. docs/locks.md says what differs."""
+"""Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`; see docs/locks.md."""
 
 from types import TracebackType
 from typing import Literal, Self
@@ -15,8 +15,8 @@ __all__ = ["Lock", "LockError", "LockNotOwnedError"]
 class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is of another class.
     """The lock of redis-py, with its arguments, methods and errors, kept by a cluster.
 
-    `cluster` is a client or the cluster's name, by default that in REDPAXOS_CLUSTER. The lock reaches the cluster over the Redis that the
-    environment names, or else over that of `redis`::
+    `cluster` is a client or the cluster's name, by default that in REDPAXOS_CLUSTER. The lock reaches the cluster over
+    the Redis that the environment names, or else over that of `redis`::
 
         with Lock(redis.Redis(), "invoices", timeout=60, blocking_timeout=5) as lock:
             send_invoices(lock.fencing_token)
@@ -29,7 +29,10 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
     ) -> bool:
-        """Acquire the lock, and return whether that worked in time. Callers get it in the order of asking, and do not poll."""
+        """Acquire the lock, and return whether that worked in time.
+
+        Callers get it in the order of asking, and do not poll.
+        """
         begin_flow()
         return self._acquire(token, blocking, blocking_timeout, sleep)
 
@@ -43,7 +46,8 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
 
     def release(self) -> None:
         """Release this caller's acquisition, or the one that was handed over to it."""
-        with self._releasing(acquisition := self._acquired("release")):
+        acquisition = self._acquired("release")
+        with self._releasing(acquisition):
             self.do_release(acquisition.token)
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
@@ -71,7 +75,9 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         return self._renew("reacquire", self.timeout or 0)
 
     def __enter__(self) -> Self:
-        block, before = Block.of(self), self.local.own()
+        """Acquire the lock, and tie the acquisition to this `with`. Raises LockError if the wait is over first."""
+        block = Block.of(self)
+        before = self.local.own()
         try:
             if not self.acquire():
                 raise self._refusal()
@@ -90,13 +96,15 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         *,
         block: Block | None = None,
     ) -> None:
+        """Release what this `with` holds. After Ctrl-C and the like, give the lock up without a long wait."""
         held = self._held_by(block)
-        if held is not None and (held.is_forked or not isinstance(error, Exception | None)):
-            held.abandon(error)
+        is_interrupted = error is not None and not isinstance(error, Exception)
+        if held is not None and (held.is_forked or is_interrupted):
+            held.abandon(error)  # In a forked child this leaves the parent's lock alone.
             return
         with self._ending_block():
             if held is self.local.to_act_on():
-                self.release()
+                self.release()  # A subclass may have overridden it.
                 self._empty_block(block, held)
             else:
                 self._release_for_block(held)

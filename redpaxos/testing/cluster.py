@@ -1,4 +1,4 @@
-"""Run a cluster in a test's own process: the actors of real nodes, with stores in memory, and links that the test can cut."""
+"""Run a cluster in a test's own process: real nodes, with stores in memory, and links that the test can cut."""
 
 import json
 import secrets
@@ -28,8 +28,9 @@ from redpaxos.transport.open import open_transport
 T = TypeVar("T")
 
 _DEADLINE_SECONDS = 30.0  # It only bounds a failure, so it suits a slow machine.
-_LOOK_SECONDS = 0.01
-# Heartbeats and the jitter decide how soon a new cluster has a leader. The election timeout stays, so that a slow machine keeps it.
+_POLL_SECONDS = 0.01
+# Heartbeats and the jitter decide how soon a new cluster has a leader. The election timeout keeps its default, so that
+# a slow machine keeps its leader.
 _SETTINGS = Settings(heartbeat_seconds=0.05, election_jitter_seconds=0.1)
 
 
@@ -61,14 +62,20 @@ class LocalCluster:
     ) -> None:
         """Start the nodes, and wait until all of them vote and know the leader.
 
-        - `transport` is "fakeredis", "memory", a URL, a client of redis-py or fakeredis, or a function that opens a transport.
+        - `transport` is "fakeredis", "memory", a URL, a client of redis-py or fakeredis, or a function that opens a
+          transport.
         - `machines` are your own state machines by name, as in redpaxos.serve().
         - `members`, `name` and `settings` replace the defaults.
 
         Raises AddressError if an argument is invalid, or the server cannot be reached.
         """
-        self.server, client = _new_fakeredis() if transport == "fakeredis" else (None, transport)
-        self.name = name or ("test" if _is_fake(client) or transport == "memory" else f"test-{secrets.token_hex(4)}")
+        self.server = None
+        client = transport
+        if transport == "fakeredis":
+            self.server, client = _new_fakeredis()
+        is_private = _is_fake(client) or transport == "memory"  # On a real server, other tests may run a cluster too.
+        default_name = "test" if is_private else f"test-{secrets.token_hex(4)}"
+        self.name = name or default_name
         self.members = tuple(members)
         self._open = partial(MemoryTransport, MemoryHub()) if transport == "memory" else _opener(client)
         self._settings = settings
@@ -76,12 +83,12 @@ class LocalCluster:
         self._stores: dict[tuple[str, str], MemoryStorage] = {}
         self._links: dict[str | Client, _Link] = {member: _Link(self._open) for member in self.members}
         self._answers: dict[str, SimpleQueue[bytes]] = {"chosen": SimpleQueue(), "rejected": SimpleQueue()}
-        self._held = ExitStack()
+        self._held = ExitStack()  # All that close() has to close or stop.
         with ExitStack() as undo:
             undo.callback(self.close)
             try:
                 self._machines = load_machines(machines)
-                self._found()
+                self._start_cluster()
             except (ConfigurationError, TransportUrlError, TransportDownError) as error:
                 raise AddressError(str(error)) from error
             undo.pop_all()
@@ -93,7 +100,10 @@ class LocalCluster:
         self.close()
 
     def close(self) -> None:
-        """Close the clients of connect(), and stop the nodes; idempotent. Raises NodeFailedError if a node has failed."""
+        """Close the clients of connect(), and stop the nodes; idempotent.
+
+        Raises NodeFailedError if a node has failed.
+        """
         self._held.close()
 
     def connect(self, *, timeout: float = TIMEOUT_SECONDS) -> Client:
@@ -104,7 +114,10 @@ class LocalCluster:
         return client
 
     def open_transport(self) -> Transport:
-        """Return a new transport to the nodes. Pass this method as the `transport` of redpaxos.connect() or of its twin for asyncio."""
+        """Return a new transport to the nodes.
+
+        Pass this method as the `transport` of redpaxos.connect() or of its twin for asyncio.
+        """
         return self._open()
 
     def publish(self, proposal: Any) -> None:
@@ -112,7 +125,10 @@ class LocalCluster:
         self._transport.publish(Channels(self.name).json_channel("propose"), json.dumps(proposal).encode())
 
     def chosen(self, *, timeout: float = _DEADLINE_SECONDS) -> Any:
-        """Return the next message of the JSON channel `chosen`, from the cluster's start on. Raises TimeoutError if none comes."""
+        """Return the next message of the JSON channel `chosen`, from the cluster's start on.
+
+        Raises TimeoutError if none comes.
+        """
         return self._next("chosen", timeout)
 
     def rejected(self, *, timeout: float = _DEADLINE_SECONDS) -> Any:
@@ -120,12 +136,19 @@ class LocalCluster:
         return self._next("rejected", timeout)
 
     def leader(self, *, timeout: float = _DEADLINE_SECONDS) -> str:
-        """Wait until all nodes that run and are not cut off follow one of them, and return its name. Raises TimeoutError."""
+        """Wait until all nodes that run and are not cut off follow one of them, and return its name.
+
+        Raises TimeoutError.
+        """
         return self._wait_for(self._common_leader, "the nodes have no leader", timeout)
 
     def stop(self, node: str) -> None:
-        """Stop a node as a crash would: it hands nothing over, and keeps its stores. Raises NodeFailedError if it had failed."""
-        if (running := self._nodes.pop(self._member(node), None)) is not None:
+        """Stop a node as a crash would: it hands nothing over, and keeps its stores.
+
+        Raises NodeFailedError if it had failed.
+        """
+        running = self._nodes.pop(self._member(node), None)
+        if running is not None:
             running.stop()
             running.release_stores()
             running.wait(0)
@@ -144,7 +167,9 @@ class LocalCluster:
         """Undo cut_off()."""
         self._link_of(who).is_cut = False
 
-    def _found(self) -> None:
+    def _start_cluster(self) -> None:
+        """Listen to the JSON channels, start all nodes, and wait until they have a leader."""
+        # The check of one node's configuration refuses a bad name or bad members before anything is opened.
         NodeConfig(next(iter(self.members), "n1"), self.name, self.members).checked()
         self._transport = self._held.enter_context(closing(self._open()))
         for kind in self._answers:
@@ -152,22 +177,24 @@ class LocalCluster:
         for member in self.members:
             self._held.callback(self.stop, member)
             self._start(member)
-        self._wait_for(self._is_founded, "the cluster has not started")
+        self._wait_for(self._has_started, "the cluster has not started")
 
     def _start(self, name: str) -> None:
         config = NodeConfig(name, self.name, self.members, settings=self._settings)
-        self._nodes[name] = Node(
-            config, self._links[name].open, partial(self._open_store, name), machines=self._machines
-        )
+        open_store = partial(self._open_store, name)
+        self._nodes[name] = Node(config, self._links[name].open, open_store, machines=self._machines)
         self._nodes[name].start()
 
     def _open_store(self, node: str, name: str) -> MemoryStorage:
+        """Return a node's store of this name, with what the node had stored before it was stopped."""
         former = self._stores.get((node, name))
         self._stores[node, name] = MemoryStorage(self.name, node) if former is None else former.reopened()
         return self._stores[node, name]
 
     def _keep_answer(self, channel: str, payload: bytes) -> None:
-        self._answers[channel.rpartition(":")[2]].put(payload)
+        """Keep a message of a JSON channel for chosen() or rejected()."""
+        _, _, kind = channel.rpartition(":")
+        self._answers[kind].put(payload)
 
     def _next(self, kind: str, timeout: float) -> Any:
         try:
@@ -176,12 +203,16 @@ class LocalCluster:
             raise TimeoutError(f"no message came on `{kind}` within {timeout:g} s; {self._health().line}") from None
 
     def _member(self, node: object) -> str:
+        """Return the node's name. Raises ValueError if the cluster has no such node."""
         if node not in self.members:
             raise ValueError(f"there is no node {node!r}: choose among {', '.join(self.members)}")
         return str(node)
 
     def _link_of(self, who: str | Client) -> "_Link":
-        return self._links[who if isinstance(who, Client) and who in self._links else self._member(who)]
+        """Return the link of a node, or of a client of connect(). Raises ValueError for anything else."""
+        if isinstance(who, Client) and who in self._links:
+            return self._links[who]
+        return self._links[self._member(who)]
 
     def _health(self) -> Health:
         """Return the verdict on the nodes that run and are not cut off. Raises NodeFailedError if a node has failed."""
@@ -191,24 +222,28 @@ class LocalCluster:
         return Health([report for node in reached for report in node.reports(_DEADLINE_SECONDS)])
 
     def _common_leader(self) -> str:
+        """Return the leader that all reachable nodes follow, or "" if there is none."""
         health = self._health()
-        return health.leader if health.well and all(report.leader == health.leader for report in health.reports) else ""
+        do_all_agree = all(report.leader == health.leader for report in health.reports)
+        return health.leader if health.well and do_all_agree else ""
 
-    def _is_founded(self) -> bool:
+    def _has_started(self) -> bool:
+        """Return whether all nodes vote, and follow one leader."""
         voters = [report for report in self._health().reports if report.admitted]
         return len(voters) == len(self.members) and bool(self._common_leader())
 
     def _wait_for(self, find: Callable[[], T], failure: str, timeout: float = _DEADLINE_SECONDS) -> T:
+        """Call `find` until it returns something true, and return that. Raises TimeoutError with the text `failure`."""
         deadline = time.monotonic() + timeout
         while not (found := find()):
             if time.monotonic() > deadline:
                 raise TimeoutError(f"{failure} after {timeout:g} s; {self._health().line}")
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
         return found
 
 
 class _Link:
-    """The connection of one node or client to all others."""
+    """The connection of one node or client to all others. Cutting it cuts every transport that it has opened."""
 
     def __init__(self, open_transport: Callable[[], Transport]) -> None:
         self.is_cut = False
@@ -222,10 +257,15 @@ class _Cuttable:
     """A transport that silently drops everything while its link is cut; see the port."""
 
     def __init__(self, transport: Transport, link: _Link) -> None:
-        self._transport, self._link = transport, link
+        self._transport = transport
+        self._link = link
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
-        self._transport.subscribe(channel, lambda name, payload: None if self._link.is_cut else deliver(name, payload))
+        def deliver_unless_cut(name: str, payload: bytes) -> None:
+            if not self._link.is_cut:
+                deliver(name, payload)
+
+        self._transport.subscribe(channel, deliver_unless_cut)
 
     def publish(self, channel: str, payload: bytes) -> None:
         self.publish_together(((channel, payload),))
@@ -251,11 +291,12 @@ def _new_fakeredis() -> tuple[Any, Any]:
 
 
 def _is_fake(client: object) -> bool:
+    """Return whether this is a client of fakeredis, without importing that package."""
     return any(kind.__module__.startswith("fakeredis") for kind in type(client).__mro__)
 
 
 def _opener(given: Any) -> Callable[[], Transport]:
-    """Return a function that opens a transport with this function or to these servers."""
+    """Return a function that opens a transport. `given` is the user's function for that, a URL or a Redis client."""
     if callable(given):
         return partial(open_own, given)
     if isinstance(given, str) and "://" not in given:
@@ -266,7 +307,9 @@ def _opener(given: Any) -> Callable[[], Transport]:
 
 
 def _connected(transport: ServerTransport) -> Transport:
-    if not (stats := transport.stats()).connected:
+    """Return the transport if it has reached its server. Otherwise close it, and raise TransportDownError."""
+    stats = transport.stats()
+    if not stats.connected:
         transport.close()
         raise TransportDownError(stats.problem)
     return transport

@@ -17,7 +17,7 @@ _PAYLOADS = [b"", b"\x00", b"\r\n", b"*3\r\n$7\r\nmessage\r\n", bytes(range(256)
 
 
 class TransportContract:
-    """Inherit these tests, and add a fixture `open_transport` that returns a function. Each call opens one more endpoint::
+    """Inherit these tests, and add a fixture `open_transport`. It returns a function that opens one more endpoint::
 
         class TestMyTransport(TransportContract):
             @pytest.fixture
@@ -34,14 +34,17 @@ class TransportContract:
             yield lambda: opened.enter_context(closing(open_own(open_transport)))
 
     def test_payloads_arrive_unaltered(self, make: MakeTransport) -> None:
-        inbox, receiver, sender = Inbox(), make(), make()
+        inbox = Inbox()
+        receiver = make()
+        sender = make()
         receiver.subscribe("news", inbox.deliver)
         for payload in _PAYLOADS:
             sender.publish("news", payload)
         assert inbox.wait_for(len(_PAYLOADS)) == [("news", payload) for payload in _PAYLOADS]
 
     def test_a_subscription_is_in_force_when_subscribe_returns(self, make: MakeTransport) -> None:
-        receiver, sender = make(), make()
+        receiver = make()
+        sender = make()
         for number in range(20):
             inbox = Inbox()
             receiver.subscribe(f"late {number}", inbox.deliver)
@@ -49,20 +52,24 @@ class TransportContract:
             inbox.wait_for(1)
 
     def test_payloads_published_together_arrive_in_order_each_on_its_channel(self, make: MakeTransport) -> None:
-        inbox, receiver, sender = Inbox(), make(), make()
+        inbox = Inbox()
+        receiver = make()
+        sender = make()
         receiver.subscribe("news:*", inbox.deliver)
         frames = [(f"news:{number % 3}", payload) for number, payload in enumerate(_PAYLOADS)]
         sender.publish_together(frames)
         assert inbox.wait_for(len(frames)) == frames
 
     def test_a_publisher_hears_itself(self, make: MakeTransport) -> None:
-        inbox, transport = Inbox(), make()
+        inbox = Inbox()
+        transport = make()
         transport.subscribe("self", inbox.deliver)
         transport.publish("self", b"hello")
         assert inbox.wait_for(1) == [("self", b"hello")]
 
     def test_every_subscriber_of_a_channel_hears_it_in_one_endpoint_and_in_several(self, make: MakeTransport) -> None:
-        here, there = make(), make()
+        here = make()
+        there = make()
         inboxes = [Inbox(), Inbox(), Inbox()]
         here.subscribe("all", inboxes[0].deliver)
         here.subscribe("all", inboxes[1].deliver)
@@ -71,7 +78,8 @@ class TransportContract:
         assert [inbox.wait_for(1) for inbox in inboxes] == [[("all", b"1")]] * 3
 
     def test_other_channels_are_not_heard(self, make: MakeTransport) -> None:
-        inbox, transport = Inbox(), make()
+        inbox = Inbox()
+        transport = make()
         transport.subscribe("mine", inbox.deliver)
         for channel in ("min", "mine2", "Mine", "", "other"):
             transport.publish(channel, b"not for me")
@@ -79,14 +87,18 @@ class TransportContract:
         assert inbox.wait_for(1) == [("mine", b"for me")]
 
     def test_a_name_with_a_final_star_hears_every_channel_with_that_prefix(self, make: MakeTransport) -> None:
-        inbox, receiver, sender = Inbox(), make(), make()
+        inbox = Inbox()
+        receiver = make()
+        sender = make()
         receiver.subscribe("node:*", inbox.deliver)
         for channel in ("node:1", "other", "node:", "nod", "node:1:2", "node:*"):
             sender.publish(channel, b"x")
         assert [channel for channel, _ in inbox.wait_for(4)] == ["node:1", "node:", "node:1:2", "node:*"]
 
     def test_a_payload_that_fits_a_name_and_a_prefix_is_delivered_once_for_each(self, make: MakeTransport) -> None:
-        exact, prefix, transport = Inbox(), Inbox(), make()
+        exact = Inbox()
+        prefix = Inbox()
+        transport = make()
         transport.subscribe("both:1", exact.deliver)
         transport.subscribe("both:*", prefix.deliver)
         transport.publish("both:1", b"x")
@@ -95,7 +107,9 @@ class TransportContract:
         assert exact.wait_for(1) == [("both:1", b"x")]
 
     def test_a_star_alone_hears_everything_that_users_publish(self, make: MakeTransport) -> None:
-        inbox, receiver, sender = Inbox(), make(), make()
+        inbox = Inbox()
+        receiver = make()
+        sender = make()
         receiver.subscribe("*", inbox.deliver)
         sender.publish("anything", b"1")
         sender.publish("at all", b"2")
@@ -105,7 +119,9 @@ class TransportContract:
         "name", ["Grüße 東京 🚀", "a b\tc\r\nd", "{tag}:x", "[ab]?\\*c", "a*b", "\x00", "back\\slash"]
     )
     def test_names_mean_themselves(self, make: MakeTransport, name: str) -> None:
-        exact, prefix, transport = Inbox(), Inbox(), make()
+        exact = Inbox()
+        prefix = Inbox()
+        transport = make()
         transport.subscribe(name, exact.deliver)
         transport.subscribe(name + "*", prefix.deliver)
         for near_miss in ("a", "aXb", "axc", "b?", "[ab]X\\zc", "backslash"):
@@ -116,7 +132,9 @@ class TransportContract:
         assert exact.deliveries == [(name, b"exact")]
 
     def test_one_publisher_is_heard_in_order(self, make: MakeTransport) -> None:
-        inbox, receiver, sender = Inbox(), make(), make()
+        inbox = Inbox()
+        receiver = make()
+        sender = make()
         receiver.subscribe("order", inbox.deliver)
         payloads = [str(number).encode() for number in range(2000)]
         for payload in payloads:
@@ -125,7 +143,9 @@ class TransportContract:
         assert inbox.payloads == payloads
 
     def test_many_threads_may_publish_and_each_is_heard_in_its_own_order(self, make: MakeTransport) -> None:
-        inbox, receiver, sender = Inbox(), make(), make()
+        inbox = Inbox()
+        receiver = make()
+        sender = make()
         receiver.subscribe("busy", inbox.deliver)
 
         def publish_all(name: int) -> None:
@@ -140,8 +160,9 @@ class TransportContract:
             assert own == [b"%d %d" % (name, number) for number in range(200)]
 
     def test_many_threads_may_subscribe(self, make: MakeTransport) -> None:
-        receiver, sender = make(), make()
-        inboxes = {f"topic {number // 2}{'*' if number % 2 else ''}": Inbox() for number in range(60)}
+        receiver = make()
+        sender = make()
+        inboxes = {f"topic {number}{star}": Inbox() for number in range(30) for star in ("", "*")}
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda name: receiver.subscribe(name, inboxes[name].deliver), inboxes))
         for name in inboxes:
@@ -150,9 +171,11 @@ class TransportContract:
             inbox.wait_for(2)
 
     def test_deliver_is_one_call_at_a_time(self, make: MakeTransport) -> None:
-        inside, done = threading.Lock(), Inbox()
+        inside = threading.Lock()
+        done = Inbox()
         overlaps: list[bytes] = []
-        receiver, senders = make(), [make() for _ in range(4)]
+        receiver = make()
+        senders = [make() for _ in range(4)]
 
         def deliver(channel: str, payload: bytes) -> None:
             if not inside.acquire(blocking=False):
@@ -173,7 +196,9 @@ class TransportContract:
         assert not overlaps
 
     def test_a_deliver_may_publish(self, make: MakeTransport) -> None:
-        inbox, here, there = Inbox(), make(), make()
+        inbox = Inbox()
+        here = make()
+        there = make()
         here.subscribe("ping", lambda _, payload: here.publish("pong", payload))
         there.subscribe("pong", lambda _, payload: there.publish("ping", payload[1:]) if payload else None)
         here.subscribe("pong", inbox.deliver)
@@ -184,7 +209,8 @@ class TransportContract:
     def test_a_deliver_that_raises_harms_nobody_else(
         self, make: MakeTransport, caplog: pytest.LogCaptureFixture
     ) -> None:
-        inbox, transport = Inbox(), make()
+        inbox = Inbox()
+        transport = make()
 
         def raise_always(channel: str, payload: bytes) -> None:
             raise ZeroDivisionError
@@ -197,8 +223,10 @@ class TransportContract:
         assert "a subscriber of 'bad' raised" in caplog.text
 
     def test_nothing_is_delivered_after_close(self, make: MakeTransport) -> None:
-        inbox, other_inbox = Inbox(), Inbox()
-        leaving, staying = make(), make()
+        inbox = Inbox()
+        other_inbox = Inbox()
+        leaving = make()
+        staying = make()
         leaving.subscribe("late", inbox.deliver)
         staying.subscribe("late", other_inbox.deliver)
 
@@ -216,7 +244,8 @@ class TransportContract:
         assert len(inbox.deliveries) == count
 
     def test_close_may_be_called_twice_and_from_within_a_deliver(self, make: MakeTransport) -> None:
-        closed, transport = threading.Event(), make()
+        closed = threading.Event()
+        transport = make()
 
         def close_it(channel: str, payload: bytes) -> None:
             transport.close()

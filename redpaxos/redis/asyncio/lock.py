@@ -18,17 +18,23 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _ForItsCaller(partial[Any]):
-    """A method that acts for the task that calls it, even if `wait_for` runs it in another one. It counts as a coroutine function."""
+    """A coroutine method that acts for the task that calls it, even if `wait_for` runs the coroutine in another task.
+
+    For that it notes the calling task's flow of control at the call, before the coroutine runs. As a partial, it still
+    counts as a coroutine function.
+    """
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         begin_flow()
         return super().__call__(*args, **kwargs)
 
     def __get__(self, lock: object, kind: type | None = None) -> "_ForItsCaller":
+        """Bind the method to a lock, as Python does for a plain function but not for a partial."""
         return self if lock is None else _for_its_caller(self.func.__get__(lock))
 
 
 def _for_its_caller(method: F) -> F:
+    """Decorate a coroutine method so that it acts for the task that calls it."""
     return cast(F, update_wrapper(_ForItsCaller(method), method))
 
 
@@ -50,7 +56,10 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         *,
         sleep: float | None = None,
     ) -> bool:
-        """Acquire the lock, and return whether that worked in time. Callers get it in the order of asking, and do not poll."""
+        """Acquire the lock, and return whether that worked in time.
+
+        Callers get it in the order of asking, and do not poll.
+        """
         return await run_in_greenlet(partial(self._acquire, token, blocking, blocking_timeout, sleep))
 
     async def locked(self) -> bool:
@@ -63,7 +72,8 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
 
     async def release(self) -> None:
         """Release this caller's acquisition, or the one that was handed over to it."""
-        with self._releasing(acquisition := self._acquired("release")):
+        acquisition = self._acquired("release")
+        with self._releasing(acquisition):
             await self.do_release(acquisition.token)
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> Coroutine[Any, Any, Literal[True]]:
@@ -94,7 +104,9 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         return await run_in_greenlet(partial(self._renew, "reacquire", self.timeout or 0))
 
     async def __aenter__(self) -> Self:
-        block, before = Block.of(self), self.local.own()
+        """Acquire the lock, and tie the acquisition to this `with`. Raises LockError if the wait is over first."""
+        block = Block.of(self)
+        before = self.local.own()
         try:
             if not await self.acquire():
                 raise self._refusal()
@@ -113,13 +125,15 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         *,
         block: Block | None = None,
     ) -> None:
+        """Release what this `with` holds. A task that is cancelled or collected gives the lock up without waiting."""
         held = self._held_by(block)
-        if held is not None and (held.is_forked or not isinstance(error, Exception | None)):
-            held.abandon()  # A task that is cancelled or collected does not wait.
+        is_interrupted = error is not None and not isinstance(error, Exception)
+        if held is not None and (held.is_forked or is_interrupted):
+            held.abandon()  # In a forked child this leaves the parent's lock alone.
             return
         with self._ending_block():
             if held is self.local.to_act_on():
-                await self.release()
+                await self.release()  # A subclass may have overridden it.
                 self._empty_block(block, held)
             else:
                 await run_in_greenlet(partial(self._release_for_block, held))
