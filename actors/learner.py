@@ -8,7 +8,7 @@ from redpaxos.actors.base import RoleActor
 from redpaxos.actors.channels import LEARNER_SUFFIX
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.assembly import assemble_learner
-from redpaxos.paxos.consensus.learner import Learner
+from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.effects import EVERYONE, LEARNERS, Effects
 from redpaxos.paxos.groups import LOG, decides_members
@@ -69,7 +69,7 @@ class LearnerActor(RoleActor):
 
     def report(self) -> dict[str, Any]:
         """Return how far the log is learned and executed, together with what every actor reports."""
-        learner = self._log.role(Learner)
+        learner = self._log.role(CatchingUpLearner)
         replica = self._log.role(Replica)
         return super().report() | {
             "slots": learner.next_slot,

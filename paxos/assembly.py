@@ -3,10 +3,11 @@
 from msgspec.structs import replace
 
 from redpaxos.paxos.consensus.acceptor import Acceptor
+from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
+from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
-from redpaxos.paxos.consensus.learner import Learner
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.election.candidate import Candidate
 from redpaxos.paxos.election.leader_timeout import Follower
@@ -46,15 +47,25 @@ def assemble_acceptor(
     acceptor = Acceptor(group, store_reader, context.node)
     roles: list[Role] = [acceptor]
     if not is_decree(group):
-        roles += [ElectionResponder(context, acceptor), StateSource(context, store_reader), DecreeLister(context, store_reader)]
-        roles += [DecreeSource(context, store_reader)]
+        roles += [
+            ElectionResponder(context, acceptor),
+            StateSource(context, store_reader),
+            DecreeLister(context, store_reader),
+            DecreeSource(context, store_reader),
+        ]
         # All groups share the store, so only the log's role group handles the messages of its admission.
-        roles += [] if admission is None else [admission]
-        roles += [admission.refresh] if isinstance(admission, Admission) and admission.refresh is not None else []
-    return RoleGroup(context.node, roles) if admission is None else GuardedRoleGroup(context.node, group, tuple(roles), admission)
+        if admission is not None:
+            roles.append(admission)
+        if isinstance(admission, Admission) and admission.refresh is not None:
+            roles.append(admission.refresh)
+    if admission is None:
+        return RoleGroup(context.node, roles)
+    return GuardedRoleGroup(context.node, group, tuple(roles), admission)
 
 
-def assemble_learner(context: NodeContext, group: str, store_reader: StoreReader, *, former: Replica | None = None) -> RoleGroup:
+def assemble_learner(
+    context: NodeContext, group: str, store_reader: StoreReader, *, former: Replica | None = None
+) -> RoleGroup:
     """Return a learner, its replica, and the roles that serve the replica's state.
 
     `former` is the log's replica of this node's previous incarnation. It is reused if the store still fits it.
@@ -63,7 +74,13 @@ def assemble_learner(context: NodeContext, group: str, store_reader: StoreReader
     if is_decree(group):
         return RoleGroup(context.node, learning)
     return RoleGroup(
-        context.node, [*learning, Follower(context), *_state_roles(context, store_reader, replica), ConsistencyCheck(context, replica)]
+        context.node,
+        [
+            *learning,
+            Follower(context),
+            *_state_roles(context, store_reader, replica),
+            ConsistencyCheck(context, replica),
+        ],
     )
 
 
@@ -76,17 +93,21 @@ def assemble_proposer(
     *,
     former: Replica | None = None,
 ) -> RoleGroup:
-    """Return a proposer, its learner and replica, and the handlers of client requests; `former` as for assemble_learner()."""
+    """Return a proposer, its learner and replica, and the handlers of requests; `former` as in assemble_learner()."""
     if is_decree(group):
         return _assemble_decree_proposer(
-            context, group, store_reader, first_ballots or FirstBallots(context), budget or DecreeBudget(context.settings)
+            context,
+            group,
+            store_reader,
+            first_ballots or FirstBallots(context),
+            budget or DecreeBudget(context.settings),
         )
     learning, replica = _learner_roles(context, group, store_reader, former)
     context.releases.executed = replica.executor.release
     if replica.is_without_state:
         # A leader has to know the sessions.
         context = replace(context, priority=0)
-    proposer = Proposer(group, context, store_reader, replica.executor.sessions.clock)
+    proposer = LogProposer(group, context, store_reader, replica.executor.sessions.clock)
     broadcaster = DecisionBroadcaster(group, context)
     election = Candidate(context, replica.next_slot)
     command_handler = CommandHandler(group, context, store_reader)
@@ -95,7 +116,8 @@ def assemble_proposer(
     # A transferee of priority 0 says that its node never leads. Here that is true only until the node has its state.
     transferees = [] if replica.is_without_state else [Transferee(context, replica.next_slot)]
     others: list[Role] = [*transferees, LeadershipTransfer(context, proposer), ConsistencyCheck(context, replica)]
-    # The order matters in flush(): the operation handler gives work to the proposer, and the query handler reads what that has proposed.
+    # The order matters in flush(): the operation handler gives work to the proposer, and the query handler reads what
+    # that has proposed.
     return RoleGroup(
         context.node,
         [
@@ -116,13 +138,14 @@ def assemble_proposer(
 def _assemble_decree_proposer(
     context: NodeContext, group: str, store_reader: StoreReader, first_ballots: FirstBallots, budget: DecreeBudget
 ) -> RoleGroup:
-    """Return a decree's proposer: the fast path for a new decree whose first ballot this node may use, else all roles."""
+    """Return the fast path for a new decree whose first ballot this node may use, and else all its roles."""
 
     def make_all(*, replays_first_ballot: bool) -> RoleGroup:
         learning, _ = _learner_roles(context, group, store_reader)
-        proposer = Proposer(group, context, store_reader, first_ballots=first_ballots)
+        proposer = DecreeProposer(group, context, store_reader, first_ballots=first_ballots)
         if replays_first_ballot:
-            # The fast path replays its messages to these roles, so the proposer uses the first ballot again, whatever the disk says.
+            # The fast path replays its messages to these roles, so the proposer uses the first ballot again, whatever
+            # the disk says.
             proposer.round_used = 0
         contending: list[Role] = [
             DecisionBroadcaster(group, context),
@@ -133,17 +156,26 @@ def _assemble_decree_proposer(
         return RoleGroup(context.node, [*learning, *contending])
 
     ballot = first_ballots.of(group)
-    if ballot is None or decides_members(group) or store_reader.round_used(group) > 0 or store_reader.learned_end(group)[0] > 0:
+    if ballot is None or decides_members(group) or _is_begun(group, store_reader):
         return make_all(replays_first_ballot=False)
     return DecreeFastPath(group, context, ballot, budget, make_all)
 
 
-def _state_roles(context: NodeContext, store_reader: StoreReader, replica: Replica, proposer: Proposer | None = None) -> list[Role]:
+def _is_begun(decree: str, store_reader: StoreReader) -> bool:
+    """Return whether this node has used a ballot for the decree, or has learned its value."""
+    return store_reader.round_used(decree) > 0 or store_reader.learned_end(decree)[0] > 0
+
+
+def _state_roles(
+    context: NodeContext, store_reader: StoreReader, replica: Replica, proposer: LogProposer | None = None
+) -> list[Role]:
     """Return the roles that serve the replica's state, or the one that fetches a snapshot if it has no state."""
     if replica.is_without_state:
         return [SnapshotTransfer(context, store_reader, replica)]
     query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer)
-    leading: list[Role] = [Retention(context, store_reader, replica, proposer), KeyExpiry(replica.executor, proposer)] if proposer else []
+    leading: list[Role] = (
+        [Retention(context, store_reader, replica, proposer), KeyExpiry(replica.executor, proposer)] if proposer else []
+    )
     return [
         query_handler,
         Demand(context),
@@ -167,12 +199,16 @@ def _learner_roles(
             replica = _replica(context, group, store_reader)
         except RestoreFailedError as error:
             replica = _replica(context, group, store_reader, str(error))
-    return [
-        Learner(group, context, store_reader, skips_truncated=replica.is_without_state),
+    roles: list[Role] = [
+        CatchingUpLearner(group, context, store_reader, skips_truncated=replica.is_without_state),
         replica,
         LogPageHandler(group, store_reader, context.settings),
-        *([FoundingWatch(context)] if group == FOUNDING else [DecisionWatch()] if decides_members(group) else []),
-    ], replica
+    ]
+    if group == FOUNDING:
+        roles.append(FoundingWatch(context))
+    elif decides_members(group):
+        roles.append(DecisionWatch())
+    return roles, replica
 
 
 def _replica(context: NodeContext, group: str, store_reader: StoreReader, restore_error: str = "") -> Replica:

@@ -8,7 +8,7 @@ from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.log import SlotsPage
 from redpaxos.paxos.messages.reads import Answer
 from redpaxos.paxos.messages.replicas import SnapshotPage
-from redpaxos.paxos.messages.wire import Accept, ChosenPage, Decided, LogPage, Outcome, Promise, Results, VotesPage
+from redpaxos.paxos.messages.wire import Accept, Accepted, ChosenPage, Decided, LogPage, Outcome, Promise, Results, VotesPage
 
 SMALL_BYTES = 64
 _FRAME_BYTES = 256 * 1024
@@ -52,3 +52,26 @@ _LARGE: dict[type, Callable[[Any], int]] = {
     Answer: lambda message: len(message.body),
     SnapshotPage: lambda message: len(message.content),
 }
+
+
+def merge_accepted(letters: Iterable[Letter]) -> list[Letter]:
+    """Merge acknowledgements of consecutive slots of one group and ballot into one range. The order stays the same."""
+    merged: list[Letter] = []
+    for letter in letters:
+        joined = _join(merged[-1], letter) if merged else None
+        if joined is None:
+            merged.append(letter)
+        else:
+            merged[-1] = joined
+    return merged
+
+
+def _join(last: Letter, letter: Letter) -> Letter | None:
+    """Return both acknowledgements as one, or None if the second does not continue the first."""
+    match last.message, letter.message:
+        case Accepted(ballot, first_slot, end, 0), Accepted(second, start, last_slot, 0) if (
+            last.group == letter.group and ballot == second and end + 1 == start
+        ):
+            return Letter(last.group, Accepted(ballot, first_slot, last_slot))
+        case _:
+            return None

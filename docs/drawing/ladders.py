@@ -12,8 +12,8 @@ from pathlib import Path
 from docs.drawing.ladder_scene import ACCEPTOR_NAMES, Scene
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.consensus.catch_up import CATCH_UP
 from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST
-from redpaxos.paxos.consensus.learner import CATCH_UP
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, PROPOSERS
 from redpaxos.paxos.election.candidate import ELECTION
 from redpaxos.paxos.election.leader_timeout import LEADER_HEARD

@@ -1,14 +1,15 @@
 """The decision broadcaster: tells the other learners what was decided.
 
-Acceptors send their votes only to the proposer, the distinguished learner of its ballot. It counts them and informs the other learners,
-which have not seen the values before. A lost message does no harm, since learners that are behind ask.
+Acceptors send their votes only to the proposer, the distinguished learner of its ballot. It counts them and informs the
+other learners, which have not seen the values before. A lost message does no harm, since learners that are behind ask.
 
-The log's leader sends decisions at once, but then holds back the next ones and sends them together, which costs the others far less. The
-pause is short while clients read at other nodes (paxos/requests/queries.py). It is also short for entries, which clients list at any node
-without naming a slot, and for a request for digests. Otherwise it lasts until the next heartbeat.
+The log's leader sends decisions at once, but then holds back the next ones and sends them together, which costs the
+others far less. The pause is short while clients read at other nodes (paxos/requests/queries.py). It is also short for
+entries, which clients list at any node without naming a slot, and for a request for digests. Otherwise it lasts until
+the next heartbeat.
 
-Three kinds of decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos Made Simple",
-section 2.3; ladder 2 in docs/protocol.md.
+Three kinds of decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos
+Made Simple", section 2.3; ladder 2 in docs/protocol.md.
 """
 
 from functools import partial
@@ -29,7 +30,10 @@ BROADCAST = "tell"
 UNSENT_COUNT = 32
 """The leader holds back at most this many decisions."""
 _DEMAND_MILLISECONDS = 5000
-"""The pause stays short for this long after another node has awaited slots. A client that waits there repeats its read within that time."""
+"""The pause stays short for this long after another node has awaited slots.
+
+A client that waits there repeats its read within that time.
+"""
 
 
 class DecisionBroadcaster:
@@ -63,17 +67,19 @@ class DecisionBroadcaster:
                 return NOTHING
             case Executed():
                 if message.entries or message.digest:
-                    # For this cycle, which starts the timer.
+                    # Other nodes need this slot soon, so the flush of this cycle takes the short pause.
                     self._demanded_until = max(self._demanded_until, self._time.milliseconds + 1)
                 return NOTHING
             case Elected():
                 # Clients may wait at other nodes, which only the former leader knows.
-                self._ballot, self._demanded_until = message.ballot, self._time.milliseconds + _DEMAND_MILLISECONDS
+                self._demanded_until = self._time.milliseconds + _DEMAND_MILLISECONDS
+                self._ballot = message.ballot
                 return NOTHING
             case Deposed():
                 return self._broadcast()
             case SlotsAwaited():
-                self._awaited_end, self._demanded_until = message.end_slot, self._time.milliseconds + _DEMAND_MILLISECONDS
+                self._awaited_end = message.end_slot
+                self._demanded_until = self._time.milliseconds + _DEMAND_MILLISECONDS
                 return self._broadcast()
             case Expired():
                 return self._expired(message)
@@ -93,7 +99,8 @@ class DecisionBroadcaster:
         now = self._time.milliseconds
         pause_seconds = self._settings.tell_seconds if now < self._demanded_until else self._settings.heartbeat_seconds
         is_full = len(self._unsent) >= UNSENT_COUNT or self._unsent_bytes > SLOW_VALUE_BYTES
-        if is_full or not self._may_wait or self._unsent[0].slot < self._awaited_end or now >= self._sent_at + 1000 * pause_seconds:
+        is_needed = not self._may_wait or self._unsent[0].slot < self._awaited_end
+        if is_full or is_needed or now >= self._sent_at + 1000 * pause_seconds:
             return self._broadcast()
         if self._timer_seconds <= pause_seconds:
             return NOTHING
@@ -105,15 +112,17 @@ class DecisionBroadcaster:
             self._timer_seconds = inf
         elif message.timer != HEARTBEAT:
             return NOTHING
-        # Decisions go out before a heartbeat. Otherwise nodes would hear of chosen slots that they miss, and skip an election if this
-        # node dies.
+        # Decisions go out before a heartbeat. Otherwise nodes would hear of chosen slots that they miss, and skip an
+        # election if this node dies.
         return self._broadcast()
 
     def _broadcast(self) -> Effects:
         if not self._unsent:
             return NOTHING
         sends = tuple(map(partial(Send, LEARNERS), self._unsent))
-        self._unsent, self._unsent_bytes, self._sent_at = [], 0, self._time.milliseconds
+        self._unsent = []
+        self._unsent_bytes = 0
+        self._sent_at = self._time.milliseconds
         timers = (CancelTimer(BROADCAST),) if self._timer_seconds < inf else ()
         self._timer_seconds = inf
         return Effects(send=sends, timers=timers)

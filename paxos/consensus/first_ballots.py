@@ -1,20 +1,22 @@
 """First ballots: one node may propose a decree without phase 1.
 
-Phase 1 finds the values that lower ballots may have chosen. No ballot is below the first, so its owner may propose at once, if it
-proposes only one value. One member owns the first ballots of all decrees, in round FIRST_ROUND. All other ballots are higher. Lamport,
-"Paxos Made Simple", section 2.2, P2c; ladder 5 in docs/protocol.md.
+Phase 1 finds the values that lower ballots may have chosen. No ballot is below the first, so its owner may propose at
+once, if it proposes only one value. One member owns the first ballots of all decrees, in round FIRST_ROUND. All other
+ballots are higher. Lamport, "Paxos Made Simple", section 2.2, P2c; ladder 5 in docs/protocol.md.
 
 Three rules make sure that a first ballot is never used twice:
 - The round is on disk before it is used, so no restart uses it again.
-- The node has won a phase 1 of any group. So a quorum of acceptors remembers its store, and ignores any other store of this node.
+- The node has won a phase 1 of any group. So a quorum of acceptors remembers its store, and ignores any other store of
+  this node.
 - The members have never changed: none was added, removed or replaced.
 
-An owner with an old copy of its store may use the ballot twice all the same. An acceptor that voted for the first value refuses the second.
-Each vote names its value, so the owner counts none for the wrong one, and stops. A quorum of promises counts only if no two of its votes
-contradict each other. A decree without such a quorum stays open.
+An owner with an old copy of its store may use the ballot twice all the same. An acceptor that voted for the first value
+refuses the second. Each vote names its value, so the owner counts none for the wrong one, and stops. A quorum of
+promises counts only if no two of its votes contradict each other. A decree without such a quorum stays open.
 
-One member owns the ballots of all names. With an owner for each name, each node has less to batch, which costs 1.7 times the CPU. While the
-owner is down, each client waits half a second for it once, and then asks the leader. Sooner, two nodes could hinder each other's decrees.
+One member owns the ballots of all names. With an owner for each name, each node has less to batch, which costs 1.7
+times the CPU. While the owner is down, each client waits half a second for it once, and then asks the leader. Sooner,
+two nodes could hinder each other's decrees.
 """
 
 from collections.abc import Collection
@@ -39,13 +41,14 @@ class FirstBallots:
         self._ballot = Ballot(FIRST_ROUND, context.node)
         self._is_owner = first_ballot_owner(context.quorum.members) == context.node
         size = len(context.quorum.members)
-        # After a change of the members, another member may be the first by name. Then two members would own first ballots.
-        is_founded = context.quorum.number == 0
+        # After a change of the members, another member may be the first by name. Then two members would own first
+        # ballots.
+        has_first_members = context.quorum.number == 0
         # Otherwise two stores of this node could each win a phase 1.
         prepares_meet = 2 * context.quorum.prepare_count > size
         # Otherwise two values could be chosen at a ballot that is used twice after all.
         accepts_meet = 2 * context.quorum.accept_count > size
-        self._may_skip_phase_1 = is_founded and prepares_meet and accepts_meet
+        self._may_skip_phase_1 = has_first_members and prepares_meet and accepts_meet
         # Whether a quorum of acceptors remembers this store, and ignores any other store of this node.
         self._is_known = False
 
@@ -54,5 +57,6 @@ class FirstBallots:
         self._is_known = self._may_skip_phase_1
 
     def of(self, group: str) -> Ballot | None:
-        """Return the ballot that this node may use for the group without phase 1, or None. It must be the first that it uses there."""
-        return self._ballot if self._is_owner and self._is_known and is_decree(group) else None
+        """Return the ballot that this node may use without phase 1 if it has used no other in this group, or None."""
+        may_use = self._is_owner and self._is_known
+        return self._ballot if may_use and is_decree(group) else None

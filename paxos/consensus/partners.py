@@ -10,11 +10,21 @@ is silent, the proposal goes to all after a moment, and so do the next ones for 
 from itertools import repeat
 from typing import assert_never, get_args
 
+from redpaxos.paxos.consensus.upgrades import partners_listen
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, PARTNER_SUFFIX, CancelTimer, Effects, Send, StartTimer, Timer, sending
+from redpaxos.paxos.effects import (
+    ACCEPTORS,
+    NOTHING,
+    PARTNER_SUFFIX,
+    CancelTimer,
+    Effects,
+    Send,
+    StartTimer,
+    Timer,
+    sending,
+)
 from redpaxos.paxos.messages.local import Deposed, Doubted, Expired
 from redpaxos.paxos.messages.wire import Accept, Accepted
-from redpaxos.paxos.storage.releases import LANE_RELEASE
 
 PartnersMessage = Accepted | Doubted | Expired | Deposed
 
@@ -84,7 +94,7 @@ class Partners:
                 assert_never(message)
 
     def note_quorum(self, voters: list[str]) -> tuple[Timer, ...]:
-        """Note that these acceptors, the first to vote, are a quorum for the lone proposal. Return the timer to cancel."""
+        """Note that these first voters are a quorum for the lone proposal. Return the timer to cancel, if any."""
         self._accept = None
         if self._targets:
             return _CANCEL_TIMER
@@ -106,8 +116,8 @@ class Partners:
         context = self._context
         if not context.settings.quorum_first or self._time.milliseconds < self._distrusted_until:
             return ()
-        # An acceptor listens for each member on the partner's channel, from that release on.
-        if context.releases.cluster < LANE_RELEASE or context.node not in self._quorum.members:
+        # An acceptor listens for proposals to partners only from members.
+        if not partners_listen(context) or context.node not in self._quorum.members:
             return ()
         # The own acceptor gets every proposal, because only its vote shows that the leader's machine was reverted
         # (paxos/joining/lineage.py). It comes last, so that the others sync while it does.

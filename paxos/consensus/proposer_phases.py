@@ -1,4 +1,4 @@
-"""The phases of a proposer: idle, phase 1 and phase 2. Each has the state that exists only then (paxos/consensus/proposer.py)."""
+"""The phases of a proposer (proposer.py): idle, phase 1 and phase 2. Each has the state that exists only then."""
 
 from collections.abc import Iterable
 
@@ -8,14 +8,13 @@ from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.batch import encode_batch, in_pages
 from redpaxos.paxos.effects import ACCEPTORS, Effects, Send, Timer
 from redpaxos.paxos.messages.local import Proposed
-from redpaxos.paxos.messages.wire import Accept, Prepare, Vote
+from redpaxos.paxos.messages.wire import Accept, Prepare, Promise, Vote
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.settings import Settings
 
 # At most this much is sent again at a time, and at least one slot.
 _RESEND_SLOTS = 16
 _RESEND_BYTES = 256 * 1024
-_RESEND_DOUBLINGS = 3
 
 
 class Idle(Struct):
@@ -28,7 +27,7 @@ class Idle(Struct):
 
 
 class Leading(Struct):
-    """Proposing values at this ballot, after phase 1 was won or was not needed."""
+    """Phase 2: proposing values at this ballot, after phase 1 was won or was not needed."""
 
     ballot: Ballot
     # The slot of the next value. It is above every slot in flight.
@@ -36,14 +35,14 @@ class Leading(Struct):
     # Values proposed at this ballot and not learned yet. A slot's value never changes.
     in_flight: dict[int, bytes]
     in_flight_bytes: int
-    # Slots below were in flight when the retry timer was started.
+    # The slots below were proposed before the retry timer was started, so they are late when it expires.
     resend_below: int = 0
-    # The first slot that was not learned then.
+    # The first slot that was not learned when the retry timer was started.
     next_slot_at_retry: int = 0
-    # Slots to send again once every slot below resent_end is learned; in order, none twice.
+    # Slots to send again once every slot below `resent_end` is learned; in order, none twice.
     lost: list[int] = []
     resent_end: int = 0
-    # True during a leadership transfer: nothing more is proposed.
+    # True during a transfer of leadership: nothing more is proposed.
     is_paused: bool = False
 
     def has_room(self, settings: Settings) -> bool:
@@ -52,7 +51,8 @@ class Leading(Struct):
 
     def propose_next(self, value: bytes) -> Proposed:
         """Put the value in flight in the next slot."""
-        slot, self.next_slot = self.next_slot, self.next_slot + 1
+        slot = self.next_slot
+        self.next_slot += 1
         self.in_flight[slot] = value
         self.in_flight_bytes += len(value)
         return Proposed(slot, self.ballot, value)
@@ -64,101 +64,99 @@ class Leading(Struct):
             self.in_flight_bytes -= len(value)
         return value
 
-    def begin_resend(self, next_slot: int) -> list[int]:
-        """Return the slots to send again, of those that were in flight when the retry timer was started."""
+    def accepts(self, slots: Iterable[int], learned_end: int) -> tuple[Send, ...]:
+        """Return the proposals of these slots again, unchanged. Every slot below `learned_end` is learned."""
+        return tuple(Send(ACCEPTORS, Accept(self.ballot, slot, self.in_flight[slot], learned_end)) for slot in slots)
+
+    def note_retry_timer(self, learned_end: int) -> None:
+        """Note how far proposing and learning have got, because the retry timer starts now."""
+        self.resend_below = self.next_slot
+        self.next_slot_at_retry = learned_end
+
+    def begin_resend(self, learned_end: int) -> list[int]:
+        """Return the first slots to send again, of those that were in flight when the retry timer was started."""
         if not self.in_flight:
             return []
-        late = sorted(slot for slot in self.in_flight if slot < self.resend_below)
-        # If more slots were learned than were sent again, the acceptors are only slow. Sending them more would not help.
-        is_moving = next_slot > max(self.next_slot_at_retry, self.resent_end)
-        self.lost = late
-        part = self._next_resend()
-        if is_moving:
+        # If more slots were learned than were sent again, the acceptors are only slow. More copies would not help.
+        are_acceptors_slow = learned_end > max(self.next_slot_at_retry, self.resent_end)
+        self.lost = sorted(slot for slot in self.in_flight if slot < self.resend_below)
+        slots = self._take_lost_slots()
+        if are_acceptors_slow:
             self.lost = []
-        return part
+        return slots
 
-    def continue_resend(self, next_slot: int) -> list[int]:
-        """Return the next slots to send again once those before them are learned. So a lost window takes only one retry."""
-        if not self.lost or next_slot < self.resent_end:
+    def continue_resend(self, learned_end: int) -> list[int]:
+        """Return the next slots to send again, once those before them are learned. So a lost window takes one retry."""
+        if not self.lost or learned_end < self.resent_end:
             return []
         self.lost = [slot for slot in self.lost if slot in self.in_flight]
-        return self._next_resend()
+        return self._take_lost_slots()
 
-    def _next_resend(self) -> list[int]:
-        part = list(next(in_pages(self.lost[:_RESEND_SLOTS], lambda slot: len(self.in_flight[slot]), _RESEND_BYTES), ()))
-        self.lost = self.lost[len(part) :]
-        self.resent_end = max(part, default=0) + 1
-        return part
+    def _take_lost_slots(self) -> list[int]:
+        """Remove and return as many of the first lost slots as may be sent again at a time."""
+        pages = in_pages(self.lost[:_RESEND_SLOTS], lambda slot: len(self.in_flight[slot]), _RESEND_BYTES)
+        slots = list(next(pages, ()))
+        self.lost = self.lost[len(slots) :]
+        self.resent_end = max(slots, default=0) + 1
+        return slots
 
 
 class Preparing(Struct):
-    """Asking for promises: phase 1."""
+    """Phase 1: asking for promises. An acceptor with many votes reports them in pages, each a promise of its own."""
 
     ballot: Ballot
     # The first slot that was not learned when the campaign began. Promises must cover every slot from here on.
     first_slot: int
     # Values that are proposed again already, because a quorum has reported its votes for their slots.
     leading: Leading
-    # For each acceptor that promised, the slot up to which its votes are known; END_SLOT when all are.
+    # For each acceptor that has promised, the slot up to which its votes are known; END_SLOT when all are.
     votes_known_to: dict[str, int] = {}
     # The vote with the highest ballot for each slot, among the acceptors that are not ignored.
     votes: dict[int, Vote] = {}
     vote_bytes: int = 0
     # Acceptors that have more votes, and are asked for them when there is room.
     paused: set[str] = set()
-    # The votes of each acceptor that promised. Kept for a decree only, which has one slot.
+    # Only for a decree (old_copies.py): the votes of each acceptor, and the acceptors whose promises do not count,
+    # because more of the others have voted for another value at the same ballot.
     votes_by_acceptor: dict[str, tuple[Vote, ...]] = {}
-    # Acceptors whose promises do not count, because more of the others voted for another value at the same ballot.
     ignored: frozenset[str] = frozenset()
 
     @property
     def complete(self) -> list[str]:
         """Return the acceptors whose votes are all known, without the ignored ones."""
         known = [acceptor for acceptor, end_slot in self.votes_known_to.items() if end_slot == END_SLOT]
-        return [acceptor for acceptor in known if acceptor not in self.ignored] if self.ignored else known
-
-    def conflicting_vote(self, votes: Iterable[Vote]) -> Vote | None:
-        """Return a vote for another value than a known vote at the same ballot, if any. Then a proposer used the ballot twice."""
-        reported = [vote for votes in self.votes_by_acceptor.values() for vote in votes]
-        for vote in votes:
-            if any(_conflict(vote, known) for known in (*reported, self.votes.get(vote.slot, vote))):
-                return vote
-        return None
-
-    def ignore_conflicting_minority(self) -> None:
-        """At each ballot, believe the acceptors that voted for the value with the most votes, and ignore the others."""
-        voters = self._voters()
-        believed = {acceptor for values in voters.values() for acceptor in max(values.values(), key=len)}
-        self.ignored = frozenset(acceptor for acceptor, votes in self.votes_by_acceptor.items() if votes and acceptor not in believed)
-        self.votes, self.vote_bytes = {}, 0
-        for acceptor in sorted(believed):
-            self.keep(self.votes_by_acceptor[acceptor])
-
-    def _voters(self) -> dict[Ballot, dict[bytes, set[str]]]:
-        """Return which acceptors voted for each value at each ballot of a decree."""
-        voters: dict[Ballot, dict[bytes, set[str]]] = {}
-        for acceptor, votes in self.votes_by_acceptor.items():
-            for vote in votes:
-                voters.setdefault(vote.ballot, {}).setdefault(vote.value, set()).add(acceptor)
-        return voters
+        return [acceptor for acceptor in known if acceptor not in self.ignored]
 
     def keep(self, votes: Iterable[Vote]) -> None:
-        """Keep the vote with the highest ballot for each slot that is not proposed yet. Of two at one ballot, keep the first."""
+        """Keep the vote with the highest ballot for each slot that is not proposed yet."""
         for vote in votes:
+            if vote.slot < self.leading.next_slot:
+                continue
             known = self.votes.get(vote.slot)
-            if vote.slot >= self.leading.next_slot and (known is None or known.ballot < vote.ballot):
-                self.take(vote.slot)
+            if known is None or known.ballot < vote.ballot:
+                self._take_value(vote.slot)
                 self.votes[vote.slot] = vote
                 self.vote_bytes += len(vote.value)
 
-    def note_votes_known_to(self, acceptor: str, end_slot: int) -> None:
-        """Note up to which slot an acceptor's votes are known. A repeated page is ignored, or each copy would cause another request."""
-        if end_slot > self.votes_known_to.get(acceptor, 0):
-            self.votes_known_to[acceptor] = end_slot
-            if end_slot < END_SLOT:
-                self.paused.add(acceptor)
+    def repropose_next(self) -> Proposed:
+        """Propose again what may have been chosen in the next slot, or a NOOP to fill the gap."""
+        value = self._take_value(self.leading.next_slot)
+        if value is None:
+            value = encode_batch(self.ballot, ())
+        return self.leading.propose_next(value)
 
-    def take(self, slot: int) -> bytes | None:
+    def repropose_rest(self) -> list[Proposed]:
+        """Propose again all that may have been chosen, and fill the gaps. Every later slot is free."""
+        free_slot = max(self.votes, default=-1) + 1
+        return [self.repropose_next() for _ in range(self.leading.next_slot, free_slot)]
+
+    def learned(self, slot: int) -> None:
+        """Drop a slot whose chosen value is learned, as the values of all earlier slots are."""
+        self._take_value(slot)
+        self.leading.take_learned(slot)
+        self.leading.next_slot = max(self.leading.next_slot, slot + 1)
+
+    def _take_value(self, slot: int) -> bytes | None:
         """Remove and return the value that may have been chosen in a slot, or None without a vote."""
         vote = self.votes.pop(slot, None)
         if vote is None:
@@ -166,63 +164,58 @@ class Preparing(Struct):
         self.vote_bytes -= len(vote.value)
         return vote.value
 
-    def learned(self, slot: int) -> None:
-        """Drop a slot whose chosen value is learned, as those of all earlier slots are."""
-        self.take(slot)
-        self.leading.take_learned(slot)
-        self.leading.next_slot = max(self.leading.next_slot, slot + 1)
+    # ---- pages of votes. `learned_end` is the first slot that is not learned; no vote below it matters. --------------
 
-    def forgotten_vote(self, votes: Iterable[Vote]) -> Vote | None:
-        """Return a vote at this campaign's ballot for a value that the campaign did not propose, if any."""
-        for vote in votes:
-            if vote.ballot == self.ballot and (
-                vote.slot >= self.leading.next_slot or self.leading.in_flight.get(vote.slot, vote.value) != vote.value
-            ):
-                return vote
-        return None
+    def would_leave_gap(self, acceptor: str, promise: Promise, learned_end: int) -> bool:
+        """Return whether this page begins above a slot for which the acceptor's vote is still needed and unknown."""
+        return promise.first_slot > self._first_unknown_slot(acceptor, learned_end)
+
+    def note_votes_known_to(self, acceptor: str, end_slot: int) -> None:
+        """Note up to which slot an acceptor's votes are known. Ignore a repeated page, or it would cause a request."""
+        if end_slot > self.votes_known_to.get(acceptor, 0):
+            self.votes_known_to[acceptor] = end_slot
+            if end_slot < END_SLOT:
+                self.paused.add(acceptor)
 
     def promised_end(self, quorum: Quorum) -> int:
         """Return the slot up to which a quorum has reported all its votes."""
-        ends = [
-            end
-            for end in self.votes_known_to.values()
-            if quorum.prepared([name for name in self.votes_known_to if self.votes_known_to[name] >= end])
-        ]
-        return max(ends, default=self.first_slot)
+        for end_slot in sorted(self.votes_known_to.values(), reverse=True):
+            reporters = [acceptor for acceptor, known_to in self.votes_known_to.items() if known_to >= end_slot]
+            if quorum.prepared(reporters):
+                return end_slot
+        return self.first_slot
 
-    def repropose_next(self) -> Proposed:
-        """Propose again what may have been chosen in the next slot, or a NOOP to fill the gap."""
-        value = self.take(self.leading.next_slot)
-        return self.leading.propose_next(encode_batch(self.ballot, ()) if value is None else value)
+    def unanswered(self, quorum: Quorum) -> list[str]:
+        """Return the members that were asked for votes, and have not answered."""
+        asked = sorted(quorum.members - self.paused)
+        return [acceptor for acceptor in asked if self.votes_known_to.get(acceptor, 0) < END_SLOT]
 
-    def repropose_rest(self) -> list[Proposed]:
-        """Propose again all that may have been chosen, and fill the gaps. Every later slot is free."""
-        free_slot = max(self.votes, default=-1) + 1
-        return [self.repropose_next() for _ in range(self.leading.next_slot, free_slot)]
+    def take_due_acceptors(self, settings: Settings) -> list[str]:
+        """Return the paused acceptors that are to be asked for their next page now, and end their pause.
 
-    def next_page(self, acceptor: str, next_slot: int) -> Prepare:
-        """Return the request for an acceptor's next votes, from the first slot that is not learned."""
-        return Prepare(self.ballot, max(self.votes_known_to.get(acceptor, self.first_slot), next_slot))
+        While the kept votes fill the window, only an acceptor is due whose votes the next slot waits for.
+        """
+        due = sorted(self.paused)
+        if self.vote_bytes >= settings.window_bytes:
+            due = [acceptor for acceptor in due if self.votes_known_to[acceptor] <= self.leading.next_slot]
+        self.paused.difference_update(due)
+        return due
 
-    def wanted(self, settings: Settings) -> list[str]:
-        """Return the acceptors to ask for a page now. Without room, these are only the ones whose votes the next slot waits for."""
-        has_room = self.vote_bytes < settings.window_bytes
-        wanted = [acceptor for acceptor in sorted(self.paused) if has_room or self.votes_known_to[acceptor] <= self.leading.next_slot]
-        self.paused.difference_update(wanted)
-        return wanted
+    def ask_for_votes(self, acceptors: Iterable[str], learned_end: int) -> tuple[Send, ...]:
+        """Return a request to each of these acceptors for its next page of votes."""
+        return tuple(
+            Send(acceptor, Prepare(self.ballot, self._first_unknown_slot(acceptor, learned_end)))
+            for acceptor in acceptors
+        )
+
+    def _first_unknown_slot(self, acceptor: str, learned_end: int) -> int:
+        return max(self.votes_known_to.get(acceptor, self.first_slot), learned_end)
+
+
+Phase = Idle | Preparing | Leading
 
 
 def proposing(proposed: list[Proposed], chosen_through: int, timers: tuple[Timer, ...]) -> Effects:
-    """Ask the acceptors to vote, and tell this node's learner the values. Other learners need them only once they are chosen."""
-    sends = tuple([Send(ACCEPTORS, Accept(one.ballot, one.slot, one.value, chosen_through)) for one in proposed])
-    return Effects(send=sends, timers=timers, send_local=tuple(proposed))
-
-
-def retry_seconds(settings: Settings, resend_count: int) -> float:
-    """Return after how long a decree's proposer that has sent its messages again `resend_count` times does so once more."""
-    return settings.retry_seconds * (1 << min(resend_count, _RESEND_DOUBLINGS))
-
-
-def _conflict(one: Vote, other: Vote) -> bool:
-    """Return whether two votes are for different values in one slot at one ballot."""
-    return one.slot == other.slot and one.ballot == other.ballot and one.value != other.value
+    """Ask the acceptors to vote, and tell this node's learner the values. Other learners need only chosen values."""
+    sends = [Send(ACCEPTORS, Accept(each.ballot, each.slot, each.value, chosen_through)) for each in proposed]
+    return Effects(send=tuple(sends), timers=timers, send_local=tuple(proposed))

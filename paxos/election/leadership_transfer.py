@@ -15,7 +15,7 @@ from typing import assert_never, get_args
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, PROPOSERS, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.messages.leadership import AskReady, Ready, Resigned, TakeOver
@@ -68,7 +68,7 @@ class LeadershipTransfer:
 
     handles = get_args(LeadershipTransferMessage)
 
-    def __init__(self, context: NodeContext, proposer: Proposer) -> None:
+    def __init__(self, context: NodeContext, proposer: LogProposer) -> None:
         self._node = context.node
         self._members = context.quorum.members
         self._priority = context.priority

@@ -89,5 +89,5 @@ class ElectionResponder:
         # it campaigns. It does not use them again.
         highest = max(self.highest, self._acceptor.promised)
         # A new member has to learn the log before any node can lead. So even an acceptor that heard no leader has to report this number.
-        chosen_through = max(self._chosen_through, self._acceptor.chosen_through)
+        chosen_through = max(self._chosen_through, self._acceptor.votes.chosen_through)
         return ProbeReply(probe.number, self._hears_leader, highest, chosen_through, self._priority)

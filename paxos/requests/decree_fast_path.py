@@ -9,8 +9,8 @@ from typing import Protocol
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
-from redpaxos.paxos.consensus.proposer import BACK_OFF, RETRY
-from redpaxos.paxos.consensus.proposer_phases import retry_seconds
+from redpaxos.paxos.consensus.decree_proposer import BACK_OFF, retry_seconds
+from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending
 from redpaxos.paxos.errors import InvariantViolation

@@ -7,7 +7,7 @@ log's clock only time that has elapsed since the write was sent. So no key ends 
 from typing import get_args
 
 from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Expired, Propose
@@ -29,7 +29,7 @@ class KeyExpiry:
 
     handles = get_args(ExpiryMessage)
 
-    def __init__(self, executor: Executor, proposer: Proposer) -> None:
+    def __init__(self, executor: Executor, proposer: LogProposer) -> None:
         self._executor = executor
         self._store = executor.key_value or KeyValue()
         self._proposer = proposer

@@ -23,7 +23,7 @@ from typing import assert_never, get_args
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.context import CycleTime, NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, merge_effects, sending, sending_local
 from redpaxos.paxos.errors import OTHER_CLUSTER, InvariantViolation
@@ -178,7 +178,7 @@ class QueryHandler:
     handles = get_args(QueryMessage)
     observes = Executed
 
-    def __init__(self, context: NodeContext, executor: Executor, end_slot: int, proposer: Proposer | None = None) -> None:
+    def __init__(self, context: NodeContext, executor: Executor, end_slot: int, proposer: LogProposer | None = None) -> None:
         self._context = context
         self._executor = executor
         # None if this node never leads.

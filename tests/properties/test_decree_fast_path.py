@@ -11,7 +11,8 @@ from redpaxos.paxos import assembly
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
-from redpaxos.paxos.consensus.proposer import BACK_OFF, RETRY
+from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
+from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, StartTimer
 from redpaxos.paxos.errors import InvariantViolation, OldCopyError
@@ -151,7 +152,7 @@ def test_the_node_stops_if_the_roles_would_propose_another_value() -> None:
 
 
 def test_a_decree_that_is_proposed_once_takes_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(assembly, "Proposer", lambda *arguments, **options: pytest.fail("all roles were made"))
+    monkeypatch.setattr(assembly, "DecreeProposer", lambda *arguments, **options: pytest.fail("all roles were made"))
     node = Node(1024 * 1024, has_all_roles=False)
     assert isinstance(node.role_group, DecreeFastPath)
     for step in (PROPOSAL, CYCLE_END, *VOTES, CYCLE_END):

@@ -9,8 +9,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule, run_state_machine_as_test
 
 from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.consensus.learner import CATCH_UP
-from redpaxos.paxos.consensus.proposer import BACK_OFF, RETRY
+from redpaxos.paxos.consensus.catch_up import CATCH_UP
+from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
+from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.groups import LOG, decree_group, is_decree
 from redpaxos.paxos.messages.local import Expired, FindDecision, Propose, StartCampaign, StepDown
 from redpaxos.paxos.quorum import Quorum, majority

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import action_size, decode_batch, encode_batch
-from redpaxos.paxos.consensus.proposer import ProposalQueue
+from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
 from redpaxos.paxos.values import Action, Command, Operations, merge_operations
 
 FIRST = Ballot(1, "p1")
@@ -23,7 +23,7 @@ def single_operations(ranges: list[Operations]) -> list[tuple[int, int, bytes]]:
 def test_operations_are_proposed_in_order(drawn: list[tuple[int, int, tuple[bytes, ...]]], is_high: bool, batch_bytes: int) -> None:
     first = END_SLOT - 50 if is_high else 0
     ranges = [Operations(session, first + number, 0, "kv", bodies) for session, number, bodies in drawn]
-    queue = ProposalQueue(batch_bytes, is_decree=False)
+    queue = ProposalQueue(batch_bytes)
     queue.add(tuple(merge_operations(ranges)))
     left: list[Operations] = []
     while queue:
@@ -42,7 +42,7 @@ def test_commands_share_no_slot_with_operations(are_commands: list[bool], batch_
         Command(f"id-{number}", b"1") if is_command else Operations(1, 2 * number, 0, "kv", (b"x",))
         for number, is_command in enumerate(are_commands)
     )
-    queue = ProposalQueue(batch_bytes, is_decree=False)
+    queue = ProposalQueue(batch_bytes)
     queue.add(actions)
     batches: list[tuple[Action, ...]] = []
     while queue:

@@ -10,10 +10,12 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.consensus.acceptor import Acceptor
-from redpaxos.paxos.consensus.learner import Learner
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
+from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, Effects, Send
+from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.messages.local import Chosen, Message
 from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare, Promise
 from redpaxos.paxos.quorum import Quorum
@@ -60,7 +62,14 @@ class World:
         context = NodeContext(name, self.quorum, settings=SETTINGS)
         if name in ACCEPTOR_NAMES:
             return RoleGroup(name, [Acceptor(self.group, store)])
-        return RoleGroup(name, [Learner(self.group, context, store), Replica(self.group, store), Proposer(self.group, context, store)])
+        return RoleGroup(
+            name,
+            [
+                CatchingUpLearner(self.group, context, store),
+                Replica(self.group, store),
+                (DecreeProposer if is_decree(self.group) else LogProposer)(self.group, context, store),
+            ],
+        )
 
     # ---- what may happen -------------------------------------------------------------------------------------------------------
 

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.consensus.proposer import Proposer, ProposerMessage
+from redpaxos.paxos.consensus.decree_proposer import DecreeProposer, DecreeProposerMessage
 from redpaxos.paxos.effects import Effects
 from tests.planted.catalogue.all import BY_NAME
 from tests.planted.planting import planted
@@ -149,18 +149,18 @@ def test_a_counterexample_is_drawn_as_a_ladder() -> None:
     ]
 
 
-class CountsForEver(Proposer):
+class CountsForEver(DecreeProposer):
     """Count all messages without end."""
 
     heard_count = 0
 
-    def handle(self, source: str, message: ProposerMessage) -> Effects:
+    def handle(self, source: str, message: DecreeProposerMessage) -> Effects:
         self.heard_count += 1
         return super().handle(source, message)
 
 
 def test_a_role_with_an_endless_counter_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.assembly.Proposer", CountsForEver)
+    monkeypatch.setattr("redpaxos.paxos.assembly.DecreeProposer", CountsForEver)
     with pytest.raises(EndlessError, match="proposer p1: 100 events without any effect"):
         search(DECREE)
 

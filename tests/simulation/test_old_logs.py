@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.old_copies import OldCopyGuard
 from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import Plan
@@ -45,11 +45,11 @@ def test_an_old_log_does_no_harm_and_is_detected() -> None:
 
 @pytest.mark.prove
 def test_a_node_on_an_old_log_may_stop_only_for_that_reason(monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(self: Proposer, ballot: Ballot) -> None:
-        if ballot.node == self._node and ballot.round > self.round_used:
+    def fail(self: OldCopyGuard, ballot: Ballot, round_used: int) -> None:
+        if ballot.node == self._node and ballot.round > round_used:
             raise ZeroDivisionError
 
-    monkeypatch.setattr(Proposer, "_check_own_ballot", fail)
+    monkeypatch.setattr(OldCopyGuard, "check_remembered", fail)
     violation = first_violation(roll_back_proposer, range(60))
     assert violation is not None
     assert "ZeroDivisionError" in violation.text

@@ -2,10 +2,9 @@
 
 from redpaxos.paxos.assembly import assemble_acceptor, assemble_learner, assemble_proposer
 from redpaxos.paxos.consensus.acceptor import Acceptor
+from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
-from redpaxos.paxos.consensus.learner import Learner
-from redpaxos.paxos.consensus.partners import Partners
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.effects import NOTHING, Effects, sending_local
 from redpaxos.paxos.election.candidate import Candidate
 from redpaxos.paxos.election.leader_timeout import Follower
@@ -124,7 +123,7 @@ def kinds(role_group: RoleGroup) -> list[type]:
 
 
 def test_only_the_log_has_roles_for_elections() -> None:
-    learning = [Learner, Replica, LogPageHandler]
+    learning = [CatchingUpLearner, Replica, LogPageHandler]
     assert kinds(assemble_acceptor(context(), LOG, empty_store())) == [Acceptor, ElectionResponder, StateSource, DecreeLister, DecreeSource]
     assert kinds(assemble_acceptor(context(), DECREE, empty_store())) == [Acceptor]
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
@@ -144,8 +143,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     leading = [
         OperationHandler,
         DecisionBroadcaster,
-        Proposer,
-        Partners,
+        LogProposer,
         Candidate,
         JsonAnnouncer,
         CommandHandler,
@@ -167,7 +165,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     assert kinds(assemble_proposer(context(), DECREE, empty_store())) == [
         *learning,
         DecisionBroadcaster,
-        Proposer,
+        LogProposer,
         JsonAnnouncer,
         DecreeHandler,
     ]

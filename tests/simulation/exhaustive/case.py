@@ -8,8 +8,9 @@ from redpaxos.paxos import assembly
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
+from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
 from redpaxos.paxos.consensus.learner import Learner
-from redpaxos.paxos.consensus.proposer import BACK_OFF, RETRY, Proposer
+from redpaxos.paxos.consensus.proposer import RETRY, Proposer
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG, decree_group, is_decree

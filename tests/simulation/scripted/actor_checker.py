@@ -50,7 +50,7 @@ class ActorChecker:
         """Compare what an acceptor remembers with what it has said."""
         if acceptor.promised < self.highest_ballot:
             self._break(f"the promise fell from {describe_ballot(self.highest_ballot)} to {describe_ballot(acceptor.promised)}")
-        for vote in acceptor.votes.values():
+        for vote in acceptor.votes.latest.values():
             if vote.ballot > acceptor.promised:
                 self._break(f"a vote at {describe_ballot(vote.ballot)} above the promise")
 

@@ -2,9 +2,10 @@
 
 import pytest
 
+from redpaxos.actors.outgoing.framing import merge_accepted
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
-from redpaxos.paxos.consensus.acceptor import Acceptor, first_vote, merge_accepted
+from redpaxos.paxos.consensus.acceptor import Acceptor, first_vote
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.codec import Letter
@@ -130,13 +131,13 @@ def test_an_accept_above_the_promise_raises_the_promise() -> None:
 def test_p1a_an_accept_below_the_promise_is_refused_and_not_voted_for() -> None:
     acceptor = promised_acceptor(SECOND)
     assert acceptor.handle("p2", Accept(RIVAL, 0, b"v", 0)) == sending("p2", Nack(RIVAL, SECOND))
-    assert not acceptor.votes
+    assert not acceptor.votes.latest
 
 
 def test_an_accept_at_the_promised_ballot_from_another_node_is_refused() -> None:
     acceptor = promised_acceptor(FIRST)
     assert acceptor.handle("p2", Accept(FIRST, 0, b"v", 0)) == sending("p2", Nack(FIRST, FIRST))
-    assert not acceptor.votes
+    assert not acceptor.votes.latest
 
 
 def test_the_same_accept_again_is_answered_and_writes_nothing() -> None:
@@ -149,14 +150,14 @@ def test_a_second_value_at_the_same_ballot_and_slot_is_refused() -> None:
     acceptor = Acceptor(LOG, empty_store())
     acceptor.handle("p1", Accept(FIRST, 0, b"v", 0))
     assert acceptor.handle("p1", Accept(FIRST, 0, b"w", 0)) == sending("p1", Nack(FIRST, FIRST))
-    assert acceptor.votes[0].value == b"v"
+    assert acceptor.votes.latest[0].value == b"v"
 
 
 def test_a_vote_at_a_higher_ballot_replaces_the_earlier_one() -> None:
     acceptor = Acceptor(LOG, empty_store())
     acceptor.handle("p1", Accept(FIRST, 0, b"v", 0))
     acceptor.handle("p1", Accept(SECOND, 0, b"w", 0))
-    assert acceptor.votes == {0: Vote(0, SECOND, b"w")}
+    assert acceptor.votes.latest == {0: Vote(0, SECOND, b"w")}
 
 
 # ---- memory ----------------------------------------------------------------------------------------------------------------------
@@ -181,7 +182,7 @@ def test_groups_are_apart() -> None:
 
 def test_stored_votes_for_chosen_slots_are_dropped_from_memory() -> None:
     acceptor = voting_acceptor(empty_store(), slots=range(10), chosen_through=8)
-    assert sorted(acceptor.votes) == [8, 9]
+    assert sorted(acceptor.votes.latest) == [8, 9]
 
 
 def test_a_vote_is_kept_in_memory_until_the_store_has_it() -> None:
@@ -260,14 +261,14 @@ def test_chosen_through_is_written_rarely_and_read_at_a_restart() -> None:
     acceptor.handle("p1", Accept(FIRST, 256, b"v", 256))
     assert keep(store_reader, acceptor.flush()) == Effects(persist=(KnownChosen(LOG, 256),))
     assert acceptor.flush() == NOTHING
-    assert Acceptor(LOG, store_reader).chosen_through == 256
+    assert Acceptor(LOG, store_reader).votes.chosen_through == 256
 
 
 def test_chosen_through_never_decreases() -> None:
     acceptor = Acceptor(LOG, empty_store())
     acceptor.handle("p1", Accept(FIRST, 7, b"v", 7))
     acceptor.handle("p1", Accept(FIRST, 8, b"v", 3))
-    assert acceptor.chosen_through == 7
+    assert acceptor.votes.chosen_through == 7
 
 
 def test_a_learner_gets_stored_votes_with_their_ballots() -> None:
@@ -332,7 +333,7 @@ def test_votes_are_dropped_once_this_nodes_replica_has_truncated_the_log() -> No
     store_reader = empty_store("a1")
     acceptor = truncating_acceptor(store_reader)
     assert [vote.slot for vote in store_reader.votes(LOG, 0, END_SLOT, END_SLOT)] == [5, 6, 7]
-    assert min(acceptor.votes) >= 5
+    assert min(acceptor.votes.latest) >= 5
     assert acceptor.handle("a2", SnapshotSaved(9, 7)) is NOTHING, "another node's votes are not these"
     assert acceptor.handle("a1", SnapshotSaved(9, 5)) is NOTHING
 
@@ -358,4 +359,4 @@ def test_a_proposal_for_a_truncated_slot_gets_no_vote() -> None:
 
 
 def test_a_decree_has_nothing_to_truncate() -> None:
-    assert Acceptor(decree_group("colour"), empty_store("a1"), "a1").truncated_end == 0
+    assert Acceptor(decree_group("colour"), empty_store("a1"), "a1").votes.truncated_end == 0

@@ -3,8 +3,9 @@
 import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.paxos.consensus.decree_proposer import BACK_OFF, DecreeProposer
 from redpaxos.paxos.consensus.first_ballots import FIRST_ROUND, FirstBallots, first_ballot_owner
-from redpaxos.paxos.consensus.proposer import BACK_OFF, RETRY, Proposer
+from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Idle, Preparing
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, Effects, Send, StartTimer
@@ -29,12 +30,12 @@ def first_ballots(node: str = "n1", quorum: Quorum | None = None) -> FirstBallot
     return found
 
 
-def new_proposer(group: str = GROUP, shared: FirstBallots | None = None, round_used: int = 0) -> Proposer:
+def new_proposer(group: str = GROUP, shared: FirstBallots | None = None, round_used: int = 0) -> DecreeProposer:
     """Return the proposer of n1 with these first ballots."""
     store_reader = empty_store("n1")
     if round_used:
         store_reader.write((RoundUsed(group, round_used),), sync=True)
-    return Proposer(group, NodeContext("n1", majority(MEMBERS), SETTINGS), store_reader, first_ballots=shared or first_ballots())
+    return DecreeProposer(group, NodeContext("n1", majority(MEMBERS), SETTINGS), store_reader, first_ballots=shared or first_ballots())
 
 
 # ---- the owner -------------------------------------------------------------------------------------------------------------------
@@ -137,5 +138,5 @@ def test_a_phase_1_won_in_any_group_allows_first_ballots() -> None:
 
 
 def test_without_first_ballots_a_proposer_begins_with_phase_1() -> None:
-    proposer = Proposer(GROUP, NodeContext("n1", majority(MEMBERS), SETTINGS), empty_store("n1"))
+    proposer = DecreeProposer(GROUP, NodeContext("n1", majority(MEMBERS), SETTINGS), empty_store("n1"))
     assert isinstance(proposer.handle("n1", Propose((BLUE,))).send[0].message, Prepare)

@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.learner import Learner
+from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending, sending_local
 from redpaxos.paxos.errors import InvariantViolation, OldCopyError
 from redpaxos.paxos.groups import LOG, decree_group
@@ -21,12 +21,12 @@ DECREE = decree_group("who")
 VALUES = [b"", b"null", b"0", b"false", b'""', b"\xff\x00", b"x" * 1_000_000]
 
 
-def new_learner(store_reader: MemoryStorage | None = None, node: str = "n9") -> Learner:
+def new_learner(store_reader: MemoryStorage | None = None, node: str = "n9") -> CatchingUpLearner:
     """Return a learner that has received nothing."""
-    return Learner(LOG, context(node), store_reader or empty_store(node))
+    return CatchingUpLearner(LOG, context(node), store_reader or empty_store(node))
 
 
-def sent(learner: Learner, *messages: tuple[str, object]) -> tuple[object, ...]:
+def sent(learner: CatchingUpLearner, *messages: tuple[str, object]) -> tuple[object, ...]:
     """Return all local messages that the learner sends when it handles these messages."""
     effects = NOTHING
     for source, message in messages:
@@ -79,7 +79,7 @@ def test_votes_of_different_slots_never_add_up() -> None:
 
 
 def test_a_vote_for_a_decree_value_that_this_node_forgot_stops_the_node() -> None:
-    learner = Learner(DECREE, context("n9"), empty_store("n9"))
+    learner = CatchingUpLearner(DECREE, context("n9"), empty_store("n9"))
     own = Ballot(0, "n9")
     assert sent(learner, proposed(0, own), ("a1", Accepted(own, 0, 0, value_digest(VALUE)))) == ()
     with pytest.raises(OldCopyError, match=r"votes for two values in slot 0 at 0\.n9"):
@@ -105,14 +105,14 @@ def test_a_decision_does_not_make_another_value_of_its_ballot_chosen() -> None:
 
 
 def test_a_decree_is_decided_by_votes_for_its_value() -> None:
-    learner = Learner(DECREE, context("n9"), empty_store("n9"))
+    learner = CatchingUpLearner(DECREE, context("n9"), empty_store("n9"))
     own = Ballot(0, "n9")
     votes = [(acceptor, Accepted(own, 0, 0, value_digest(VALUE))) for acceptor in ("a1", "a2")]
     assert sent(learner, proposed(0, own), *votes) == (Chosen(0, own, VALUE),)
 
 
 def test_a_decree_vote_for_an_unknown_value_or_another_nodes_ballot_does_not_count() -> None:
-    learner = Learner(DECREE, context("n9"), empty_store("n9"))
+    learner = CatchingUpLearner(DECREE, context("n9"), empty_store("n9"))
     for ballot in (Ballot(3, "n9"), FIRST):
         votes = [(acceptor, Accepted(ballot, 0, 0, value_digest(VALUE))) for acceptor in ("a1", "a2")]
         assert sent(learner, *votes, ("a3", VotesPage((Vote(0, ballot, VALUE),)))) == ()

@@ -1,7 +1,7 @@
 """Catch-up: pub/sub never repeats a lost message, so a learner asks for the slots that it misses."""
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.learner import CATCH_UP, NEXT_PAGE, Learner
+from redpaxos.paxos.consensus.catch_up import CATCH_UP, NEXT_PAGE, CatchingUpLearner
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, Proposed, SlotsSkipped
@@ -16,9 +16,9 @@ WAIT = Effects(timers=(StartTimer(CATCH_UP, SETTINGS.ask_seconds, SETTINGS.ask_s
 LEADER_KNOWS_FIVE = Heartbeat(Ballot(3, "p1"), 5)
 
 
-def new_learner(node: str = "n9") -> Learner:
+def new_learner(node: str = "n9") -> CatchingUpLearner:
     """Return a learner that has received nothing."""
-    return Learner(LOG, context(node), empty_store(node))
+    return CatchingUpLearner(LOG, context(node), empty_store(node))
 
 
 def chosen_slots(first: int, end: int) -> tuple[Chosen, ...]:
@@ -241,7 +241,7 @@ def test_a_node_that_knows_no_more_is_not_asked() -> None:
 
 
 def test_learned_values_take_no_room() -> None:
-    learner = Learner(LOG, context("n9", settings=Settings(window_bytes=2 * len(VALUE))), empty_store("n9"))
+    learner = CatchingUpLearner(LOG, context("n9", settings=Settings(window_bytes=2 * len(VALUE))), empty_store("n9"))
     learner.handle("n8", ChosenPage(0, ((FIRST, VALUE),) * 200, 200))
     for slot in range(200, 210):
         learner.handle("p1", Decided(FIRST, slot, VALUE))
@@ -283,7 +283,7 @@ def test_the_sender_of_a_page_is_asked_again_while_it_knows_more() -> None:
 def test_a_page_is_cut_by_its_bytes() -> None:
     store_reader = empty_store("n9")
     store_reader.write([Learned(LOG, slot, FIRST, b"v" * SETTINGS.page_bytes, slot + 1, 0, ()) for slot in range(3)], sync=True)
-    (page,) = Learner(LOG, context("n9"), store_reader).handle("n8", AskChosen(0)).send
+    (page,) = CatchingUpLearner(LOG, context("n9"), store_reader).handle("n8", AskChosen(0)).send
     assert isinstance(page.message, ChosenPage)
     assert len(page.message.values) == 1
 
@@ -295,7 +295,7 @@ def test_a_page_names_the_truncated_slots() -> None:
     store_reader = empty_store("n1")
     store_reader.write([Learned(LOG, slot, FIRST, VALUE, 1, int(slot == 2), ()) for slot in range(6)], sync=True)
     store_reader.write([Truncated(LOG, 4)], sync=True)
-    learner = Learner(LOG, context("n1"), store_reader)
+    learner = CatchingUpLearner(LOG, context("n1"), store_reader)
     assert learner.handle("n2", AskChosen(1)) == sending("n2", ChosenPage(1, ((FIRST, VALUE),) * 3, 6, ((1, 2), (3, 4))))
 
 
@@ -319,7 +319,7 @@ def test_truncated_slots_in_a_page_that_begins_too_late_are_ignored() -> None:
 
 
 def test_a_learner_without_state_skips_truncated_slots() -> None:
-    learner = Learner(LOG, context("n9"), empty_store("n9"), skips_truncated=True)
+    learner = CatchingUpLearner(LOG, context("n9"), empty_store("n9"), skips_truncated=True)
     learner.handle("p1", Decided(FIRST, 1, VALUE))
     learner.handle("p1", Decided(FIRST, 4, VALUE))
     effects = learner.handle("n8", ChosenPage(0, ((FIRST, VALUE),), 9, ((0, 2), (3, 4))))

@@ -5,7 +5,8 @@ from msgspec.structs import replace
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
-from redpaxos.paxos.consensus.proposer import RETRY, Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
+from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.errors import InvariantViolation, OldCopyError
@@ -34,12 +35,12 @@ HIGH = Ballot(7, "p2")
 OLD, HIGHER = Ballot(1, "p0"), Ballot(1, "p00")
 
 
-def new_proposer(store_reader: MemoryStorage | None = None, settings: Settings = SETTINGS) -> Proposer:
+def new_proposer(store_reader: MemoryStorage | None = None, settings: Settings = SETTINGS) -> LogProposer:
     """Return an idle proposer of the log."""
-    return Proposer(LOG, context(settings=settings), store_reader or empty_store())
+    return LogProposer(LOG, context(settings=settings), store_reader or empty_store())
 
 
-def campaigning(store_reader: MemoryStorage | None = None) -> Proposer:
+def campaigning(store_reader: MemoryStorage | None = None) -> LogProposer:
     """Return a proposer that has asked for promises at FIRST."""
     proposer = new_proposer(store_reader)
     proposer.handle("p1", StartCampaign(ZERO))
@@ -51,7 +52,7 @@ def promise(*votes: Vote, first_slot: int = 0, end_slot: int = END_SLOT, ballot:
     return Promise(ballot, first_slot, end_slot, votes)
 
 
-def leading(settings: Settings = SETTINGS) -> Proposer:
+def leading(settings: Settings = SETTINGS) -> LogProposer:
     """Return a proposer that leads at FIRST, with nothing in flight."""
     proposer = new_proposer(settings=settings)
     proposer.handle("p1", StartCampaign(ZERO))
@@ -449,7 +450,7 @@ def test_a_promise_with_a_second_value_at_one_ballot_of_the_log_does_not_count()
 
 def test_a_node_that_has_taken_the_seat_of_the_reverted_leader_goes_on() -> None:
     members = replace(context().membership, number=1, former=("p1",))
-    proposer = Proposer(LOG, replace(context(), membership=members), empty_store())
+    proposer = LogProposer(LOG, replace(context(), membership=members), empty_store())
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("a1", promise(Vote(0, FIRST, batch(RED)), ballot=proposer.phase.ballot))
     effects = proposer.handle("a2", promise(Vote(0, FIRST, batch(BLUE)), ballot=proposer.phase.ballot))

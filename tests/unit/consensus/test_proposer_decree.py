@@ -5,7 +5,8 @@ from itertools import permutations
 import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.consensus.proposer import BACK_OFF, RETRY, Proposer
+from redpaxos.paxos.consensus.decree_proposer import BACK_OFF, DecreeProposer
+from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.errors import OldCopyError
@@ -33,26 +34,26 @@ HIGH = Ballot(7, "p2")
 RETRYING = StartTimer(RETRY, SETTINGS.retry_seconds, SETTINGS.retry_seconds)
 
 
-def new_proposer(settings: Settings = SETTINGS) -> Proposer:
+def new_proposer(settings: Settings = SETTINGS) -> DecreeProposer:
     """Return a proposer without work."""
-    return Proposer(GROUP, context(settings=settings), empty_store())
+    return DecreeProposer(GROUP, context(settings=settings), empty_store())
 
 
-def proposing(*commands: Command, settings: Settings = SETTINGS) -> Proposer:
+def proposing(*commands: Command, settings: Settings = SETTINGS) -> DecreeProposer:
     """Return a proposer in phase 1 with these commands."""
     proposer = new_proposer(settings)
     proposer.handle("p1", Propose(commands or (BLUE,)))
     return proposer
 
 
-def promised(proposer: Proposer, *votes: Vote) -> Effects:
+def promised(proposer: DecreeProposer, *votes: Vote) -> Effects:
     """Let two acceptors promise the proposer's ballot."""
     assert isinstance(proposer.phase, Preparing)
     promise = Promise(proposer.phase.ballot, 0, END_SLOT, votes)
     return proposer.handle("a1", promise) + proposer.handle("a2", promise)
 
 
-def refused(proposer: Proposer, by: Ballot = HIGH) -> Effects:
+def refused(proposer: DecreeProposer, by: Ballot = HIGH) -> Effects:
     """Let an acceptor refuse the proposer's ballot."""
     assert isinstance(proposer.phase, Preparing | Leading)
     return proposer.handle("a1", Nack(proposer.phase.ballot, by))
@@ -117,7 +118,7 @@ def test_the_back_off_doubles_up_to_a_cap() -> None:
 
 @pytest.mark.parametrize(("group", "factors"), [(GROUP, [2, 4, 8]), (FOUNDING, [1, 1, 1]), (members_group(1), [1, 1, 1])])
 def test_resends_become_rarer_unless_the_cluster_waits_for_its_id_or_members(group: str, factors: list[int]) -> None:
-    proposer = Proposer(group, context(), empty_store())
+    proposer = DecreeProposer(group, context(), empty_store())
     proposer.handle("p1", Propose((BLUE,)))
     pauses = [started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds for _ in factors]
     assert pauses == [factor * SETTINGS.retry_seconds for factor in factors]

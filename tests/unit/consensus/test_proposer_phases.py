@@ -1,6 +1,7 @@
 """The proposer's phases: which acceptors count after a ballot was used twice, and what a leader sends again."""
 
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.consensus.old_copies import ignore_conflicting_minority
 from redpaxos.paxos.consensus.proposer_phases import Leading, Preparing
 from redpaxos.paxos.messages.wire import Vote
 
@@ -11,7 +12,7 @@ def ignoring(votes_by_acceptor: dict[str, tuple[Vote, ...]]) -> Preparing:
     """Return a campaign that got these votes, and ignores those that conflict."""
     ballot = Ballot(2, "n3")
     phase = Preparing(ballot, 0, Leading(ballot, 0, {}, 0), votes_by_acceptor=votes_by_acceptor)
-    phase.ignore_conflicting_minority()
+    ignore_conflicting_minority(phase)
     return phase
 
 

@@ -4,7 +4,8 @@ import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.batch import action_size, decode_batch
-from redpaxos.paxos.consensus.proposer import RETRY, Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
+from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Leading
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.groups import LOG
@@ -28,9 +29,9 @@ from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, co
 RETRYING = StartTimer(RETRY, SETTINGS.retry_seconds)
 
 
-def leading(*found: Vote, time=None, **settings: int) -> Proposer:
+def leading(*found: Vote, time=None, **settings: int) -> LogProposer:
     """Return a proposer that leads at FIRST."""
-    proposer = Proposer(LOG, context(settings=Settings(**settings), time=time), empty_store())
+    proposer = LogProposer(LOG, context(settings=Settings(**settings), time=time), empty_store())
     proposer.handle("p1", StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
         proposer.handle(acceptor, Promise(FIRST, 0, END_SLOT, found))
@@ -137,7 +138,7 @@ def test_only_some_slots_are_sent_again_at_a_time_the_lowest_first() -> None:
     assert [slot for slot, _ in proposed(proposer.handle("p1", Expired(RETRY)))] == list(range(16))
 
 
-def resent(proposer: Proposer, *chosen: int) -> list[int]:
+def resent(proposer: LogProposer, *chosen: int) -> list[int]:
     """Return the slots that are sent again at the end of a cycle in which these slots were learned."""
     assert isinstance(proposer.phase, Leading)
     for slot in chosen:
@@ -172,7 +173,7 @@ def test_while_slots_are_learned_each_retry_sends_only_one_part_again() -> None:
 
 
 def test_a_new_leader_late_in_the_log_sends_all_lost_values_again() -> None:
-    proposer = Proposer(LOG, context(), empty_store())
+    proposer = LogProposer(LOG, context(), empty_store())
     for slot in range(5):
         proposer.handle("p1", Chosen(slot, Ballot(0, "p2"), batch()))
     proposer.handle("p1", StartCampaign(ZERO))
@@ -201,7 +202,7 @@ def test_a_paused_leader_sends_lost_values_again() -> None:
 
 
 def test_slots_that_others_got_chosen_advance_a_campaign() -> None:
-    proposer = Proposer(LOG, context(), empty_store())
+    proposer = LogProposer(LOG, context(), empty_store())
     assert proposer.handle("p1", Chosen(0, Ballot(1, "p0"), batch(BLUE))) == NOTHING
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("a1", Promise(FIRST, 0, END_SLOT, (Vote(0, Ballot(1, "p0"), batch(BLUE)),)))
@@ -233,7 +234,7 @@ def test_a_paused_leader_goes_on_after_a_failed_transfer() -> None:
 
 
 def test_an_idle_proposer_ignores_a_pause() -> None:
-    proposer = Proposer(LOG, context(), empty_store())
+    proposer = LogProposer(LOG, context(), empty_store())
     assert proposer.handle("p1", PauseProposing("p2")) + proposer.handle("p1", ResumeProposing()) == NOTHING
 
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.effects import EVERYONE, NOTHING, PROPOSERS, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.election.leadership_transfer import (
     LEADERSHIP_TRANSFER,
@@ -44,14 +44,14 @@ REQUEST = TransferLeadership("p2", 7, 1)
 
 def following(leader: str = "p3") -> LeadershipTransfer:
     """Return a node that follows another."""
-    transfer = LeadershipTransfer(context(settings=SETTINGS), Proposer(LOG, context(), empty_store()))
+    transfer = LeadershipTransfer(context(settings=SETTINGS), LogProposer(LOG, context(), empty_store()))
     transfer.handle("p1", Following(leader))
     return transfer
 
 
 def leading() -> LeadershipTransfer:
     """Return a node that leads at FIRST."""
-    proposer = Proposer(LOG, context(), empty_store())
+    proposer = LogProposer(LOG, context(), empty_store())
     proposer.handle("p1", StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
         proposer.handle(acceptor, Promise(FIRST, 0, END_SLOT, ()))
@@ -198,7 +198,7 @@ def test_a_transfer_to_the_current_leader_is_done_and_a_follower_redirects() -> 
 
 
 def test_before_any_heartbeat_no_leader_is_known() -> None:
-    transfer = LeadershipTransfer(context(settings=SETTINGS), Proposer(LOG, context(), empty_store()))
+    transfer = LeadershipTransfer(context(settings=SETTINGS), LogProposer(LOG, context(), empty_store()))
     assert transferred(transfer.handle("client", REQUEST)) == LeadershipTransferred(7, OutcomeKind.NOT_DONE, "nobody leads", "")
 
 
@@ -225,7 +225,7 @@ def test_an_answered_request_is_not_answered_again_with_the_next() -> None:
 
 def test_a_transfer_waits_for_at_least_one_tick() -> None:
     settings = Settings(heartbeat_seconds=0.1, patience_seconds=0.01)
-    transfer = LeadershipTransfer(context(settings=settings), Proposer(LOG, context(), empty_store()))
+    transfer = LeadershipTransfer(context(settings=settings), LogProposer(LOG, context(), empty_store()))
     transfer.handle("p1", Elected(FIRST, 0))
     transfer.handle("client", REQUEST)
     assert answered(let_time_pass(transfer, 1)) is OutcomeKind.NOT_DONE

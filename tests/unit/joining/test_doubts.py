@@ -2,9 +2,9 @@
 
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
-from redpaxos.paxos.consensus.learner import Learner
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer_phases import Leading
 from redpaxos.paxos.effects import NOTHING, Send
 from redpaxos.paxos.groups import LOG, decree_group
@@ -22,7 +22,7 @@ PROMISE = Promise(FIRST, 0, END_SLOT, ())
 
 
 def test_a_learner_takes_back_a_vote():
-    learner, vote = Learner(LOG, context(), empty_store()), Accepted(FIRST, 0, 0)
+    learner, vote = CatchingUpLearner(LOG, context(), empty_store()), Accepted(FIRST, 0, 0)
     for source, message in (("p1", Proposed(0, FIRST, batch(BLUE))), ("a2", vote), ("p1", DOUBTED), ("a3", vote)):
         learner.handle(source, message)
     assert learner.next_slot == 0
@@ -31,7 +31,7 @@ def test_a_learner_takes_back_a_vote():
 
 
 def test_a_proposer_takes_back_a_promise_and_asks_again():
-    proposer = Proposer(LOG, context(), empty_store())
+    proposer = LogProposer(LOG, context(), empty_store())
     assert proposer.handle("p1", DOUBTED) == NOTHING
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("a2", PROMISE)

@@ -2,7 +2,7 @@
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import decode_batch
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.messages.local import Executed, Propose, StartCampaign
@@ -19,7 +19,7 @@ def timestamps(effects: Effects) -> list[int]:
     return [decode_batch(send.message.value).timestamp for send in effects.send if isinstance(send.message, Accept)]
 
 
-def propose_at(proposer: Proposer, milliseconds: int) -> list[int]:
+def propose_at(proposer: LogProposer, milliseconds: int) -> list[int]:
     """The timestamp of a command that is proposed when the node's own clock shows this."""
     proposer.handle("p1", Propose((BLUE,)))
     TIME.milliseconds = milliseconds

@@ -1,7 +1,7 @@
 """Two nodes that believe they lead must not make a read stale or end a session."""
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.effects import NOTHING, sending
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Elected, Executed, Following
@@ -19,7 +19,7 @@ DONE = Result(1, 1, ResultKind.DONE, (b"done",))
 
 def leading() -> OperationHandler:
     """The operation handler of p1, which leads and has executed nothing."""
-    operation_handler = OperationHandler(context(), Proposer(LOG, context(), empty_store()), Executor({}))
+    operation_handler = OperationHandler(context(), LogProposer(LOG, context(), empty_store()), Executor({}))
     operation_handler.handle("p1", Elected(FIRST, 0))
     return operation_handler
 
@@ -34,7 +34,7 @@ def test_a_deposed_leader_does_not_send_the_results_of_its_successor() -> None:
 
 def test_operations_of_a_closed_session_are_answered_as_expired() -> None:
     executor = Executor({})
-    operation_handler = OperationHandler(context(), Proposer(LOG, context(), empty_store()), executor)
+    operation_handler = OperationHandler(context(), LogProposer(LOG, context(), empty_store()), executor)
     operation_handler.handle("p1", Elected(FIRST, 0))
     executor.sessions.open(OpenSession("c1", 1, 10))
     executor.sessions.close(1)

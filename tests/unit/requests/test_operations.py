@@ -6,7 +6,7 @@ import pytest
 from msgspec.msgpack import encode
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import Append, CompareAndSet, Expiring, Get, Put, Transaction
@@ -45,7 +45,7 @@ class Stage:
         members = context(settings=SETTINGS)
         self.time = members.time
         # Tests set the log's clock themselves, so the proposer's time stands still.
-        self.proposer = Proposer(LOG, context(settings=SETTINGS), empty_store())
+        self.proposer = LogProposer(LOG, context(settings=SETTINGS), empty_store())
         self.executor = Executor({"void": Void(), "kv": Void()})
         self.handler = OperationHandler(members, self.proposer, self.executor)
         if leads:

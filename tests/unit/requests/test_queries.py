@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import InvariantViolation
@@ -49,7 +49,7 @@ class Counter(Unsaved):
 class Stage:
     """A query handler and its machine; nothing is executed yet."""
 
-    def __init__(self, proposer: Proposer | None = None, waiting_bytes: int = Settings().waiting_bytes) -> None:
+    def __init__(self, proposer: LogProposer | None = None, waiting_bytes: int = Settings().waiting_bytes) -> None:
         self.counter = Counter()
         settings = Settings(waiting_bytes=waiting_bytes)
         self.executor = Executor({"counter": self.counter})
@@ -98,9 +98,9 @@ def refused(number: int = 5) -> Send:
     return Send("c", Answer(number, False, b""))
 
 
-def proposing() -> Proposer:
+def proposing() -> LogProposer:
     """A proposer that leads, with slot 0 proposed and not chosen."""
-    proposer = Proposer(LOG, context(), empty_store())
+    proposer = LogProposer(LOG, context(), empty_store())
     proposer.handle("p1", StartCampaign(Ballot(1, "p2")))
     for acceptor in ("a1", "a2"):
         proposer.handle(acceptor, Promise(Ballot(2, "p1"), 0, END_SLOT, ()))

@@ -5,7 +5,7 @@ import pytest
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.batch import encode_batch, trimmed_value
-from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Expired, Propose, StartCampaign, StepDown
 from redpaxos.paxos.messages.log import LogStart, TrimLog
@@ -53,7 +53,7 @@ class Node:
         for _ in range(10):
             self.hear(Expired(HEARTBEAT))
             for acceptor in ("a1", "a2"):
-                self.hear(Echo(self.roles.role(Proposer).phase.ballot), acceptor)
+                self.hear(Echo(self.roles.role(LogProposer).phase.ballot), acceptor)
 
     def read(self, revision):
         (page,) = self.hear(ReadLog(7, revision), "c")

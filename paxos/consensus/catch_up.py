@@ -1,0 +1,278 @@
+"""The catch-up: a learner that has missed slots asks for them, and answers other learners that have.
+
+The learner first waits a moment, because the missing messages may only be late. Then it asks the nodes that know more
+for pages of chosen values, one node after the other, and at last the acceptors for their votes. Ladder 4 in
+docs/protocol.md.
+
+Other nodes may have truncated the missing slots, so that only a snapshot has their effect. The learner then stops
+there, and reports the gap. They may also have trimmed the log, which removes the ids of old commands. Then a page says
+which revision each command got, its *numbering*, because a node without those ids could not tell the repeated commands.
+"""
+
+from typing import assert_never, get_args
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.batch import numbering_of
+from redpaxos.paxos.consensus.learner import Learner, VotingMessage
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, StartTimer, sending, sending_local
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Chosen, Expired, Forget, LocalMessage, SlotsSkipped, Trimmed
+from redpaxos.paxos.messages.replicas import SnapshotPage
+from redpaxos.paxos.messages.wire import (
+    Accepted,
+    AskChosen,
+    AskVotes,
+    ChosenPage,
+    Decided,
+    Heartbeat,
+    ProbeReply,
+    Vote,
+    VotesPage,
+)
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Truncated
+from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
+
+LearnerMessage = (
+    VotingMessage | VotesPage | AskChosen | ChosenPage | Heartbeat | ProbeReply | SnapshotPage | Expired | Forget
+)
+
+CATCH_UP = "catch-up"
+"""The name of the timer after which a learner that is still behind asks."""
+NEXT_PAGE = "next-page"
+"""The name of the timer for the pause between two pages."""
+
+_NODES_AHEAD_COUNT = 8
+
+
+class CatchingUpLearner(Learner):
+    """The learner as nodes run it: it counts votes, and asks for what it has missed."""
+
+    handles = get_args(LearnerMessage)
+
+    def __init__(
+        self, group: str, context: NodeContext, store_reader: StoreReader, *, skips_truncated: bool = False
+    ) -> None:
+        """With `skips_truncated` the learner goes on behind truncated slots, since its replica has no state to lose."""
+        super().__init__(group, context, store_reader)
+        self._store_reader = store_reader
+        self._skips_truncated = skips_truncated
+        # The slots below are learned only from pages with numberings, because this node lacks ids that count in them.
+        self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
+        # Nodes that know more than this one, the latest first. They are asked one by one, so a dead one costs one wait.
+        self._nodes_ahead: list[str] = []
+        self._asked_count = 0
+        # The value of `next_slot` when the running catch-up timer was started; -1 while none runs.
+        self._waiting_at = -1
+        # Whether a page has come and the next one is due. A busy node may take its time to send that.
+        self._is_fetching = False
+        # This learner's next slot and that of the pages' sender, after the first page of this catch-up.
+        self._fetched_from = (0, 0)
+        # The node to ask for the next page after a pause, and that node's next slot when the pause began.
+        self._page_source = ""
+        self._end_at_pause = 0
+
+    def handle(self, source: str, message: LearnerMessage) -> Effects:
+        """Count a vote, take a value, or help another learner."""
+        if isinstance(message, VotingMessage):
+            return self._handle_voting(source, message)
+        match message:
+            case VotesPage():
+                return self._take_votes(source, message)
+            case ChosenPage():
+                return self._take_page(source, message)
+            case AskChosen():
+                return self._answer(source, message)
+            case Heartbeat() | ProbeReply():
+                return self._note_chosen_end(source, message.chosen_through)
+            case SnapshotPage():
+                # A node that fetches a snapshot also needs the log up to its slot. Without a leader, only this says so.
+                return self._note_chosen_end(source, message.slot)
+            case Expired():
+                return self._expired(message)
+            case Forget():
+                self._skip_to(1)
+                return NOTHING
+            case _:
+                assert_never(message)
+
+    def is_up_to_date(self) -> bool:
+        """Return whether this learner knows nothing of any slot that it has not learned."""
+        return not self._tallies and max(self.known_end, self._numbered_end) <= self.next_slot
+
+    def settle(self, slot: int) -> None:
+        """Go on behind the next slot, whose votes the leader's lane has counted (paxos/lane.py)."""
+        self.next_slot = slot + 1
+        self.known_end = slot + 1
+
+    # ---- noticing a gap ----------------------------------------------------------------------------------------------
+
+    def _count_votes(self, acceptor: str, vote: Accepted) -> Effects:
+        chosen = super()._count_votes(acceptor, vote)
+        return chosen if self.next_slot >= self.known_end else chosen + self._wait_if_behind()
+
+    def _decided(self, source: str, decision: Decided) -> Effects:
+        if decision.slot == self.next_slot and self.is_up_to_date():
+            # Nearly every decision is that of the next slot, and needs no tally.
+            self.next_slot += 1
+            return Effects(send_local=(Chosen(decision.slot, decision.ballot, decision.value),))
+        chosen = super()._decided(source, decision)
+        is_behind = self.next_slot < max(self.known_end, decision.slot + 1)
+        return chosen + self._note_chosen_end(source, decision.slot + 1) if is_behind else chosen
+
+    def _deliver_chosen(self) -> Effects:
+        """Deliver the slots whose votes or decisions have come, unless the next slot needs a numbering."""
+        return NOTHING if self.next_slot < self._numbered_end else super()._deliver_chosen()
+
+    def _note_chosen_end(self, source: str, chosen_through: int) -> Effects:
+        """Note that the node `source` knows every slot below `chosen_through` to be chosen."""
+        if chosen_through > self.next_slot and source != self._node:
+            self.known_end = max(self.known_end, chosen_through)
+            others = [node for node in self._nodes_ahead if node != source]
+            self._nodes_ahead = [source, *others][:_NODES_AHEAD_COUNT]
+        return self._wait_if_behind()
+
+    def _wait_if_behind(self) -> Effects:
+        """Start the catch-up timer if slots are missing and the timer does not run."""
+        is_timer_running = self._waiting_at >= 0
+        if is_timer_running or self.next_slot >= self.known_end:
+            return NOTHING
+        self._waiting_at = self.next_slot
+        patience_seconds = self._settings.retry_seconds if self._is_fetching else self._settings.ask_seconds
+        return Effects(timers=(StartTimer(CATCH_UP, patience_seconds, self._settings.ask_seconds),))
+
+    # ---- asking ------------------------------------------------------------------------------------------------------
+
+    def _expired(self, expiry: Expired) -> Effects:
+        """Ask for the next page after a pause, or ask another node if no slot has come while the learner waited."""
+        is_behind = self.next_slot < self.known_end
+        if expiry.timer == NEXT_PAGE:
+            # During the pause the missing slots may have come in other messages.
+            self._is_fetching = self._is_fetching and is_behind
+            return self._ask_for_page(self._page_source) if self._is_fetching else NOTHING
+        if expiry.timer != CATCH_UP:
+            return NOTHING
+        is_stuck = is_behind and self.next_slot == self._waiting_at
+        self._waiting_at = -1
+        question = self._ask_next() if is_stuck else NOTHING
+        return question + self._wait_if_behind()
+
+    def _ask_next(self) -> Effects:
+        """Ask the next of the nodes that know more. After the last of them, ask the acceptors."""
+        self._is_fetching = False
+        place = self._asked_count % (len(self._nodes_ahead) + 1)
+        self._asked_count += 1
+        if place < len(self._nodes_ahead):
+            return self._ask_for_page(self._nodes_ahead[place])
+        return self._ask_acceptors()
+
+    def _ask_for_page(self, node: str) -> Effects:
+        return sending(node, AskChosen(self.next_slot, wants_numberings=self.next_slot < self._numbered_end))
+
+    def _ask_acceptors(self) -> Effects:
+        last_slot = min(self.known_end - 1, self._horizon())
+        return sending(ACCEPTORS, AskVotes(self.next_slot, last_slot))
+
+    def _answer(self, asker: str, request: AskChosen) -> Effects:
+        """Send another learner one page of chosen values from this node's store."""
+        store = self._store_reader
+        learned = store.learned(self.group, request.first_slot, self._settings.page_bytes)
+        values = tuple((record.ballot, record.value) for record in learned)
+        truncated_slots = find_truncated_slots(learned, self.group, request.first_slot, store)
+        page = ChosenPage(request.first_slot, values, self.next_slot, truncated_slots)
+        # How far this node has deleted the trimmed slots from its own store does not concern the asker.
+        horizon = replace(store.horizon(self.group), purged_slot=0, removed_slot=0)
+        is_trimmed = horizon.first_revision > 1
+        if is_trimmed or request.wants_numberings:
+            numberings = tuple(numbering_of(record, horizon.first_revision, store) for record in learned)
+            page = replace(page, numberings=numberings, horizon=horizon)
+        return sending(asker, page)
+
+    # ---- taking answers ----------------------------------------------------------------------------------------------
+
+    def _take_votes(self, acceptor: str, page: VotesPage) -> Effects:
+        """Count the votes that an acceptor was asked for, and ask for more if they have helped but not sufficed."""
+        if acceptor not in self._quorum.members:
+            return NOTHING
+        former_next_slot = self.next_slot
+        for vote in page.votes:
+            self._note_value(vote.slot, vote.ballot, vote.value)
+            if self.next_slot <= vote.slot <= self._horizon() and self._fits_known_value(vote):
+                self._note_vote(vote.slot, vote.ballot, acceptor)
+        chosen = self._deliver_chosen()
+        if former_next_slot < self.next_slot < self.known_end:
+            return chosen + self._ask_acceptors()
+        return chosen
+
+    def _fits_known_value(self, vote: Vote) -> bool:
+        """Return whether no other value is known at the vote's ballot. A value that had no room is asked for again."""
+        return self._tallies[vote.slot].values.get(vote.ballot, vote.value) == vote.value
+
+    def _take_page(self, source: str, page: ChosenPage) -> Effects:
+        """Learn the slots of another learner's page, and go on asking if that learner has more."""
+        former_next_slot = self.next_slot
+        if page.horizon is None and self.next_slot < self._numbered_end:
+            # The page has no numberings, so it answers an earlier request.
+            return NOTHING
+        effects = NOTHING
+        if page.horizon is not None and self._skips_truncated:
+            self._numbered_end = max(self._numbered_end, page.horizon.end_slot)
+            effects = sending_local(Trimmed(page.horizon))
+        if page.first_slot <= self.next_slot:
+            effects += self._learn_from(page)
+        effects += self._deliver_chosen()
+        if self.next_slot == former_next_slot:
+            return effects + self._note_chosen_end(source, page.end)
+        return effects + self._go_on_fetching(source, page.end)
+
+    def _learn_from(self, page: ChosenPage) -> Effects:
+        """Learn the next slots from a page that begins no later than they do. Report each gap of truncated slots."""
+        slots, end_slot = assign_slots(page.first_slot, page.values, page.truncated_slots)
+        numberings = dict(zip((slot for slot, _ in slots), page.numberings, strict=False))
+        reports: list[LocalMessage] = []
+        records: tuple[Truncated, ...] = ()
+        # The page may also end in a gap, which its end shows as if a slot without a value followed.
+        for slot, ballot_and_value in [*slots, (end_slot, None)]:
+            if slot > self.next_slot:
+                reports.append(SlotsSkipped(slot, page.horizon))
+                if not self._skips_truncated:
+                    break
+                records = (Truncated(self.group, slot),)
+                self._skip_to(slot)
+            if slot == self.next_slot and ballot_and_value is not None:
+                reports.append(Chosen(slot, *ballot_and_value, numberings.get(slot)))
+                self._advance()
+        return Effects(persist=records, send_local=tuple(reports))
+
+    def _skip_to(self, end_slot: int) -> None:
+        """Go on at `end_slot`, because the slots below are not needed."""
+        for slot in [slot for slot in self._tallies if slot < end_slot]:
+            self._drop_tally(slot)
+        self.next_slot = end_slot
+
+    def _go_on_fetching(self, source: str, source_end: int) -> Effects:
+        """Ask for the next page after one that has helped. Its sender has learned every slot below `source_end`."""
+        is_first_page = not self._is_fetching
+        self._is_fetching = self.next_slot < source_end
+        # If the others have decided nothing during a pause, further pauses would help no one.
+        was_pause_useless = self._is_fetching and source_end == self._end_at_pause
+        if is_first_page or was_pause_useless:
+            self._fetched_from = (self.next_slot, source_end)
+        elif not self._is_fetching:
+            # This catch-up is complete. For the next missing slot the learner waits only the usual time.
+            self._waiting_at = -1
+        waiting = self._note_chosen_end(source, source_end)
+        return waiting + self._ask_or_pause(source, source_end) if self._is_fetching else waiting
+
+    def _ask_or_pause(self, source: str, source_end: int) -> Effects:
+        """Ask for the next page. If this node learns over twice as fast as the others decide, first let them work."""
+        first_next_slot, first_source_end = self._fetched_from
+        learned_count = self.next_slot - first_next_slot
+        decided_count = source_end - first_source_end
+        if decided_count == 0 or learned_count <= 2 * decided_count:
+            return self._ask_for_page(source)
+        self._page_source = source
+        self._end_at_pause = source_end
+        return Effects(timers=(StartTimer(NEXT_PAGE, self._settings.page_pause_seconds),))

@@ -1,0 +1,200 @@
+"""A decree's proposer: gets the one slot of a decree chosen, or finds out what was chosen.
+
+A decree has no leader. So its proposer campaigns whenever a client asks, and waits for a random time when it is
+refused, until one of the duelling proposers wins. Lamport, "Paxos Made Simple", section 2.4; ladder 5 in
+docs/protocol.md.
+"""
+
+from typing import get_args
+
+from redpaxos.paxos.ballot import FORGOTTEN, ZERO, Ballot
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.consensus.first_ballots import FirstBallots
+from redpaxos.paxos.consensus.old_copies import ignore_conflicting_minority
+from redpaxos.paxos.consensus.proposal_queue import DecreeProposals
+from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
+from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, StartTimer, sending_local
+from redpaxos.paxos.groups import decides_members
+from redpaxos.paxos.messages.local import (
+    Chosen,
+    Elected,
+    Expired,
+    FindDecision,
+    Forget,
+    Propose,
+    Undecided,
+    Withdraw,
+    Withdrawn,
+)
+from redpaxos.paxos.messages.wire import Promise
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import RoundUsed
+
+DecreeProposerMessage = PhaseMessage | Propose | FindDecision | Withdraw | Chosen | Forget | Expired
+
+BACK_OFF = "back-off"
+"""The name of the timer for which a refused proposer waits."""
+
+_RESEND_DOUBLINGS = 3
+_BACK_OFF_DOUBLINGS = 30
+
+
+def retry_seconds(settings: Settings, resend_count: int) -> float:
+    """Return how long a decree's proposer waits for answers after it has sent its messages again so many times."""
+    return settings.retry_seconds * (1 << min(resend_count, _RESEND_DOUBLINGS))
+
+
+class DecreeProposer(Proposer):
+    """One decree's proposer on one node."""
+
+    handles = get_args(DecreeProposerMessage)
+
+    def __init__(
+        self, group: str, context: NodeContext, store_reader: StoreReader, first_ballots: FirstBallots | None = None
+    ) -> None:
+        super().__init__(group, context, store_reader, DecreeProposals(context.settings.batch_bytes), first_ballots)
+        # A client has asked what was decided. Only a campaign that begins after the question can tell.
+        self._is_finding_decision = False
+        # Whether the proposer waits after a refusal. The refusals in a row determine for how long.
+        self._is_backing_off = False
+        self._refusal_count = 0
+        # How often the retry timer was started in this campaign.
+        self._resend_count = 0
+
+    def handle(self, source: str, message: DecreeProposerMessage) -> Effects:
+        """Handle the requests of clients, the decision, and the messages of the two phases."""
+        match message:
+            case Propose():
+                self.queue.add(message.commands)
+                return self._campaign_if_idle()
+            case FindDecision():
+                return self._find_decision()
+            case Withdraw():
+                return self._withdraw(message)
+            case Chosen():
+                self._note_chosen(message)
+                return self._end()
+            case Forget():
+                return self._end()
+            case Expired() if message.timer == RETRY:
+                return self._resend()
+            case Expired():
+                return self._end_back_off() if message.timer == BACK_OFF else NOTHING
+            case _:
+                return self._handle_phases(source, message)
+
+    # ---- phase 1 -----------------------------------------------------------------------------------------------------
+
+    def _find_decision(self) -> Effects:
+        """Find out what was decided by a campaign that begins now. Earlier promises may be older than a decision."""
+        self._is_finding_decision = True
+        return self._campaign() if isinstance(self.phase, Preparing) else self._campaign_if_idle()
+
+    def _campaign_if_idle(self) -> Effects:
+        """Lead at the first ballot or campaign, unless a phase is under way or the proposer waits after a refusal."""
+        if not isinstance(self.phase, Idle) or self._is_backing_off:
+            return NOTHING
+        first_ballot = self._first_ballots.of(self.group)
+        is_untouched = self.round_used == 0 and self.refused_by == ZERO and self.next_slot == 0
+        if first_ballot is None or not is_untouched or self._is_finding_decision:
+            return self._campaign()
+        return self._lead_without_phase_1(first_ballot)
+
+    def _lead_without_phase_1(self, first_ballot: Ballot) -> Effects:
+        """Lead at the first ballot. No ballot is lower, so no value can have been chosen before."""
+        # A store without any round says 0 as well. So the next round is stored, to show that the ballot was used.
+        self.round_used = first_ballot.round + 1
+        self.phase = Leading(first_ballot, self.next_slot, {}, 0)
+        used = RoundUsed(self.group, self.round_used)
+        return Effects(persist=(used,), send_local=(Elected(first_ballot, self.next_slot),))
+
+    def _campaign(self) -> Effects:
+        self._resend_count = 0
+        return super()._campaign()
+
+    def _keep_promise(self, phase: Preparing, acceptor: str, promise: Promise) -> None:
+        super()._keep_promise(phase, acceptor, promise)
+        # A decree has one slot, so one promise has all votes of its acceptor.
+        phase.votes_by_acceptor[acceptor] = promise.votes
+
+    def _promised_in_conflict(self, phase: Preparing, acceptor: str, promise: Promise) -> Effects:
+        """Keep a promise that contradicts another one, and count those acceptors whose value has more votes."""
+        self._keep_promise(phase, acceptor, promise)
+        ignore_conflicting_minority(phase)
+        return self._lead_if_prepared(phase, promise)
+
+    # ---- phase 2 -----------------------------------------------------------------------------------------------------
+
+    def _elected(self, won: Preparing) -> Effects:
+        """Lead. If no acceptor of the quorum has voted and nothing waits to be proposed, the decree is undecided."""
+        effects = super()._elected(won)
+        has_no_vote = won.leading.next_slot == 0
+        if not (self._is_finding_decision and has_no_vote and not self.queue):
+            return effects
+        self._is_finding_decision = False
+        self.phase = Idle()
+        return effects + sending_local(Undecided())
+
+    def _has_free_slot(self, phase: Leading) -> bool:
+        return phase.next_slot == 0
+
+    def _next_value(self, ballot: Ballot) -> bytes:
+        return encode_batch(ballot, self.queue.next_batch())
+
+    def _withdraw(self, request: Withdraw) -> Effects:
+        """Take back the commands that were never proposed. Stop if that leaves the proposer nothing to do."""
+        self._is_finding_decision = False
+        withdrawn = sending_local(Withdrawn(self.queue.withdraw(set(request.commands))))
+        phase = self.phase
+        awaits_votes = isinstance(phase, Leading) and bool(phase.in_flight)
+        if self.queue or awaits_votes or isinstance(phase, Idle):
+            return withdrawn
+        return withdrawn + self._become_idle()
+
+    def _end(self) -> Effects:
+        """Drop all work, because the decree is decided or forgotten."""
+        self.queue.clear()
+        self._is_finding_decision = False
+        self._is_backing_off = False
+        return self._become_idle() + Effects(timers=(CancelTimer(BACK_OFF),))
+
+    # ---- refusals and time -------------------------------------------------------------------------------------------
+
+    def _is_beaten_by(self, promised: Ballot) -> bool:
+        """Return whether a refusal ends this ballot.
+
+        An acceptor also refuses the ballot that it has promised, if it has voted for another value at that ballot.
+        Then the first ballot was used twice, and the decree needs phase 1 after all.
+        """
+        if promised == self.phase.ballot:
+            return isinstance(self.phase, Leading)
+        return super()._is_beaten_by(promised)
+
+    def _lost_to(self, ballot: Ballot) -> Effects:
+        """Step down, and wait for a random time whose limit doubles with each refusal."""
+        if ballot == FORGOTTEN:
+            return sending_local(Forget())
+        effects = super()._lost_to(ballot)
+        self._is_backing_off = True
+        self._refusal_count += 1
+        doubled_seconds = self._settings.backoff_base_seconds * 2 ** min(self._refusal_count, _BACK_OFF_DOUBLINGS)
+        limit_seconds = min(self._settings.backoff_cap_seconds, doubled_seconds)
+        return effects + Effects(timers=(StartTimer(BACK_OFF, 0.0, jitter_seconds=limit_seconds),))
+
+    def _end_back_off(self) -> Effects:
+        self._is_backing_off = False
+        if self.queue or self._is_finding_decision:
+            return self._campaign()
+        self._refusal_count = 0
+        return NOTHING
+
+    def _retry_timer(self) -> StartTimer:
+        """Return a timer that is longer each time, because thousands of decrees may wait for slow acceptors."""
+        # A cluster decides its id or its members only one at a time, and all else may wait for that.
+        resend_count = 0 if decides_members(self.group) else self._resend_count
+        self._resend_count += 1
+        seconds = retry_seconds(self._settings, resend_count)
+        return StartTimer(RETRY, seconds, jitter_seconds=seconds)

@@ -1,0 +1,219 @@
+"""The log's proposer: the leader, which proposes in many slots at a time under one ballot.
+
+It campaigns when the candidate tells it to (paxos/election/). It reads the promises of a long log page by page, keeps
+a window of slots in flight, and stamps each batch with the log's clock. Lamport, "Paxos Made Simple", section 3.
+"""
+
+from typing import cast, get_args
+
+from redpaxos.paxos.ballot import END_SLOT, Ballot
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.consensus.first_ballots import FirstBallots
+from redpaxos.paxos.consensus.partners import Partners
+from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
+from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
+from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing
+from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
+from redpaxos.paxos.errors import InvariantViolation
+from redpaxos.paxos.messages.local import (
+    Chosen,
+    Executed,
+    Expired,
+    NothingInFlight,
+    PauseProposing,
+    Piggyback,
+    Propose,
+    Proposed,
+    ResumeProposing,
+    Withdraw,
+    Withdrawn,
+)
+from redpaxos.paxos.messages.wire import Accept
+from redpaxos.paxos.storage.reader import StoreReader
+
+LogProposerMessage = (
+    PhaseMessage | Chosen | Executed | Propose | Piggyback | Withdraw | PauseProposing | ResumeProposing | Expired
+)
+
+
+class LogProposer(Proposer):
+    """The log's proposer on one node."""
+
+    handles = get_args(LogProposerMessage)
+
+    def __init__(
+        self,
+        group: str,
+        context: NodeContext,
+        store_reader: StoreReader,
+        clock: int = 0,
+        first_ballots: FirstBallots | None = None,
+    ) -> None:
+        """`clock` is the log's clock after the last executed slot."""
+        super().__init__(group, context, store_reader, ProposalQueue(context.settings.batch_bytes), first_ballots)
+        self._context = context
+        self._time = context.time
+        # The role group has to include them, since they need the votes.
+        self.partners = Partners(context)
+        # The log's clock in milliseconds, for the next batch.
+        self.clock = clock
+        # The log's clock after the last executed slot.
+        self._executed_clock = clock
+        # This node's own time when the log's clock last advanced; -1 before the first batch of a term.
+        self._advanced_at = -1
+
+    @property
+    def proposed_end(self) -> int:
+        """Return the first slot that this proposer has not used. From there on, nothing is chosen up to its ballot."""
+        return self.phase.next_slot if isinstance(self.phase, Leading) else self.next_slot
+
+    def handle(self, source: str, message: LogProposerMessage) -> Effects:
+        """Handle work, learned slots, and the messages of the two phases."""
+        match message:
+            case Chosen():
+                return self._chosen(message)
+            case Executed():
+                self._executed_clock = message.clock
+                self.clock = max(self.clock, message.clock)
+                return NOTHING
+            case Propose():
+                return self._take(message)
+            case Piggyback():
+                self.queue.piggyback(message.action)
+                return NOTHING
+            case Withdraw():
+                return sending_local(Withdrawn(self.queue.withdraw(set(message.commands))))
+            case PauseProposing() | ResumeProposing():
+                return self._pause(is_paused=isinstance(message, PauseProposing))
+            case Expired():
+                return self._resend() if message.timer == RETRY else NOTHING
+            case _:
+                return self._handle_phases(source, message)
+
+    def flush(self) -> Effects:
+        """Go on with phase 1, or propose what waits as far as the window allows."""
+        phase = self.phase
+        if isinstance(phase, Preparing):
+            return self._repropose(phase)
+        if isinstance(phase, Idle) or not (self.queue.actions or phase.lost):
+            return NOTHING
+        if must_await_cluster_id(self._context):
+            return NOTHING
+        resent = phase.accepts(phase.continue_resend(self.next_slot), self.next_slot) if phase.lost else ()
+        proposals = super().flush()
+        if not resent:
+            return proposals
+        return Effects(send=resent) + proposals + Effects(timers=self._keep_retrying(phase))
+
+    def advance_clock(self) -> int:
+        """Advance the log's clock by the time that has passed while this node leads, and return the clock.
+
+        Only elapsed time counts, so a wrong date on a node cannot make the clock jump.
+        """
+        now = self._time.milliseconds
+        if self._advanced_at >= 0:
+            self.clock += max(0, now - self._advanced_at)
+        self._advanced_at = now
+        return self.clock
+
+    # ---- phase 1 -----------------------------------------------------------------------------------------------------
+
+    def _repropose(self, phase: Preparing) -> Effects:
+        """Propose again in the slots for which a quorum has reported its votes, and ask for the next pages of votes.
+
+        A proposer that is far behind cannot wait for all votes. They may exceed its memory, and outlast an election.
+        """
+        leading = phase.leading
+        promised_end = phase.promised_end(self._quorum)
+        proposed = []
+        while leading.next_slot < promised_end and leading.has_room(self._settings):
+            proposed.append(phase.repropose_next())
+        sends = leading.accepts(leading.continue_resend(self.next_slot), self.next_slot)
+        sends += phase.ask_for_votes(phase.take_due_acceptors(self._settings), self.next_slot)
+        if not sends and not proposed:
+            return NOTHING
+        return Effects(send=sends) + proposing(proposed, self.next_slot, ())
+
+    def _elected(self, won: Preparing) -> Effects:
+        # An earlier term's clock counts only as far as it reached the log, since other leaders have renewed sessions.
+        self.clock = self._executed_clock
+        self._advanced_at = -1
+        return super()._elected(won)
+
+    # ---- phase 2 -----------------------------------------------------------------------------------------------------
+
+    def _take(self, request: Propose) -> Effects:
+        """Queue work. An idle proposer gives it back instead, because its client will ask the real leader."""
+        if isinstance(self.phase, Idle):
+            return sending_local(Withdrawn(request.commands))
+        self.queue.add(request.commands)
+        return NOTHING
+
+    def _has_free_slot(self, phase: Leading) -> bool:
+        return not phase.is_paused and phase.next_slot < END_SLOT and phase.has_room(self._settings)
+
+    def _next_value(self, ballot: Ballot) -> bytes:
+        actions = upgrade_for_next_batch(self._context) + self.queue.next_batch()
+        return encode_batch(ballot, actions, self.advance_clock())
+
+    def _send_proposals(self, phase: Leading, proposed: list[Proposed]) -> Effects:
+        """Send the proposals to all acceptors. The partners choose the acceptors for one that is alone in flight."""
+        if len(phase.in_flight) > 1:
+            return super()._send_proposals(phase, proposed)
+        (lone,) = proposed
+        accept = Accept(lone.ballot, lone.slot, lone.value, self.next_slot)
+        return self.partners.propose(accept) + Effects(timers=self._keep_retrying(phase), send_local=(lone,))
+
+    def _retry_timer(self) -> StartTimer:
+        return StartTimer(RETRY, self._settings.retry_seconds)
+
+    def _chosen(self, chosen: Chosen) -> Effects:
+        """Take a learned slot out of the window. Step down if a higher ballot has chosen it."""
+        self._note_chosen(chosen)
+        phase = self.phase
+        if isinstance(phase, Preparing):
+            phase.learned(chosen.slot)
+        if not isinstance(phase, Leading):
+            return NOTHING
+        proposed_value = phase.take_learned(chosen.slot)
+        if chosen.ballot > phase.ballot:
+            return self._lost_to(chosen.ballot)
+        # A slot that another node has trimmed comes without its commands, so its value cannot be compared.
+        is_trimmed = chosen.numbering is not None and chosen.numbering.is_trimmed
+        is_other_value = not is_trimmed and proposed_value not in (None, chosen.value)
+        if is_other_value or chosen.slot >= phase.next_slot:
+            reason = f"slot {chosen.slot} chosen with another value than proposed at {phase.ballot.shown}"
+            raise InvariantViolation(f"{self.group}: {reason}")
+        return sending_local(NothingInFlight()) if phase.is_paused and not phase.in_flight else NOTHING
+
+    def _pause(self, *, is_paused: bool) -> Effects:
+        """Stop proposing for a transfer of leadership, or go on if the transfer has failed."""
+        phase = self.phase
+        if not isinstance(phase, Leading):
+            return NOTHING
+        phase.is_paused = is_paused
+        return sending_local(NothingInFlight()) if is_paused and not phase.in_flight else NOTHING
+
+    # ---- for the leader's lane (paxos/lane.py), which proposes one operation without this role -----------------------
+
+    def would_propose_alone(self) -> bool:
+        """Return whether flush() would propose a new action at once, with nothing else in flight and no new timer."""
+        phase = self.phase
+        if type(phase) is not Leading or phase.is_paused or phase.lost:
+            return False
+        if self.queue.actions or self.queue.piggybacked:
+            return False
+        return phase.next_slot == self.next_slot and self._is_retrying
+
+    def put_in_flight(self, value: bytes) -> Proposed:
+        """Take over the value that the lane has proposed in the next slot."""
+        return cast(Leading, self.phase).propose_next(value)
+
+    def settle(self, slot: int, clock: int) -> None:
+        """Go on behind the next slot, which the lane has got chosen. `clock` is the log's clock after that slot."""
+        self.next_slot = slot + 1
+        self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a lane.
+        self._executed_clock = clock
+        self.clock = max(self.clock, clock)

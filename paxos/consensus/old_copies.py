@@ -1,0 +1,118 @@
+"""What a proposer does about an old copy of a store, which the paper rules out.
+
+Paxos needs a proposer to use each ballot for one value in a slot, and an acceptor to keep its promises. A node that
+runs on an old copy of its store has forgotten both. paxos/joining/lineage.py finds most such copies. The checks here
+cover what the proposer sees itself:
+
+- A ballot of this node that its store does not remember shows that this store is the old copy. The node stops.
+- Votes for two values at another node's ballot show that the other node was one. Only promises that agree count.
+- An acceptor that may be an old copy is *doubted*, and is asked again.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.consensus.first_ballots import FIRST_ROUND
+from redpaxos.paxos.consensus.proposer_phases import Leading, Phase, Preparing
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, sending
+from redpaxos.paxos.errors import OldCopyError
+from redpaxos.paxos.messages.wire import Accept, Vote
+
+
+class OldCopyGuard:
+    """Checks the ballots and the votes that one group's proposer hears of."""
+
+    def __init__(self, group: str, context: NodeContext) -> None:
+        self._group = group
+        self._node = context.node
+        # The rounds up to this one belong to a former member that had this node's name.
+        self._former_round = context.membership.used_round(context.node)
+
+    def check_remembered(self, ballot: Ballot, round_used: int) -> None:
+        """Raise OldCopyError if this is a ballot of this node above the last round that its store remembers."""
+        if ballot.node == self._node and _stored_round(ballot) > round_used:
+            raise OldCopyError(f"{self._group}: this node used {ballot.shown} and does not remember it")
+
+    def find_reused_ballot(self, phase: Preparing, votes: Sequence[Vote]) -> Ballot | None:
+        """Return the ballot at which one of a promise's votes contradicts a vote that is known, or None.
+
+        Raise OldCopyError if the votes show that this node has used a ballot twice, or is about to.
+        """
+        for vote in votes:
+            if _is_for_forgotten_proposal(phase, vote):
+                reason = f"this node used {vote.ballot.shown} for slot {vote.slot} and does not remember it"
+                raise OldCopyError(f"{self._group}: {reason}")
+        conflict = _first_conflict(phase, votes)
+        if conflict is None:
+            return None
+        if conflict.ballot.node == self._node and _stored_round(conflict.ballot) > self._former_round:
+            raise reused_ballot_error(self._group, conflict.slot, conflict.ballot)
+        return conflict.ballot
+
+
+def reused_ballot_error(group: str, slot: int, ballot: Ballot) -> OldCopyError:
+    """Return the error with which a node stops that has used its ballot for two values."""
+    return OldCopyError(f"{group}: votes for two values in slot {slot} at {ballot.shown}")
+
+
+def ignore_conflicting_minority(phase: Preparing) -> None:
+    """At each ballot of a decree, believe the acceptors whose value has the most votes, and ignore the others."""
+    believed: set[str] = set()
+    for voters_by_value in _voters_by_ballot(phase).values():
+        believed |= max(voters_by_value.values(), key=len)
+    have_voted = {acceptor for acceptor, votes in phase.votes_by_acceptor.items() if votes}
+    phase.ignored = frozenset(have_voted - believed)
+    phase.votes = {}
+    phase.vote_bytes = 0
+    for acceptor in sorted(believed):
+        phase.keep(phase.votes_by_acceptor[acceptor])
+
+
+def ask_again(phase: Phase, acceptor: str, next_slot: int) -> Effects:
+    """Take back the answers of a doubted acceptor, and ask it again. `next_slot` is the first that is not learned."""
+    if isinstance(phase, Preparing) and acceptor in phase.votes_known_to:
+        # The votes that came with the promise stay, because they were cast.
+        del phase.votes_known_to[acceptor]
+        phase.paused.discard(acceptor)
+        return Effects(send=phase.ask_for_votes([acceptor], next_slot))
+    if isinstance(phase, Leading) and phase.in_flight:
+        # The learner takes back the votes. The oldest proposal is repeated now, and the retry timer covers the others.
+        slot = min(phase.in_flight)
+        return sending(acceptor, Accept(phase.ballot, slot, phase.in_flight[slot], next_slot))
+    return NOTHING
+
+
+def _stored_round(ballot: Ballot) -> int:
+    """Return the round that the ballot's owner has stored before it used the ballot. For a first ballot that is 1."""
+    return max(ballot.round, FIRST_ROUND + 1)
+
+
+def _is_for_forgotten_proposal(phase: Preparing, vote: Vote) -> bool:
+    """Return whether a vote has this campaign's ballot, although this campaign has not proposed its value."""
+    if vote.ballot != phase.ballot:
+        return False
+    if vote.slot >= phase.leading.next_slot:
+        return True
+    proposed_value = phase.leading.in_flight.get(vote.slot)
+    return proposed_value is not None and proposed_value != vote.value
+
+
+def _first_conflict(phase: Preparing, votes: Iterable[Vote]) -> Vote | None:
+    """Return the first of these votes that has the slot and the ballot of a known vote, but another value."""
+    reported = [vote for acceptors_votes in phase.votes_by_acceptor.values() for vote in acceptors_votes]
+    for vote in votes:
+        for known in (*reported, phase.votes.get(vote.slot, vote)):
+            if known.slot == vote.slot and known.ballot == vote.ballot and known.value != vote.value:
+                return vote
+    return None
+
+
+def _voters_by_ballot(phase: Preparing) -> dict[Ballot, dict[bytes, set[str]]]:
+    """Return which acceptors have voted for each value at each ballot of a decree."""
+    voters: dict[Ballot, dict[bytes, set[str]]] = {}
+    for acceptor, votes in phase.votes_by_acceptor.items():
+        for vote in votes:
+            voters_by_value = voters.setdefault(vote.ballot, {})
+            voters_by_value.setdefault(vote.value, set()).add(acceptor)
+    return voters

@@ -1,0 +1,120 @@
+"""The actions that a proposer has yet to propose, in order of arrival."""
+
+from collections import deque
+from collections.abc import Collection, Iterable
+
+from redpaxos.paxos.batch import action_size
+from redpaxos.paxos.values import Action, Command, Operations, split_operations
+
+
+class ProposalQueue:
+    """The queue of the log's proposer, which proposes each action once, in one slot."""
+
+    __slots__ = ("_batch_bytes", "actions", "piggybacked", "size_bytes")
+
+    def __init__(self, batch_bytes: int) -> None:
+        self._batch_bytes = batch_bytes
+        self.actions: deque[Action] = deque()
+        # Roughly the bytes that all waiting actions would take in a batch.
+        self.size_bytes = 0
+        # Actions that go along with the next batch, but do not cause one.
+        self.piggybacked: list[Action] = []
+
+    def __bool__(self) -> bool:
+        return bool(self.actions)
+
+    def add(self, actions: Collection[Action]) -> None:
+        """Queue the actions. Operations that are too large for a batch are split."""
+        for action in actions:
+            size_bytes = action_size(action)
+            if size_bytes > self._batch_bytes and isinstance(action, Operations):
+                pieces = split_operations(action, self._batch_bytes)
+                self.actions.extend(pieces)
+                self.size_bytes += sum(map(action_size, pieces))
+            else:
+                self.actions.append(action)
+                self.size_bytes += size_bytes
+
+    def piggyback(self, action: Action) -> None:
+        """Add an action to the next batch, whenever there is one. The action is too small to count."""
+        self.piggybacked.append(action)
+
+    def next_batch(self) -> tuple[Action, ...]:
+        """Remove and return the actions of the next batch: as many as fit, and at least one.
+
+        Commands share a slot with no other actions, because the log keeps the slots of commands for ever.
+        """
+        actions = self.actions
+        if len(actions) == 1 and not self.piggybacked:
+            self.size_bytes = 0
+            return (actions.popleft(),)
+        is_of_commands = bool(actions) and isinstance(actions[0], Command)
+        batch: list[Action] = []
+        size_bytes = 0
+        while actions and isinstance(actions[0], Command) is is_of_commands:
+            next_bytes = action_size(actions[0])
+            if batch and size_bytes + next_bytes > self._batch_bytes:
+                break
+            batch.append(actions.popleft())
+            size_bytes += next_bytes
+        self.size_bytes -= size_bytes
+        batch += self.piggybacked
+        self.piggybacked.clear()
+        return tuple(batch)
+
+    def withdraw(self, wanted: Collection[Action]) -> tuple[Action, ...]:
+        """Remove and return those of the wanted actions that were never proposed."""
+        withdrawn = tuple(action for action in self.actions if action in wanted)
+        self._replace([action for action in self.actions if action not in wanted])
+        return withdrawn
+
+    def step_down(self) -> tuple[Action, ...]:
+        """Empty the queue because the proposer steps down, and return the actions that it gives back."""
+        never_proposed = tuple(self.actions)
+        self.clear()
+        return never_proposed
+
+    def clear(self) -> None:
+        """Empty the queue."""
+        self._replace(())
+        self.piggybacked.clear()
+
+    def _replace(self, actions: Iterable[Action]) -> None:
+        self.actions = deque(actions)
+        self.size_bytes = sum(map(action_size, self.actions))
+
+
+class DecreeProposals(ProposalQueue):
+    """The queue of a decree's proposer, which may propose a command again at each ballot until the decree is decided.
+
+    A command that was proposed may be chosen, so it can no longer be withdrawn.
+    """
+
+    __slots__ = ("_proposed",)
+
+    def __init__(self, batch_bytes: int) -> None:
+        super().__init__(batch_bytes)
+        # The commands that were proposed, in order.
+        self._proposed: dict[Action, None] = {}
+
+    def next_batch(self) -> tuple[Action, ...]:
+        """Remove and return the first command alone, because a decree has one value."""
+        command = self.actions.popleft()
+        self.size_bytes -= action_size(command)
+        self._proposed[command] = None
+        return (command,)
+
+    def withdraw(self, wanted: Collection[Action]) -> tuple[Action, ...]:
+        """Remove and return those of the wanted commands that were never proposed."""
+        return super().withdraw({command for command in wanted if command not in self._proposed})
+
+    def step_down(self) -> tuple[Action, ...]:
+        """Queue the proposed commands again for the next ballot, before the others. Give none back."""
+        again = [command for command in reversed(self._proposed) if command not in self.actions]
+        self._replace((*again, *self.actions))
+        return ()
+
+    def clear(self) -> None:
+        """Empty the queue, because the decree is decided."""
+        super().clear()
+        self._proposed.clear()

@@ -1,0 +1,29 @@
+"""What the cluster's release and id mean for a leader. paxos/replica/upgrade.py decides when the cluster turns."""
+
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.storage.cluster_id import ID_RELEASE
+from redpaxos.paxos.storage.releases import LANE_RELEASE
+from redpaxos.paxos.values import Action, Upgrade
+
+
+def must_await_cluster_id(context: NodeContext) -> bool:
+    """Return whether the first leader of a new cluster has to wait. The cluster's id comes before any command."""
+    return context.cluster_id.is_awaited
+
+
+def upgrade_for_next_batch(context: NodeContext) -> tuple[Action, ...]:
+    """Return the action that turns the log to the cluster's release, or none if the log has turned.
+
+    The decision of the cluster's id also turns the cluster, but takes no slot. So the log has to follow before the
+    first command that needs the release.
+    """
+    releases = context.releases
+    is_log_behind = releases.executed < releases.cluster
+    if is_log_behind and releases.cluster >= ID_RELEASE:
+        return (Upgrade(releases.cluster),)
+    return ()
+
+
+def partners_listen(context: NodeContext) -> bool:
+    """Return whether every acceptor listens for proposals to partners, which those of older releases do not."""
+    return context.releases.cluster >= LANE_RELEASE

@@ -1,0 +1,97 @@
+"""An acceptor's votes. Those of slots that are known to be chosen are rarely needed, so they are only in the store."""
+
+from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.effects import NOTHING, Effects
+from redpaxos.paxos.groups import is_decree
+from redpaxos.paxos.messages.wire import Vote
+from redpaxos.paxos.storage.reader import AcceptorState, StoreReader
+from redpaxos.paxos.storage.records import KnownChosen, Truncated
+
+
+class Votes:
+    """The latest vote of one acceptor in each slot of one group."""
+
+    def __init__(self, group: str, store_reader: StoreReader, state: AcceptorState) -> None:
+        self._group = group
+        self._store_reader = store_reader
+        # The votes that are in memory, by slot. The ballot of a slot's vote never decreases.
+        self.latest = {vote.slot: Vote(vote.slot, vote.ballot, vote.value) for vote in state.votes}
+        # Every slot below is chosen, so its vote may leave the memory.
+        self.chosen_through = state.chosen_through
+        # The value of `chosen_through` that the store has.
+        self._written_through = state.chosen_through
+        # Every slot below is chosen, and its vote is dropped from the store too.
+        self.truncated_end = 0 if is_decree(group) else store_reader.truncated(group)
+        # Slots whose vote this acceptor did not cast. It got the vote from other members when it replaced a lost one.
+        self._inherited = {vote.slot for vote in state.votes if vote.inherited}
+        # Chosen slots whose vote an earlier cycle has written, so that the vote can be read from the store.
+        self._stored_slots: set[int] = set()
+
+    def add(self, vote: Vote, chosen_through: int) -> None:
+        """Keep a new vote. Its proposer has said that every slot below `chosen_through` is chosen."""
+        slot = vote.slot
+        self.latest[slot] = vote
+        self._inherited.discard(slot)
+        self._stored_slots.discard(slot)
+        self.chosen_through = max(self.chosen_through, chosen_through)
+
+    def has_cast_at_ballot_of(self, vote: Vote) -> bool:
+        """Return whether the latest vote in this vote's slot has the same ballot, so that no new one may be cast.
+
+        An inherited vote for the same value is the exception: the acceptor may still cast that vote itself.
+        """
+        latest = self.latest[vote.slot]
+        if latest == vote and vote.slot in self._inherited:
+            return False
+        return latest.ballot == vote.ballot
+
+    def page_from(self, first_slot: int, limit_bytes: int) -> tuple[tuple[Vote, ...], int]:
+        """Return the first votes from this slot on, and the slot at which the next page begins, or END_SLOT."""
+        stored = []
+        if first_slot < self.chosen_through:
+            stored = self._store_reader.votes(self._group, first_slot, self.chosen_through - 1, limit_bytes)
+        end_slot = stored[-1].slot + 1 if stored else END_SLOT
+        by_slot = {vote.slot: Vote(vote.slot, vote.ballot, vote.value) for vote in stored}
+        by_slot |= {slot: vote for slot, vote in self.latest.items() if first_slot <= slot < end_slot}
+        page: list[Vote] = []
+        size_bytes = 0
+        for slot in sorted(by_slot):
+            size_bytes += len(by_slot[slot].value)
+            # The first vote is in the page whatever its size.
+            if page and size_bytes > limit_bytes:
+                return tuple(page), slot
+            page.append(by_slot[slot])
+        return tuple(page), end_slot
+
+    def cast_between(self, first_slot: int, last_slot: int, limit_bytes: int) -> tuple[Vote, ...]:
+        """Return the first stored votes of these slots, without the inherited ones, which no learner may count."""
+        stored = self._store_reader.votes(self._group, first_slot, last_slot, limit_bytes)
+        return tuple(Vote(vote.slot, vote.ballot, vote.value) for vote in stored if not vote.inherited)
+
+    def flush(self, stride_slots: int) -> Effects:
+        """Drop the stored votes of chosen slots from memory. Write `chosen_through` once it has grown by the stride."""
+        for slot in self._stored_slots:
+            del self.latest[slot]
+        # The end of this cycle writes these votes, so the next flush may drop them.
+        self._stored_slots = {slot for slot in self.latest if slot < self.chosen_through}
+        if self.chosen_through < self._written_through + stride_slots:
+            return NOTHING
+        self._written_through = self.chosen_through
+        return Effects(persist=(KnownChosen(self._group, self.chosen_through),))
+
+    def truncate(self, end_slot: int) -> Effects:
+        """Drop the votes below this slot for good, because this node's replica and others have saved their effect."""
+        if end_slot <= self.truncated_end:
+            return NOTHING
+        self.truncated_end = end_slot
+        self.chosen_through = max(end_slot, self.chosen_through)
+        self._written_through = self.chosen_through
+        self.latest = {slot: vote for slot, vote in self.latest.items() if slot >= end_slot}
+        self._stored_slots &= self.latest.keys()
+        self._inherited &= self.latest.keys()
+        return Effects(persist=(Truncated(self._group, end_slot), KnownChosen(self._group, self.chosen_through)))
+
+    def clear(self) -> None:
+        """Drop all votes from memory, because their decree is forgotten."""
+        self.latest = {}
+        self._stored_slots = set()
