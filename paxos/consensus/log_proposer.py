@@ -9,6 +9,7 @@ from typing import cast, get_args
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
+from redpaxos.paxos.consensus.old_copies import other_value_error
 from redpaxos.paxos.consensus.partners import Partners
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
@@ -16,7 +17,6 @@ from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, p
 from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
-from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.messages.local import (
     Chosen,
     Executed,
@@ -184,8 +184,7 @@ class LogProposer(Proposer):
         is_trimmed = chosen.numbering is not None and chosen.numbering.is_trimmed
         is_other_value = not is_trimmed and proposed_value not in (None, chosen.value)
         if is_other_value or chosen.slot >= phase.next_slot:
-            reason = f"slot {chosen.slot} chosen with another value than proposed at {phase.ballot.shown}"
-            raise InvariantViolation(f"{self.group}: {reason}")
+            raise other_value_error(self.group, chosen, phase.ballot)
         return sending_local(NothingInFlight()) if phase.is_paused and not phase.in_flight else NOTHING
 
     def _pause(self, *, is_paused: bool) -> Effects:

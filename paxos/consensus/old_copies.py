@@ -16,7 +16,8 @@ from redpaxos.paxos.consensus.first_ballots import FIRST_ROUND
 from redpaxos.paxos.consensus.proposer_phases import Leading, Phase, Preparing
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, sending
-from redpaxos.paxos.errors import OldCopyError
+from redpaxos.paxos.errors import InvariantViolation, OldCopyError
+from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.messages.wire import Accept, Vote
 
 
@@ -54,6 +55,15 @@ class OldCopyGuard:
 def reused_ballot_error(group: str, slot: int, ballot: Ballot) -> OldCopyError:
     """Return the error with which a node stops that has used its ballot for two values."""
     return OldCopyError(f"{group}: votes for two values in slot {slot} at {ballot.shown}")
+
+
+def other_value_error(group: str, chosen: Chosen, own_ballot: Ballot) -> Exception:
+    """Return the error with which a leader stops that learns a value up to its ballot which it has not proposed."""
+    found = f"{group}: slot {chosen.slot} chosen with another value than proposed at {own_ballot.shown}"
+    if chosen.ballot == own_ballot:
+        # Only this node proposes at its ballot, so its machine was reverted with its memory.
+        return OldCopyError(found)
+    return InvariantViolation(found)
 
 
 def ignore_conflicting_minority(phase: Preparing) -> None:
