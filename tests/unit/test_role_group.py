@@ -4,6 +4,7 @@ from redpaxos.paxos.assembly import assemble_acceptor, assemble_learner, assembl
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
+from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.partners import Partners
 from redpaxos.paxos.effects import NOTHING, Effects, sending_local
@@ -167,7 +168,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     assert kinds(assemble_proposer(context(), DECREE, empty_store())) == [
         *learning,
         DecisionBroadcaster,
-        LogProposer,
+        DecreeProposer,
         JsonAnnouncer,
         DecreeHandler,
     ]
