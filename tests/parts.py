@@ -4,6 +4,7 @@ The result of a part is saved as soon as the part ends, so a stop loses only the
 something is done again the next time, and can be repeated alone. The processes are those of `redpaxos sim run`.
 """
 
+import multiprocessing
 import shlex
 import sys
 from argparse import ArgumentParser, Namespace
@@ -77,6 +78,8 @@ def command_of(part: Part) -> str:
 
 def parse_arguments(parser: ArgumentParser, default_count: int) -> Namespace:
     """Read a command line that ends as that of every engine: `[COUNT [FILE [SEED]]]`."""
+    # The parts are functions of a __main__.py, which only a fork knows. Since Python 3.14, a worker is no fork by default.
+    multiprocessing.set_start_method("fork", force=True)
     parser.add_argument("count", type=int, nargs="?", default=default_count, help=f"how much to do (default: {default_count})")
     parser.add_argument("kept", type=Path, nargs="?", metavar="file", help="save the progress in this file, and continue from it")
     parser.add_argument("seed", type=int, nargs="?", default=0, help="the first seed (default: 0)")

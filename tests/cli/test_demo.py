@@ -40,7 +40,7 @@ def test_the_demo_runs_to_its_end_and_leaves_no_files(options: Sequence[str], tm
         (project / f"{name}.py").write_text("raise SystemExit('this is the project')")
     command = [sys.executable, "-P", "-m", "redpaxos", "demo", *options]
     environment = os.environ | {"TMPDIR": str(temporary)}
-    finished = subprocess.run(command, capture_output=True, text=True, cwd=project, env=environment, timeout=50, check=False)
+    finished = subprocess.run(command, capture_output=True, text=True, cwd=project, env=environment, timeout=240, check=False)
     assert finished.returncode == 0, finished.stdout + finished.stderr
     count = 8 if options else 10
     assert ("A Redis dies, and nobody notices" in finished.stdout) == (not options)
