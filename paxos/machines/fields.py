@@ -29,7 +29,9 @@ class Annotation:
     def __init__(self, what: str, hint: Any) -> None:
         self._what = what
         if "CustomType(" in repr(type_info(hint)):
-            raise TypeError(f"{what} has the type {hint}, which msgspec cannot encode: use built-in types, dataclasses or Structs")
+            raise TypeError(
+                f"{what} has the type {hint}, which msgspec cannot encode: use built-in types, dataclasses or Structs"
+            )
         self._decode = msgspec.msgpack.Decoder(hint).decode
 
     def encode(self, value: object) -> bytes:
@@ -58,7 +60,9 @@ class Fields:
         self._owner, kind = owner, type(owner)
         hints = get_type_hints(kind, include_extras=True)
         self._annotations = {
-            name: Annotation(f"field {name!r}", hint) for name, hint in hints.items() if ClassVar not in (hint, get_origin(hint))
+            name: Annotation(f"field {name!r}", hint)
+            for name, hint in hints.items()
+            if ClassVar not in (hint, get_origin(hint))
         }
         shared = [name for base in kind.__mro__ for name, value in vars(base).items() if _looks_like_field(name, value)]
         if unknown := [name for name in (*self._values(), *shared) if name not in hints]:
@@ -98,7 +102,9 @@ class Fields:
         return changed
 
     def _values(self) -> dict[str, object]:
-        return {name: getattr(self._owner, name, None) for name in self._annotations} | getattr(self._owner, "__dict__", {})
+        return {name: getattr(self._owner, name, None) for name in self._annotations} | getattr(
+            self._owner, "__dict__", {}
+        )
 
     def _checksums(self) -> dict[str, int]:
         seen: set[int] = set()
@@ -107,7 +113,9 @@ class Fields:
     @staticmethod
     def _same(name: str, restored: object, value: object) -> object:
         if _shape(restored, set()) != _shape(value, set()):
-            raise TypeError(f"field {name!r} would come back from a snapshot as another value: give it exactly the annotated types")
+            raise TypeError(
+                f"field {name!r} would come back from a snapshot as another value: give it exactly the annotated types"
+            )
         return restored
 
 
@@ -138,7 +146,9 @@ def _defaults(record: type) -> dict[str, bytes | None]:
         fields = getattr(type_info(record), "fields", ())
     for field in sorted(fields, key=lambda field: field.name):
         # Another factory, such as `date.today`, may give each process another value.
-        default = field.default_factory() if field.default_factory in (list, dict, set, frozenset, tuple) else field.default
+        default = (
+            field.default_factory() if field.default_factory in (list, dict, set, frozenset, tuple) else field.default
+        )
         defaults[field.name] = None if default is msgspec.NODEFAULT else _shape(default, set())
     return defaults
 
@@ -152,7 +162,9 @@ def _attributes(record: Any) -> dict[str, bytes | None]:
     if names <= defaults.keys():
         return defaults
     public = (name for name in sorted(names - defaults.keys()) if not name.startswith("_"))
-    return defaults | {name: None for name in public if not isinstance(getattr(record.__class__, name, None), cached_property)}
+    return defaults | {
+        name: None for name in public if not isinstance(getattr(record.__class__, name, None), cached_property)
+    }
 
 
 def _without_sets(value: Any) -> Any:
@@ -193,7 +205,11 @@ def _content(value: Any, seen: set[int], depth: int) -> object:
     """Return the shapes of a value's parts, or its encoding if it has no parts."""
     if _is_record(value.__class__):
         attributes = _attributes(value).items()
-        return [(name, shape) for name, default in attributes if (shape := _shape(getattr(value, name, None), seen, depth)) != default]
+        return [
+            (name, shape)
+            for name, default in attributes
+            if (shape := _shape(getattr(value, name, None), seen, depth)) != default
+        ]
     if isinstance(value, list | tuple):
         return [_shape(one, seen, depth) for one in value]
     if isinstance(value, dict):

@@ -47,7 +47,9 @@ class LoadPiece(Struct, frozen=True, array_like=True):
 class Loader:
     """Collects images from the log while the key-value store is being restored. Its state is part of the replica's snapshots."""
 
-    def __init__(self, machines: Mapping[str, Machine], first_digests: Mapping[str, int], store: KeyValue | None) -> None:
+    def __init__(
+        self, machines: Mapping[str, Machine], first_digests: Mapping[str, int], store: KeyValue | None
+    ) -> None:
         self._machines, self._first_digests, self._store = machines, first_digests, store
         # The pieces of each machine so far; None once it is restored.
         self._pieces: dict[str, list[bytes] | None] = {}
@@ -73,7 +75,9 @@ class Loader:
     def snapshot(self) -> Iterator[bytes]:
         """Return a part for each piece and each restored machine; so none in a cluster that has loaded nothing."""
         restored = [(name, None) for name, pieces in self._pieces.items() if pieces is None]
-        return map(encode, [*restored, *((name, piece) for name, pieces in self._pieces.items() for piece in pieces or ())])
+        return map(
+            encode, [*restored, *((name, piece) for name, pieces in self._pieces.items() for piece in pieces or ())]
+        )
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Take over the pieces."""

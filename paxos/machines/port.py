@@ -235,7 +235,9 @@ def batch_executor(machine: Executes, release: int) -> Callable[[Sequence[bytes]
     """Return a function that executes many commands on this machine, as this release does. What it raises must stop the node."""
     if release >= RAISED_RELEASE and not getattr(machine, "never_raises", False):
         return partial(_one_by_one, partial(_result_or_raised, machine))
-    return machine.execute_some if isinstance(machine, BatchMachine) else partial(_one_by_one, partial(_result, machine))
+    return (
+        machine.execute_some if isinstance(machine, BatchMachine) else partial(_one_by_one, partial(_result, machine))
+    )
 
 
 def _one_by_one(execute: Callable[[bytes], bytes | Raised], commands: Sequence[bytes]) -> list[bytes | Raised]:

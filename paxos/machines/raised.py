@@ -40,7 +40,9 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
         if not reason.startswith(_REASON):
             return None
         shown = reason.removeprefix(_REASON).decode(errors="replace")
-        type_name, _, text = shown.encode("ascii", "backslashreplace").decode("unicode_escape", "replace").partition(": ")
+        type_name, _, text = (
+            shown.encode("ascii", "backslashreplace").decode("unicode_escape", "replace").partition(": ")
+        )
         return cls(type_name, text)
 
     @property
@@ -60,7 +62,11 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
 
 def is_fault_of_node(error: BaseException) -> bool:
     """Return whether this exception tells of the node's memory or system, so that other replicas would not raise it."""
-    return error.subgroup(_NODE_FAULTS) is not None if isinstance(error, BaseExceptionGroup) else isinstance(error, _NODE_FAULTS)
+    return (
+        error.subgroup(_NODE_FAULTS) is not None
+        if isinstance(error, BaseExceptionGroup)
+        else isinstance(error, _NODE_FAULTS)
+    )
 
 
 def _cut(text: str, length: int) -> str:

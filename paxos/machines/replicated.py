@@ -67,21 +67,32 @@ class Method:
     def __init__(self, name: str, function: Callable[..., object]) -> None:
         self.name = name
         self.is_read = hasattr(function, _READ_MARK)
-        if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        if (
+            inspect.iscoroutinefunction(function)
+            or inspect.isgeneratorfunction(function)
+            or inspect.isasyncgenfunction(function)
+        ):
             raise TypeError(f"{name}() must return its result, without async or yield")
         parameters = list(inspect.signature(function).parameters.values())[1:]
         self._signature = inspect.Signature(parameters)
         hints = get_type_hints(function, include_extras=True)
         if missing := [one for one in (*self._signature.parameters, "return") if one not in hints]:
-            raise TypeError(f"{name}() needs an annotation for {missing[0]!r}, or a name that begins with an underscore")
+            raise TypeError(
+                f"{name}() needs an annotation for {missing[0]!r}, or a name that begins with an underscore"
+            )
         self.result = Annotation(f"the result of {name}()", hints["return"])
-        self._arguments = {one.name: Annotation(f"argument {one.name!r} of {name}()", _hint(one, hints[one.name])) for one in parameters}
+        self._arguments = {
+            one.name: Annotation(f"argument {one.name!r} of {name}()", _hint(one, hints[one.name]))
+            for one in parameters
+        }
 
     def encode(self, *args: object, **kwargs: object) -> bytes:
         """Return the command or question; TypeError if the arguments do not fit. It has the defaults, which a later version may change."""
         bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
-        return encode(_Call(self.name, {name: self._arguments[name].encode(value) for name, value in bound.arguments.items()}))
+        return encode(
+            _Call(self.name, {name: self._arguments[name].encode(value) for name, value in bound.arguments.items()})
+        )
 
     def decode(self, arguments: dict[str, bytes]) -> inspect.BoundArguments:
         """Return the arguments of a call; TypeError if they do not fit."""

@@ -24,7 +24,16 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import NoMajorityDigestError, StateDiffersError
-from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, Following, Piggyback, Propose, SendAfterCheck
+from redpaxos.paxos.messages.local import (
+    Deposed,
+    Elected,
+    Executed,
+    Expired,
+    Following,
+    Piggyback,
+    Propose,
+    SendAfterCheck,
+)
 from redpaxos.paxos.messages.replicas import AskCheck, StateDigest
 from redpaxos.paxos.messages.wire import Result, Results
 from redpaxos.paxos.replica.replica import Replica
@@ -88,10 +97,18 @@ class ConsistencyCheck:
         match message:
             case Executed():
                 effects = self._executed(message) if message.digest or message.ballot == self._ballot else NOTHING
-                return effects if self._replica.executor.raised_slot is None or self._is_asking else effects + self._ask_for_check()
+                return (
+                    effects
+                    if self._replica.executor.raised_slot is None or self._is_asking
+                    else effects + self._ask_for_check()
+                )
             case StateDigest():
                 is_awaited = self._is_checking and message.slot == self._slot
-                return self._record(source, message.digest, is_unconfirmed=message.is_unconfirmed) if is_awaited else NOTHING
+                return (
+                    self._record(source, message.digest, is_unconfirmed=message.is_unconfirmed)
+                    if is_awaited
+                    else NOTHING
+                )
             case AskCheck() | SendAfterCheck():
                 return self._need_check(message) if self._ballot != ZERO else NOTHING
             case Expired():
@@ -104,7 +121,9 @@ class ConsistencyCheck:
                 self._is_checking = False
                 self._digests, self._reported_before, self._undecided_count, self._due_at = {}, frozenset(), 0, -1
                 # Clients whose results are dropped here ask the next leader.
-                self._urgency = _Urgency(is_needed=self._ballot != ZERO and self._replica.executor.raised_slot is not None)
+                self._urgency = _Urgency(
+                    is_needed=self._ballot != ZERO and self._replica.executor.raised_slot is not None
+                )
                 return self._propose_check()
             case _:
                 assert_never(message)
@@ -150,7 +169,9 @@ class ConsistencyCheck:
     def _end_check(self) -> Effects:
         """Compare the digests. Begin another check if results still wait."""
         reported = self._digests | self._unconfirmed_digests
-        is_undisputed = len(set(reported.values())) == 1 and (len(reported) > 1 or self._reported_before <= {self._node})
+        is_undisputed = len(set(reported.values())) == 1 and (
+            len(reported) > 1 or self._reported_before <= {self._node}
+        )
         effects = self._compare_digests(is_urgent=self._urgency.is_urgent)
         if is_undisputed:
             effects += self._tell_callers()
@@ -174,7 +195,9 @@ class ConsistencyCheck:
             return self._note_no_majority(confirmed) if others else NOTHING
         self._undecided_count = 0
         if reported.get(self._node, digest) != digest:
-            raise StateDiffersError(f"state differs: after slot {self._slot}, {count} of {len(replicas)} replicas agree, this one does not")
+            raise StateDiffersError(
+                f"state differs: after slot {self._slot}, {count} of {len(replicas)} replicas agree, this one does not"
+            )
         return self._announce(digest, is_urgent=is_urgent or set(reported.values()) != {digest})
 
     def _announce(self, digest: int, *, is_urgent: bool) -> Effects:
@@ -226,4 +249,6 @@ class ConsistencyCheck:
 
     def _tell_callers(self) -> Effects:
         covered, self._urgency.covered = self._urgency.covered, []
-        return Effects(send=tuple(Send(client, Results((result,), self._replica.executor.end_slot)) for client, result in covered))
+        return Effects(
+            send=tuple(Send(client, Results((result,), self._replica.executor.end_slot)) for client, result in covered)
+        )

@@ -24,10 +24,28 @@ from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, Loader
 from redpaxos.paxos.machines.port import LeftoverMachine, Machine, SessionMachine, UpgradableMachine, batch_executor
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.wire import Result, ResultKind
-from redpaxos.paxos.replica.sessions import KEPT_RESULT_COUNT, SESSION_COUNT, Session, Sessions, executed, raised_in, refused
+from redpaxos.paxos.replica.sessions import (
+    KEPT_RESULT_COUNT,
+    SESSION_COUNT,
+    Session,
+    Sessions,
+    executed,
+    raised_in,
+    refused,
+)
 from redpaxos.paxos.storage.releases import require_known
 from redpaxos.paxos.storage.snapshot import split_into_parts
-from redpaxos.paxos.values import Batch, CloseSession, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations, Tick, Upgrade
+from redpaxos.paxos.values import (
+    Batch,
+    CloseSession,
+    DigestRequest,
+    ExpireSession,
+    MajorityDigest,
+    OpenSession,
+    Operations,
+    Tick,
+    Upgrade,
+)
 
 # The majority's digest is in one of the next batches, or never comes.
 _DIGEST_COUNT = 100
@@ -108,7 +126,9 @@ def _check_digests(digests: Mapping[str, int], machines: Mapping[str, Machine]) 
     """RestoreFailedError if a machine's digest is not the one in the snapshot."""
     for name, machine in machines.items():
         if name in digests and machine.digest() != digests[name]:
-            raise RestoreFailedError(f"state machine {name!r} was restored to another state than it had when its snapshot was saved")
+            raise RestoreFailedError(
+                f"state machine {name!r} was restored to another state than it had when its snapshot was saved"
+            )
 
 
 def verify_snapshot(contents: Iterable[bytes], machines: Mapping[str, Machine]) -> None:
@@ -130,7 +150,9 @@ class Executor:
         # A machine with its initial digest is left out of requested digests. So a machine can be added later, and the digests in the log
         # still match.
         self.initial_digests = {name: machine.digest() for name, machine in machines.items()}
-        self._session_machines = {name: machine for name, machine in machines.items() if isinstance(machine, SessionMachine)}
+        self._session_machines = {
+            name: machine for name, machine in machines.items() if isinstance(machine, SessionMachine)
+        }
         self.leftover_machines = [machine for machine in machines.values() if isinstance(machine, LeftoverMachine)]
         self.key_value = store if isinstance(store := machines.get(KEY_VALUE), KeyValue) else None
         self._loader = Loader(machines, self.initial_digests, self.key_value)
@@ -180,7 +202,9 @@ class Executor:
                     replies += zip(repeat(session.client), execute(session, action))
                 case OpenSession() if len(self.sessions) < SESSION_COUNT:
                     # A client without a reply asks again, and the leader then tells it that there is no room.
-                    replies.append((action.client, Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",))))
+                    replies.append(
+                        (action.client, Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",)))
+                    )
                 case CloseSession(session):
                     self.sessions.close(session)
                 case ExpireSession(session, ends_at) if is_current:
@@ -198,7 +222,9 @@ class Executor:
                     continue
         for client, result in replies:
             # One by one, since all results together may be large.
-            compared = result.bodies if (raised := raised_in(result)) is None else (_RAISED_MARK, raised.type_name.encode())
+            compared = (
+                result.bodies if (raised := raised_in(result)) is None else (_RAISED_MARK, raised.type_name.encode())
+            )
             self.digest = zlib.crc32(b"".join((client.encode(), *compared)), self.digest)
         if wants_digest:
             self._store_digest(slot)
@@ -238,7 +264,9 @@ class Executor:
         return self._pieces(head, sessions, [*machines, (LOADER, self._loader.snapshot())])
 
     @staticmethod
-    def _pieces(head: _Head, sessions: list[tuple[int, Session]], machines: list[tuple[str, Iterator[bytes]]]) -> Iterator[bytes]:
+    def _pieces(
+        head: _Head, sessions: list[tuple[int, Session]], machines: list[tuple[str, Iterator[bytes]]]
+    ) -> Iterator[bytes]:
         yield _encode(head)
         sizes = (_SESSION_BYTES + session.result_bytes for _, session in sessions)
         for name, bodies in [("", split_into_parts(sessions, sizes)), *machines]:
@@ -259,7 +287,9 @@ class Executor:
         self._missing_machines = dict.fromkeys(head.missing_machines)
         for name in self.machines.keys() - head.digests.keys():
             if name in self._missing_machines or len(self._missing_machines) == _MISSING_COUNT:
-                raise RestoreFailedError(f"the log has operations for state machine {name!r} from before this node had it")
+                raise RestoreFailedError(
+                    f"the log has operations for state machine {name!r} from before this node had it"
+                )
         for name, pieces in groupby(map(_piece_decoder.decode, rest), key=lambda piece: piece.machine):
             # A backup of a directory has only the key-value store. A node with too few machines does not get here.
             if name in self.machines:
@@ -325,7 +355,9 @@ class Executor:
             raise
         except BaseException as error:
             where = f"slot {self.end_slot}, session {run.session}, from operation {run.number} on"
-            raise MachineError(f"state machine {run.machine!r} has no result for a command ({where}): {Raised.of(error)}") from error
+            raise MachineError(
+                f"state machine {run.machine!r} has no result for a command ({where}): {Raised.of(error)}"
+            ) from error
 
     def _session_ended(self, session: int) -> None:
         """Note that a session has ended, and tell the machines that keep something for it."""

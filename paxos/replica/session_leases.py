@@ -44,7 +44,12 @@ class SessionLeases:
     def has_work(self, now: int) -> bool:
         """Return whether find_expired() has anything to note or to check. In most cycles it has not."""
         checks = self._next_checks
-        return not checks or checks[0][0] <= now or bool(self._just_renewed) or self._known_count < self._sessions.opened_count
+        return (
+            not checks
+            or checks[0][0] <= now
+            or bool(self._just_renewed)
+            or self._known_count < self._sessions.opened_count
+        )
 
     def find_expired(self, now: int, clock: int) -> list[ExpireSession]:
         """Return the sessions to end, at `now` of this node's clock and `clock` of the log's clock."""

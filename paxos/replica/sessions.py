@@ -77,7 +77,9 @@ def raised_in(result: Result) -> Raised | None:
 
 def refused(operations: Operations) -> Result:
     """Return the result for a client that has settled too little."""
-    return Result(operations.session, operations.number, ResultKind.REFUSED, (TOO_MANY_KEPT_RESULTS,) * len(operations.bodies))
+    return Result(
+        operations.session, operations.number, ResultKind.REFUSED, (TOO_MANY_KEPT_RESULTS,) * len(operations.bodies)
+    )
 
 
 def _size_of(bodies: Collection[bytes | Raised | None]) -> int:
@@ -118,7 +120,9 @@ class Sessions:
 
     def snapshot(self) -> list[tuple[int, Session]]:
         """Return a copy of all sessions with their numbers."""
-        return [(number, replace(session, results=session.results.copy())) for number, session in self._sessions.items()]
+        return [
+            (number, replace(session, results=session.results.copy())) for number, session in self._sessions.items()
+        ]
 
     def restore(self, sessions: Iterable[tuple[int, Session]]) -> None:
         """Add the sessions of a snapshot."""

@@ -185,7 +185,11 @@ class SnapshotTransfer:
 
     def _ask_later(self) -> Effects:
         """Ask again soon if the last request was answered in full; otherwise later, so that no page is sent twice."""
-        seconds = self._settings.snapshot_pause_seconds if self._is_answered else self._settings.retry_seconds * self._retry_factor
+        seconds = (
+            self._settings.snapshot_pause_seconds
+            if self._is_answered
+            else self._settings.retry_seconds * self._retry_factor
+        )
         return Effects(timers=(StartTimer(ASK, seconds),))
 
     def _give_up(self) -> None:
@@ -193,13 +197,22 @@ class SnapshotTransfer:
         self._unanswered_count = 0
 
     def _take(self, source: str, page: SnapshotPage) -> Effects:
-        if self._last is not None or self._source not in ("", source) or source in self._bad_sources or page.slot < self._from_slot:
+        if (
+            self._last is not None
+            or self._source not in ("", source)
+            or source in self._bad_sources
+            or page.slot < self._from_slot
+        ):
             return NOTHING
         if (page.number, page.begin) == (0, 0) and (self._copier is None or page.slot != self._copier.slot):
             # The first replica that answers is the source; it may also have a newer snapshot by now.
             self._source, self._copier, self._content = source, SnapshotCopier(page.slot, self._store_id), b""
         copier = self._copier
-        if copier is None or (page.slot, page.number, page.begin) != (copier.slot, copier.next_number, len(self._content)):
+        if copier is None or (page.slot, page.number, page.begin) != (
+            copier.slot,
+            copier.next_number,
+            len(self._content),
+        ):
             if self._asked_twice:
                 # The answer to the first request was only slow.
                 self._asked_twice, self._retry_factor = False, min(2 * self._retry_factor, _MAX_RETRY_FACTOR)

@@ -56,7 +56,9 @@ class ClusterUpgrade:
         self._has_drawn = False
         self._quorum = context.quorum
         # How long a founder waits for silent members, and when that ends, in milliseconds.
-        self._silence_milliseconds = round(1000 * min(context.settings.election_timeout_seconds, _LONGEST_SILENCE_SECONDS))
+        self._silence_milliseconds = round(
+            1000 * min(context.settings.election_timeout_seconds, _LONGEST_SILENCE_SECONDS)
+        )
         self._silence_end = 0
         self._releases = context.releases
         self._members = context.quorum.members
@@ -77,7 +79,9 @@ class ClusterUpgrade:
             case Expired() if message.timer != HEARTBEAT:
                 return self._found() if message.timer == FOUND and self._cluster_id.is_awaited else NOTHING
             case Expired():
-                return self._draw_if_due() + (self._heartbeat() if self._releases.cluster < self._own_offer else NOTHING)
+                return self._draw_if_due() + (
+                    self._heartbeat() if self._releases.cluster < self._own_offer else NOTHING
+                )
             case FindLeader():
                 self._is_awaited |= message.needed_release > self._releases.cluster
                 if message.leaving:
@@ -109,18 +113,25 @@ class ClusterUpgrade:
             return self._draw_if_due()
         self._silence_end = self._time.milliseconds + self._silence_milliseconds
         effects = self._found()
-        return effects + sending(EVERYONE, AskReport()) if self._cluster_id.is_awaited and not self._has_drawn else effects
+        return (
+            effects + sending(EVERYONE, AskReport()) if self._cluster_id.is_awaited and not self._has_drawn else effects
+        )
 
     def _found(self) -> Effects:
         """Draw the id if it is time. Look again soon, unless the cluster has an id, or cannot get one now."""
-        heard, is_late = self._members.intersection(self._releases.offered), self._time.milliseconds >= self._silence_end
+        heard, is_late = (
+            self._members.intersection(self._releases.offered),
+            self._time.milliseconds >= self._silence_end,
+        )
         is_enough = heard == self._members or (is_late and len(heard) > self._quorum.admit_count)
         may_draw = self._lowest_offer() >= ID_RELEASE and (is_enough or not is_late)
         self._cluster_id.is_awaited = not self._cluster_id.expected and (may_draw or self._has_drawn)
         if not self._cluster_id.is_awaited:
             return NOTHING
         pause, self._pause_seconds = self._pause_seconds, min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
-        return Effects(timers=(StartTimer(FOUND, pause),)) + (self._draw(self._lowest_offer()) if is_enough else NOTHING)
+        return Effects(timers=(StartTimer(FOUND, pause),)) + (
+            self._draw(self._lowest_offer()) if is_enough else NOTHING
+        )
 
     def _draw(self, release: int) -> Effects:
         """Draw an id, once: the proposer of its decree goes on until one is decided."""

@@ -18,7 +18,17 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.json_channels import check_id, check_json, rejection, repetition
-from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, Following, JsonRequest, Propose, Withdraw, Withdrawn
+from redpaxos.paxos.messages.local import (
+    Deposed,
+    Elected,
+    Executed,
+    Expired,
+    Following,
+    JsonRequest,
+    Propose,
+    Withdraw,
+    Withdrawn,
+)
 from redpaxos.paxos.messages.wire import OVERLOADED, FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
@@ -130,7 +140,9 @@ class CommandHandler:
             return NOTHING
         asker = (source, message.attempt)
         answers = tuple(
-            Send(source, outcome) for command in message.commands if (outcome := self._queue_or_answer(command, asker)) is not None
+            Send(source, outcome)
+            for command in message.commands
+            if (outcome := self._queue_or_answer(command, asker)) is not None
         )
         return Effects(send=answers) + self._propose_queued() + self._start_sweep_timer()
 
@@ -206,7 +218,9 @@ class CommandHandler:
         if not self.leader:
             return NOTHING
         clients, self._waiting_for_leader = self._waiting_for_leader, {}
-        return Effects(send=tuple(Send(client, LeaderInfo(self.leader, self._incarnation, self._members)) for client in clients))
+        return Effects(
+            send=tuple(Send(client, LeaderInfo(self.leader, self._incarnation, self._members)) for client in clients)
+        )
 
     # ---- proposing ---------------------------------------------------------------------------------------------------------------
 
@@ -312,7 +326,11 @@ class CommandHandler:
             kind = OutcomeKind.UNKNOWN if request.may_be_chosen else OutcomeKind.NOT_DONE
             return Effects(send=tuple(self._answer(key, request, kind, self._give_up_reason)))
         self._drop(key)
-        return self._reject(request.command, f"unknown: {self._give_up_reason}") if self._answers_json_channels() else NOTHING
+        return (
+            self._reject(request.command, f"unknown: {self._give_up_reason}")
+            if self._answers_json_channels()
+            else NOTHING
+        )
 
     # ---- bookkeeping -------------------------------------------------------------------------------------------------------------
 
@@ -346,7 +364,10 @@ class CommandHandler:
 
     def _answer(self, key: Key, request: WaitingCommand, kind: OutcomeKind, reason: str) -> list[Send]:
         self._drop(key)
-        return [Send(client, self._outcome(request.command.id, kind, reason, attempts)) for client, attempts in by_client(request.clients)]
+        return [
+            Send(client, self._outcome(request.command.id, kind, reason, attempts))
+            for client, attempts in by_client(request.clients)
+        ]
 
     def _answer_done(self, request: WaitingCommand, entry: Entry) -> list[Send]:
         return [Send(client, self._done(entry, attempts)) for client, attempts in by_client(request.clients)]

@@ -33,7 +33,9 @@ class RoleGroupMaker(Protocol):
 class DecreeFastPath(RoleGroup):
     """Stands in for a new decree's roles at the proposer that owns its first ballot."""
 
-    def __init__(self, group: str, context: NodeContext, ballot: Ballot, budget: DecreeBudget, make_role_group: RoleGroupMaker) -> None:
+    def __init__(
+        self, group: str, context: NodeContext, ballot: Ballot, budget: DecreeBudget, make_role_group: RoleGroupMaker
+    ) -> None:
         super().__init__(context.node, ())
         self._group = group
         self._context = context
@@ -85,10 +87,17 @@ class DecreeFastPath(RoleGroup):
 
     def _is_plain(self, message: Submit) -> bool:
         """Whether this is the first proposal, and it can be proposed as it is."""
-        if self._submit is not None or self._is_over or message.incarnation != self._context.incarnation or len(message.commands) != 1:
+        if (
+            self._submit is not None
+            or self._is_over
+            or message.incarnation != self._context.incarnation
+            or len(message.commands) != 1
+        ):
             return False
         (command,) = message.commands
-        return request_bytes(command) <= self._budget.left_bytes and not rejection_reason(command, self._context.settings)
+        return request_bytes(command) <= self._budget.left_bytes and not rejection_reason(
+            command, self._context.settings
+        )
 
     def _take(self, source: str, message: Submit) -> Effects:
         self._client, self._submit = source, message
@@ -159,7 +168,9 @@ class DecreeFastPath(RoleGroup):
         self._budget.left_bytes += size
         role_group.handle(self._client, message)
         if self._value and role_group.flush().send != (self._accept(),):
-            raise InvariantViolation(f"{self._group}: not all roles would have proposed what was proposed at {self._ballot.shown}")
+            raise InvariantViolation(
+                f"{self._group}: not all roles would have proposed what was proposed at {self._ballot.shown}"
+            )
         for _ in range(self._retry_count):
             role_group.handle(self._context.node, Expired(RETRY))
         for acceptor, vote in self._votes.items():

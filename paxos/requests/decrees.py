@@ -18,7 +18,17 @@ from redpaxos.paxos.groups import decides_members, decree_group, decree_name
 from redpaxos.paxos.joining.changes import objection
 from redpaxos.paxos.json_channels import rejection, repetition
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON, NAME_COUNT, DecreesPage, ListDecrees, ListedDecree
-from redpaxos.paxos.messages.local import Executed, Expired, FindDecision, Forget, JsonRequest, Propose, Undecided, Withdraw, Withdrawn
+from redpaxos.paxos.messages.local import (
+    Executed,
+    Expired,
+    FindDecision,
+    Forget,
+    JsonRequest,
+    Propose,
+    Undecided,
+    Withdraw,
+    Withdrawn,
+)
 from redpaxos.paxos.messages.wire import OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.requests.commands import NO_QUORUM, rejection_reason
 from redpaxos.paxos.settings import Settings
@@ -61,7 +71,9 @@ class DecreeHandler:
 
     handles = get_args(DecreeMessage)
 
-    def __init__(self, group: str, context: NodeContext, store_reader: StoreReader, budget: DecreeBudget | None = None) -> None:
+    def __init__(
+        self, group: str, context: NodeContext, store_reader: StoreReader, budget: DecreeBudget | None = None
+    ) -> None:
         self.group = group
         self._store_reader = store_reader
         self._context = context
@@ -121,7 +133,9 @@ class DecreeHandler:
             return self._answer(request, entry)
         if reason := rejection_reason(command, self._limits):
             return self._refuse([request], OutcomeKind.REJECTED, reason)
-        if decides_members(self.group) and (reason := objection(self.group, command, self._context, self._store_reader)):
+        if decides_members(self.group) and (
+            reason := objection(self.group, command, self._context, self._store_reader)
+        ):
             return self._refuse([request], OutcomeKind.NOT_DONE, reason)
         known = any(waiting.command == command for waiting in self.requests)
         if not self._has_room(request):
@@ -185,7 +199,9 @@ class DecreeHandler:
         self._set_waiting_bytes(self._waiting_bytes + _size_bytes(request))
         if len(self._deferred) > 1:
             return NOTHING
-        return Effects(timers=(StartTimer(DEFERRED, self._settings.retry_seconds * 4, self._settings.retry_seconds * 4),))
+        return Effects(
+            timers=(StartTimer(DEFERRED, self._settings.retry_seconds * 4, self._settings.retry_seconds * 4),)
+        )
 
     def _winner(self) -> Entry | None:
         return self._decided or entry_at(self.group, 1, self._store_reader)
@@ -229,7 +245,11 @@ class DecreeHandler:
         queries = [request for request in self.requests if request.command is None]
         self._being_answered = []
         commands = tuple(request.command for request in self.requests if request.command is not None)
-        return self._end(queries, OutcomeKind.NOT_DONE, NO_QUORUM) + sending_local(Withdraw(commands)) + self._start_timer()
+        return (
+            self._end(queries, OutcomeKind.NOT_DONE, NO_QUORUM)
+            + sending_local(Withdraw(commands))
+            + self._start_timer()
+        )
 
     def _give_up(self, commands: tuple[Action, ...]) -> Effects:
         """Fail requests whose commands were never proposed, so they are certainly not done."""
@@ -262,13 +282,18 @@ class DecreeHandler:
         return Effects(timers=(StartTimer(PATIENCE, self._settings.patience_seconds * 2**self._timeout_count),))
 
 
-def answered_at_once(group: str, source: str, message: Submit | Query | JsonRequest, store_reader: StoreReader) -> Effects | None:
+def answered_at_once(
+    group: str, source: str, message: Submit | Query | JsonRequest, store_reader: StoreReader
+) -> Effects | None:
     """Return the answer to a request for a decided decree, which needs none of its roles, and None if it is not decided."""
     if store_reader.learned_end(group)[0] == 0 or (entry := entry_at(group, 1, store_reader)) is None:
         return None
     if isinstance(message, JsonRequest):
         return Effects(announce=(repetition(group, entry),)) if message.eager or message.answers else NOTHING
-    outcomes = (Outcome(request_id, OutcomeKind.DONE, (entry,), "", "", (message.attempt,)) for request_id in request_ids(message))
+    outcomes = (
+        Outcome(request_id, OutcomeKind.DONE, (entry,), "", "", (message.attempt,))
+        for request_id in request_ids(message)
+    )
     return Effects(send=tuple(Send(source, outcome) for outcome in outcomes))
 
 

@@ -43,7 +43,11 @@ class KeyExpiry:
         if not isinstance(message, Expired):
             self._ready_slot, self._awaited_count = message.free_slot if isinstance(message, Elected) else END_SLOT, 0
             return NOTHING
-        if message.timer not in (HEARTBEAT, NEXT_TICK) or self._executor.end_slot < self._ready_slot or not self._is_due():
+        if (
+            message.timer not in (HEARTBEAT, NEXT_TICK)
+            or self._executor.end_slot < self._ready_slot
+            or not self._is_due()
+        ):
             return NOTHING
         again = _SOON if self._store.lifetimes.is_behind else NOTHING
         if self._executor.tick_count < self._awaited_count:

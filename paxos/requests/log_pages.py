@@ -35,7 +35,9 @@ class LogPageHandler:
         self._store_reader = store_reader
         self._settings = settings
         # Every revision below the first is trimmed, as is that of a forgotten decree, and every one below the second is executed.
-        self._first_revision = 1 + store_reader.truncated(group) if is_decree(group) else store_reader.horizon(group).first_revision
+        self._first_revision = (
+            1 + store_reader.truncated(group) if is_decree(group) else store_reader.horizon(group).first_revision
+        )
         self._end_revision = max(self._first_revision, store_reader.learned_end(group)[1])
         # Requests that wait for the next revision, by client and number. A client whose request is removed asks again.
         self._waiting_reads: dict[tuple[str, int], ReadLog] = {}
@@ -57,7 +59,9 @@ class LogPageHandler:
                     self._deferred.append((source, message))
                 return NOTHING if self._is_timer_running else self._read_some()
             case Trimmed() | Forget():
-                self._first_revision = max(self._first_revision, message.horizon.first_revision if isinstance(message, Trimmed) else 2)
+                self._first_revision = max(
+                    self._first_revision, message.horizon.first_revision if isinstance(message, Trimmed) else 2
+                )
                 self._end_revision = max(self._end_revision, self._first_revision)
                 return NOTHING
             case Expired():
@@ -86,13 +90,17 @@ class LogPageHandler:
         if isinstance(message, ReadLog):
             if max(message.first_revision, 1) < self._first_revision:
                 return sending(source, LogStart(message.number, self._first_revision, self._end_revision))
-            entries = entries_from(self.group, max(message.first_revision, 1), self._settings.page_bytes, self._store_reader)
+            entries = entries_from(
+                self.group, max(message.first_revision, 1), self._settings.page_bytes, self._store_reader
+            )
             page = LogPage(message.number, entries, self._end_revision)
             return sending(source, page) if entries else self._await_next(source, message)
         found = self._store_reader.learned(self.group, message.first_slot, self._settings.page_bytes)
         slots = tuple(chosen_slot(learned, self._store_reader) for learned in found)
         truncated_slots = find_truncated_slots(found, self.group, message.first_slot, self._store_reader)
-        return sending(source, SlotsPage(message.number, slots, self._store_reader.learned_end(self.group)[0], truncated_slots))
+        return sending(
+            source, SlotsPage(message.number, slots, self._store_reader.learned_end(self.group)[0], truncated_slots)
+        )
 
     def _await_next(self, source: str, message: ReadLog) -> Effects:
         """Let the request wait for the next revision, or answer that there is nothing yet."""

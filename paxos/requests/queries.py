@@ -25,19 +25,48 @@ from msgspec import Struct
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.proposer import Proposer
 from redpaxos.paxos.context import CycleTime, NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, merge_effects, sending, sending_local
+from redpaxos.paxos.effects import (
+    ACCEPTORS,
+    NOTHING,
+    CancelTimer,
+    Effects,
+    Send,
+    StartTimer,
+    merge_effects,
+    sending,
+    sending_local,
+)
 from redpaxos.paxos.errors import OTHER_CLUSTER, InvariantViolation
 from redpaxos.paxos.machines.port import Machine, Waiter, WatchRegistry, watched
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.codec import FRAME_BYTES
-from redpaxos.paxos.messages.local import Deposed, Doubted, Elected, Executed, Expired, Following, KeepAlive, SlotsAwaited
+from redpaxos.paxos.messages.local import (
+    Deposed,
+    Doubted,
+    Elected,
+    Executed,
+    Expired,
+    Following,
+    KeepAlive,
+    SlotsAwaited,
+)
 from redpaxos.paxos.messages.log import ReadSlots
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import ReadLog, Result, ResultKind, Results
 from redpaxos.paxos.replica.executor import Executor
 
 QueryMessage = (
-    Read | ReadIndex | KeepAlive | ReadIndexReply | LeaderConfirmed | Doubted | Elected | Deposed | Following | Executed | Expired
+    Read
+    | ReadIndex
+    | KeepAlive
+    | ReadIndexReply
+    | LeaderConfirmed
+    | Doubted
+    | Elected
+    | Deposed
+    | Following
+    | Executed
+    | Expired
 )
 
 CONFIRM = "confirm"
@@ -178,7 +207,9 @@ class QueryHandler:
     handles = get_args(QueryMessage)
     observes = Executed
 
-    def __init__(self, context: NodeContext, executor: Executor, end_slot: int, proposer: Proposer | None = None) -> None:
+    def __init__(
+        self, context: NodeContext, executor: Executor, end_slot: int, proposer: Proposer | None = None
+    ) -> None:
         self._context = context
         self._executor = executor
         # None if this node never leads.
@@ -335,7 +366,9 @@ class QueryHandler:
         if message.machine not in self._executor.machines:
             return sending(source, _no_such_machine(message))
         try:
-            evicted = self._watchers.add((source, message.number), message.machine, message.question, _query_bytes(message))
+            evicted = self._watchers.add(
+                (source, message.number), message.machine, message.question, _query_bytes(message)
+            )
         except BaseException as error:
             return sending(source, _failed(message.number, error))
         # If this cycle has sent enough answers, the next one goes on.
@@ -463,7 +496,9 @@ class QueryHandler:
             self._most_sweeps = min(2 * self._most_sweeps, _MAX_SWEEPS)
             return NOTHING
         if message.end_slot < reads.end_slot:
-            raise InvariantViolation(f"{reads.end_slot} slots are executed here, and the leader knows {message.end_slot}: {OTHER_CLUSTER}")
+            raise InvariantViolation(
+                f"{reads.end_slot} slots are executed here, and the leader knows {message.end_slot}: {OTHER_CLUSTER}"
+            )
         return self._answer_at(message.end_slot, reads.queries)
 
     def _answer_executed(self) -> Effects:
@@ -541,7 +576,11 @@ def _failed(number: int, error: BaseException) -> Answer:
 
 def _cannot_answer(askers: list[Asker]) -> Effects:
     """Tell the clients that this node cannot answer, but another one may."""
-    return Effects(send=tuple(Send(source, Answer(number, False, b"")) for source, number in askers)) if askers else NOTHING
+    return (
+        Effects(send=tuple(Send(source, Answer(number, False, b"")) for source, number in askers))
+        if askers
+        else NOTHING
+    )
 
 
 def _no_such_machine(read: Read) -> Answer:

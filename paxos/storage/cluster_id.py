@@ -46,7 +46,9 @@ def checked_cluster_id(given: object) -> str:
     """Return the id that a user gave, which may be empty. Raise ConfigurationError if it does not have the form of an id."""
     text = given.strip().lower() if isinstance(given, str) else given
     if text != "" and not is_cluster_id(text):
-        raise ConfigurationError(f"the cluster's id has 16 hexadecimal digits, found {given!r:.40}: redpaxos status shows it")
+        raise ConfigurationError(
+            f"the cluster's id has 16 hexadecimal digits, found {given!r:.40}: redpaxos status shows it"
+        )
     return str(text)
 
 

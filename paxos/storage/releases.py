@@ -56,7 +56,9 @@ def snapshot_format(release: int) -> bytes:
 def require_known(release: int) -> None:
     """Raise ConfigurationError if the cluster turns to a release that this code does not have."""
     if release > RELEASE:
-        raise ConfigurationError(f"the cluster runs as release {release}, and this node is of release {RELEASE}: upgrade it")
+        raise ConfigurationError(
+            f"the cluster runs as release {release}, and this node is of release {RELEASE}: upgrade it"
+        )
 
 
 def recorded_release(names: Iterable[str]) -> int:
@@ -70,7 +72,12 @@ def release_of_record(record: Record) -> int:
         return recorded_release((record.store,))
     if isinstance(record, Marked):
         return LINEAGE_RELEASE
-    return 2 if isinstance(record, Horizon | Purged | Removed) or (isinstance(record, Promised) and record.ballot == FORGOTTEN) else 1
+    return (
+        2
+        if isinstance(record, Horizon | Purged | Removed)
+        or (isinstance(record, Promised) and record.ballot == FORGOTTEN)
+        else 1
+    )
 
 
 class Releases:

@@ -146,13 +146,18 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
     if not last.digest:
         return Verdict(problem=f"the snapshot is incomplete: it ends after part {last.number}")
     if not digest.release_of(last.digest):
-        return Verdict(problem="the digest of the snapshot is wrong: the file is damaged, or another version of redpaxos wrote it")
+        return Verdict(
+            problem="the digest of the snapshot is wrong: the file is damaged, or another version of redpaxos wrote it"
+        )
     saved = msgspec.msgpack.decode(last.content, type=Origin)
     if saved.store_id != origin.store_id:
         return Verdict(problem=f"the snapshot belongs to store {saved.store_id}, this one is {origin.store_id}")
     if set(saved.machines) - set(origin.machines):
         given = ", ".join(origin.machines)
-        return Verdict(problem=f"the snapshot is of the machines {', '.join(saved.machines)}, this node has {given}", lacks_machines=True)
+        return Verdict(
+            problem=f"the snapshot is of the machines {', '.join(saved.machines)}, this node has {given}",
+            lacks_machines=True,
+        )
     if last.slot > end_slot:
         return Verdict(problem=f"the snapshot is of slot {last.slot}, and the log ends at {end_slot}")
     return Verdict(last.slot, saved_bytes, origin=saved)

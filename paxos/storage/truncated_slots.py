@@ -13,7 +13,9 @@ SlotRange = tuple[Slot, Slot]
 T = TypeVar("T")
 
 
-def find_truncated_slots(learned: Sequence[Learned], group: str, first_slot: int, store_reader: StoreReader) -> tuple[SlotRange, ...]:
+def find_truncated_slots(
+    learned: Sequence[Learned], group: str, first_slot: int, store_reader: StoreReader
+) -> tuple[SlotRange, ...]:
     """Return the ranges that `learned`, a page from `first_slot` on, is missing; of an empty page, all truncated slots."""
     if not learned:
         truncated = store_reader.truncated(group)
@@ -27,7 +29,9 @@ def find_truncated_slots(learned: Sequence[Learned], group: str, first_slot: int
     return tuple(truncated_slots)
 
 
-def assign_slots(first_slot: int, contents: Iterable[T], truncated_slots: Iterable[SlotRange]) -> tuple[list[tuple[int, T]], int]:
+def assign_slots(
+    first_slot: int, contents: Iterable[T], truncated_slots: Iterable[SlotRange]
+) -> tuple[list[tuple[int, T]], int]:
     """Return each item of a page with its slot, and the slot after the page."""
     ends = dict(truncated_slots)
     slot = ends.get(first_slot, first_slot)

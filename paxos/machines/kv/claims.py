@@ -65,7 +65,9 @@ class FreeKeys:
         size = 0
         for key in self._search(claim.free):
             item = self._items.by_key[key]
-            attachment = None if claim.attached is None else self._items.find(appended_key(claim.attached, item.created))
+            attachment = (
+                None if claim.attached is None else self._items.find(appended_key(claim.attached, item.created))
+            )
             found.append((item, attachment))
             size += item_bytes(item) + len(claim.holder) + (item_bytes(attachment) if attachment else 0)
             if size >= PAGE_BYTES:
@@ -80,7 +82,9 @@ class FreeKeys:
         """Return the keys of a range that are free, and that changed or lost a claim from this revision on."""
         first, end = free.first, free.end
         keys = {claimed_key(change.key) for change in self._history.since(first_revision)}
-        return {key for key in keys if (key.startswith(first) if end is None else first <= key < end) and self._is_free(key)}
+        return {
+            key for key in keys if (key.startswith(first) if end is None else first <= key < end) and self._is_free(key)
+        }
 
     def _search(self, free: Free) -> list[str]:
         search = self._searches[free.first, free.end] = self._resume(free)
@@ -98,7 +102,11 @@ class FreeKeys:
     def _resume(self, free: Free) -> _Search:
         """Return the last search of a range as of now, or a new one if too much has changed since."""
         former, revision = self._searches.pop((free.first, free.end), None), self._history.revision
-        if former is None or former.last is None or former.revision + 1 < max(self._history.start, revision - _REVISION_COUNT):
+        if (
+            former is None
+            or former.last is None
+            or former.revision + 1 < max(self._history.start, revision - _REVISION_COUNT)
+        ):
             return _Search(revision, [], None)
         freed = {key for key in self.changed(free, former.revision + 1) if key <= former.last}
         found = sorted(freed.union(filter(self._is_free, former.found)))[:_FOUND_COUNT]

@@ -61,7 +61,9 @@ class History:
         first = end = 0
         while True:
             full_by_count = first + self.most_count - len(self.changes) + 1
-            full_by_bytes = bisect_right(places, bytes_before(first) + self.most_bytes - self.kept_bytes, key=bytes_before)
+            full_by_bytes = bisect_right(
+                places, bytes_before(first) + self.most_bytes - self.kept_bytes, key=bytes_before
+            )
             end = max(end + 1, min(full_by_count, full_by_bytes))
             if end > len(keys):
                 break

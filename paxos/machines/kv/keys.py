@@ -109,7 +109,10 @@ class SortedKeys:
         """Remove the keys that begin with `prefix`, and return them. Only the first and the last of their parts are looked into."""
         self._sort()
         end = _end_of(prefix)
-        first, last = bisect_right(self._bounds, prefix), len(self._bounds) if end is None else bisect_left(self._bounds, end)
+        first, last = (
+            bisect_right(self._bounds, prefix),
+            len(self._bounds) if end is None else bisect_left(self._bounds, end),
+        )
         removed = [_cut(self._parts[first], prefix, end)]
         if first < last:
             removed += [*self._parts[first + 1 : last], _cut(self._parts[last], prefix, end)]
@@ -124,7 +127,9 @@ class SortedKeys:
         start, find = (first, bisect_left) if after is None or after < first else (after, bisect_right)
         place = bisect_right(self._bounds, start)
         part = self._parts[place]
-        for key in chain(islice(part, find(part, start), None), chain.from_iterable(islice(self._parts, place + 1, None))):
+        for key in chain(
+            islice(part, find(part, start), None), chain.from_iterable(islice(self._parts, place + 1, None))
+        ):
             if not key.startswith(first) if end is None else key >= end:
                 return
             yield key

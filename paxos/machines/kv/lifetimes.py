@@ -38,12 +38,16 @@ class Lifetimes:
     def add(self, lifetime: Lifetime) -> None:
         """Add the lifetime of a key that has none."""
         self.by_key[lifetime.key] = lifetime
-        (self._running if lifetime.ends_at else self._waiting).add(_place(lifetime.ends_at or lifetime.revision, lifetime.key))
+        (self._running if lifetime.ends_at else self._waiting).add(
+            _place(lifetime.ends_at or lifetime.revision, lifetime.key)
+        )
 
     def remove(self, key: str) -> Lifetime:
         """Remove the lifetime of a key that has one, and return it."""
         lifetime = self.by_key.pop(key)
-        (self._running if lifetime.ends_at else self._waiting).remove(_place(lifetime.ends_at or lifetime.revision, key))
+        (self._running if lifetime.ends_at else self._waiting).remove(
+            _place(lifetime.ends_at or lifetime.revision, key)
+        )
         return lifetime
 
     def due_at(self) -> int:
@@ -56,7 +60,9 @@ class Lifetimes:
         started, ended = _first(self._waiting, revision, count), _first(self._running, clock, count)
         for lifetime in map(self.remove, started):
             # One more, because the clock counts whole milliseconds.
-            self.add(Lifetime(lifetime.key, lifetime.revision, lifetime.milliseconds, clock + lifetime.milliseconds + 1))
+            self.add(
+                Lifetime(lifetime.key, lifetime.revision, lifetime.milliseconds, clock + lifetime.milliseconds + 1)
+            )
         for key in ended:
             self.remove(key)
         self.is_behind = count in (len(started), len(ended))

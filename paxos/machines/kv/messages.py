@@ -269,7 +269,9 @@ class Restoration(Struct, frozen=True, array_like=True, gc=False):
     is_done: bool = False
 
 
-KeyValueCommand = Put | Append | Delete | CompareAndSet | Get | Range | Transaction | Expiring | Restore | Add | ClaimFree
+KeyValueCommand = (
+    Put | Append | Delete | CompareAndSet | Get | Range | Transaction | Expiring | Restore | Add | ClaimFree
+)
 KeyValueQuestion = Get | Range | Changes | Free
 
 # ---- results --------------------------------------------------------------------------------------------------------------------

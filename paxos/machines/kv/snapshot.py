@@ -51,12 +51,16 @@ _changes_decoder = msgspec.msgpack.Decoder(list[Change])
 
 def to_parts(state: StoreState) -> Iterator[bytes]:
     """Return the snapshot in parts, each made when it is asked for."""
-    head, more = (state.revision, state.history_start, len(state.items)), (len(state.lifetimes), state.write_count, state.restoration)
+    head, more = (
+        (state.revision, state.history_start, len(state.items)),
+        (len(state.lifetimes), state.write_count, state.restoration),
+    )
     yield encode(_Head(*head, *more) if any(more) else head)
     yield from split_into_parts(state.items, (len(item.key) + len(item.value) + _ITEM_BYTES for item in state.items))
     yield from split_into_parts(state.lifetimes, (len(lifetime.key) + _ITEM_BYTES for lifetime in state.lifetimes))
     yield from split_into_parts(
-        map(as_change, state.changes), (len(change.key) + len(change.value or b"") + _ITEM_BYTES for change in state.changes)
+        map(as_change, state.changes),
+        (len(change.key) + len(change.value or b"") + _ITEM_BYTES for change in state.changes),
     )
 
 
@@ -96,7 +100,16 @@ class FrozenKeys(Struct, frozen=True):
                 break
             position += 1
             if not item.session:
-                keys.append(SavedKey(item.key, item.value, item.revision, item.created, item.version, self._milliseconds_left(item.key)))
+                keys.append(
+                    SavedKey(
+                        item.key,
+                        item.value,
+                        item.revision,
+                        item.created,
+                        item.version,
+                        self._milliseconds_left(item.key),
+                    )
+                )
                 size += len(item.key) + len(item.value)
         return tuple(keys), position
 

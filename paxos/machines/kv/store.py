@@ -82,11 +82,18 @@ _NO_COMMAND = "this is no command of the key-value store"
 _RESTORING = "a backup is being restored into this cluster: wait until redpaxos restore has finished, or run it again"
 _OTHER_DATA = "the cluster has other data than the earlier steps of this restore"
 _ONE_KEY = "two appends of one transaction, with one prefix, would write the same key"
-_NO_WRITE = "a time to live goes with a put or an append, or outside a transaction with a compare-and-set that has a value"
+_NO_WRITE = (
+    "a time to live goes with a put or an append, or outside a transaction with a compare-and-set that has a value"
+)
 # Every Python converts 640 digits, however it is set up.
 _NUMBER = re.compile(rb"-?[0-9]{1,600}")
 _RELEASES: dict[type, int] = {Expiring: TTL_RELEASE, Restore: TTL_RELEASE, Add: CLAIM_RELEASE, ClaimFree: CLAIM_RELEASE}
-_RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
+_RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {
+    "=": operator.eq,
+    "!=": operator.ne,
+    "<": operator.lt,
+    ">": operator.gt,
+}
 
 
 class KeyValue:
@@ -219,12 +226,18 @@ class KeyValue:
             sizes = list(accumulate(map(change_bytes, reversed(latest))))
             latest = latest[-max(1, bisect_right(sizes, _DIGESTED_BYTES)) :]
         ends = (len(self.lifetimes.by_key), self.lifetimes.due_at()) if self.lifetimes.by_key else ()
-        return crc32(encode((self._revision, self._history.start, len(self._items.keys), list(map(_change_fields, latest)), *ends)))
+        return crc32(
+            encode(
+                (self._revision, self._history.start, len(self._items.keys), list(map(_change_fields, latest)), *ends)
+            )
+        )
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the whole store in parts. It includes the history, so a watch can continue after a restart of its node."""
         more = list(self.lifetimes.by_key.values()), self.lifetimes.write_count, self.restoration
-        return to_parts(StoreState(self._revision, self._history.start, self._items.snapshot(), self._history.changes.copy(), *more))
+        return to_parts(
+            StoreState(self._revision, self._history.start, self._items.snapshot(), self._history.changes.copy(), *more)
+        )
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load the store from the parts of a snapshot."""
@@ -234,7 +247,10 @@ class KeyValue:
         self._items = Items(state.items)
         self._free_keys = FreeKeys(self._items, self._history)
         self.lifetimes = Lifetimes(state.lifetimes, state.write_count)
-        self.restoration, self.is_restoring = state.restoration, state.restoration is not None and not state.restoration.is_done
+        self.restoration, self.is_restoring = (
+            state.restoration,
+            state.restoration is not None and not state.restoration.is_done,
+        )
         for item in state.items:
             self._session_keys.add(item)
 
@@ -262,7 +278,9 @@ class KeyValue:
             case CompareAndSet():
                 return self._compare_and_set(command)
             case Transaction(_, then, otherwise):
-                return Malformed(why) if (why := _problem_of(then) or _problem_of(otherwise)) else self._transact(command)
+                return (
+                    Malformed(why) if (why := _problem_of(then) or _problem_of(otherwise)) else self._transact(command)
+                )
             case Expiring(write):
                 return Malformed(_NO_WRITE) if write.value is None else self._write_expiring(command)
             case Add():
@@ -301,12 +319,19 @@ class KeyValue:
             self._items, self.lifetimes, self.restoration = Items(), Lifetimes(), Restoration(command.backup)
             self._latest_revision = max(self._revision, command.revision)
             self._history.restore(self._latest_revision + 1, ())
-        if self.restoration is None or self.restoration.backup != command.backup or command.step > self.restoration.step_count:
+        if (
+            self.restoration is None
+            or self.restoration.backup != command.backup
+            or command.step > self.restoration.step_count
+        ):
             return Malformed(_OTHER_DATA)
         if command.step == self.restoration.step_count and not self.restoration.is_done:
             load_keys(command.keys, self._items, self.lifetimes)
             self._free_keys = FreeKeys(self._items, self._history)  # These keys are not in the history.
-            self.restoration, self.is_restoring = Restoration(command.backup, command.step + 1, command.is_last), not command.is_last
+            self.restoration, self.is_restoring = (
+                Restoration(command.backup, command.step + 1, command.is_last),
+                not command.is_last,
+            )
         return Written(self._latest_revision)
 
     def _transact(self, command: Transaction) -> Branch:
