@@ -16,7 +16,8 @@ from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.local import Expired, Message, Stopping
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.replica.executor import verify_snapshot
-from redpaxos.paxos.replica.replica import SAVE, Replica
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.requests.decrees import learned_at_once
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.snapshot import SnapshotPart
@@ -78,7 +79,7 @@ class LearnerActor(RoleActor):
             "first_revision": replica.horizon.first_revision,
             **self._node_events.report(),
             "sessions": len(replica.executor.sessions),
-            "snapshot": replica.saved_slot,
+            "snapshot": replica.snapshots.saved_slot,
             "has_state": not replica.is_without_state,
             "is_half_restored": replica.executor.key_value is not None and replica.executor.key_value.is_restoring,
         }

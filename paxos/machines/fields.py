@@ -1,6 +1,7 @@
 """The values of a replicated class: their encoding by annotations, and the checksums by which replicas compare them.
 
-The order of a dict is part of the state, since methods can see it. The order of a set is not, since it differs between processes.
+The order of a dict is part of the state, since methods can see it. The order of a set is not, since it differs between
+processes.
 """
 
 import zlib
@@ -24,7 +25,10 @@ _DEPTH = 100
 
 
 class Annotation:
-    """Encodes and decodes the values of one annotation. Every method raises TypeError, which names `what`, for anything else."""
+    """Encodes and decodes the values of one annotation.
+
+    Every method raises TypeError, which names `what`, for anything else.
+    """
 
     def __init__(self, what: str, hint: Any) -> None:
         self._what = what
@@ -54,10 +58,14 @@ class Annotation:
 
 
 class Fields:
-    """The annotated attributes of one object, which are all of its state. Making this raises TypeError if the object has other state."""
+    """The annotated attributes of one object, which are all of its state.
+
+    Making this raises TypeError if the object has other state.
+    """
 
     def __init__(self, owner: object) -> None:
-        self._owner, kind = owner, type(owner)
+        self._owner = owner
+        kind = type(owner)
         hints = get_type_hints(kind, include_extras=True)
         self._annotations = {
             name: Annotation(f"field {name!r}", hint)
@@ -71,15 +79,22 @@ class Fields:
             raise TypeError(f"field {missing[0]!r} needs a first value")
         for name, annotation in self._annotations.items():
             # With a copy, the nodes of one process do not share a default in the body of the class.
-            setattr(owner, name, self._same(name, annotation.copy(first := getattr(owner, name)), first))
+            first = getattr(owner, name)
+            setattr(owner, name, self._same(name, annotation.copy(first), first))
         self._first_checksums = self._checksums()
 
     def digest(self) -> int:
-        """Return a checksum of the fields that have left their first values. So a field that a later version adds does not change it."""
+        """Return a checksum of the fields that have left their first values.
+
+        So a field that a later version adds does not change it.
+        """
         return zlib.crc32(encode(sorted(self._checksums().items() - self._first_checksums.items())))
 
     def save(self) -> dict[str, bytes | None]:
-        """Return each field's encoding, or None if it has none. A node goes on with such a field, but cannot use its snapshots."""
+        """Return each field's encoding, or None if it has none.
+
+        A node goes on with such a field, but cannot use its snapshots.
+        """
         return {name: _encoded(value) for name, value in self._values().items()}
 
     def load(self, saved: dict[str, bytes | None]) -> None:
@@ -102,9 +117,9 @@ class Fields:
         return changed
 
     def _values(self) -> dict[str, object]:
-        return {name: getattr(self._owner, name, None) for name in self._annotations} | getattr(
-            self._owner, "__dict__", {}
-        )
+        """Return the annotated fields and all other attributes of the object, by name."""
+        annotated = {name: getattr(self._owner, name, None) for name in self._annotations}
+        return annotated | getattr(self._owner, "__dict__", {})
 
     def _checksums(self) -> dict[str, int]:
         seen: set[int] = set()
@@ -112,6 +127,7 @@ class Fields:
 
     @staticmethod
     def _same(name: str, restored: object, value: object) -> object:
+        """Return the restored copy of a field's value. Raise TypeError if a method could tell the two apart."""
         if _shape(restored, set()) != _shape(value, set()):
             raise TypeError(
                 f"field {name!r} would come back from a snapshot as another value: give it exactly the annotated types"
@@ -146,25 +162,25 @@ def _defaults(record: type) -> dict[str, bytes | None]:
         fields = getattr(type_info(record), "fields", ())
     for field in sorted(fields, key=lambda field: field.name):
         # Another factory, such as `date.today`, may give each process another value.
-        default = (
-            field.default_factory() if field.default_factory in (list, dict, set, frozenset, tuple) else field.default
-        )
+        is_plain_factory = field.default_factory in (list, dict, set, frozenset, tuple)
+        default = field.default_factory() if is_plain_factory else field.default
         defaults[field.name] = None if default is msgspec.NODEFAULT else _shape(default, set())
     return defaults
 
 
 def _attributes(record: Any) -> dict[str, bytes | None]:
-    """Return the fields as _defaults() does, and the attributes that the class does not declare, since a snapshot loses them.
+    """Return the fields as _defaults() does, and the attributes that the class does not declare.
 
+    The undeclared attributes count because a snapshot loses them.
     Private attributes and cached properties are left out, because a read may fill them on one replica.
     """
-    defaults, names = _defaults(record.__class__), getattr(record, "__dict__", {}).keys()
+    defaults = _defaults(record.__class__)
+    names = getattr(record, "__dict__", {}).keys()
     if names <= defaults.keys():
         return defaults
     public = (name for name in sorted(names - defaults.keys()) if not name.startswith("_"))
-    return defaults | {
-        name: None for name in public if not isinstance(getattr(record.__class__, name, None), cached_property)
-    }
+    undeclared = [name for name in public if not isinstance(getattr(record.__class__, name, None), cached_property)]
+    return defaults | dict.fromkeys(undeclared)
 
 
 def _without_sets(value: Any) -> Any:
@@ -176,16 +192,19 @@ def _without_sets(value: Any) -> Any:
     if isinstance(value, dict):
         return {_without_sets(key): _without_sets(item) for key, item in value.items()}
     if _is_record(value.__class__):
-        value, assign = copy(value), msgspec.structs.force_setattr if isinstance(value, Struct) else object.__setattr__
+        value = copy(value)
+        # A record may be frozen.
+        assign = msgspec.structs.force_setattr if isinstance(value, Struct) else object.__setattr__
         for name in _defaults(value.__class__):
             assign(value, name, _without_sets(getattr(value, name)))
     return value
 
 
 def _shape(value: Any, seen: set[int], depth: int = 0) -> bytes:
-    """Describe all that a method can tell of a value: also its types, and whether a mutable object was `seen` in another place.
+    """Return a value's *shape*: bytes that describe all that a method can tell of the value.
 
-    A snapshot loses both. The restored state then has another digest, so the node does not use that snapshot.
+    The shape includes the types, and whether a mutable object was `seen` in another place. A snapshot loses both. The
+    restored state then has another digest, so the node does not use that snapshot.
     """
     kind = value.__class__
     if kind in _SCALARS:

@@ -17,7 +17,10 @@ LOADING_RELEASE = 4
 
 
 class Image(Struct, frozen=True, array_like=True):
-    """A machine's snapshot and digest. `sessions` were open then, and `is_used` if the digest was no longer the first one."""
+    """A machine's snapshot and digest.
+
+    `sessions` were open then, and `is_used` if the digest was no longer the first one.
+    """
 
     digest: int
     parts: list[bytes]
@@ -25,7 +28,10 @@ class Image(Struct, frozen=True, array_like=True):
     is_used: bool
 
     def load_into(self, machine: Machine) -> None:
-        """Restore a new machine; ValueError if it then has another state. The sessions end, since a new cluster reuses their numbers."""
+        """Restore a new machine, or raise ValueError if it then has another state.
+
+        The sessions end, since a new cluster reuses their numbers.
+        """
         if self.parts:
             machine.restore(iter(self.parts))
         if machine.digest() != self.digest:
@@ -36,7 +42,10 @@ class Image(Struct, frozen=True, array_like=True):
 
 
 class LoadPiece(Struct, frozen=True, array_like=True):
-    """Add a piece of a machine's encoded image, unless the loader has it already. With the last piece, restore the machine."""
+    """Add a piece of a machine's encoded image, unless the loader has it already.
+
+    With the last piece, restore the machine.
+    """
 
     machine: str
     number: int
@@ -45,21 +54,29 @@ class LoadPiece(Struct, frozen=True, array_like=True):
 
 
 class Loader:
-    """Collects images from the log while the key-value store is being restored. Its state is part of the replica's snapshots."""
+    """Collects images from the log while the key-value store is being restored.
+
+    Its state is part of the replica's snapshots.
+    """
 
     def __init__(
         self, machines: Mapping[str, Machine], first_digests: Mapping[str, int], store: KeyValue | None
     ) -> None:
-        self._machines, self._first_digests, self._store = machines, first_digests, store
+        self._machines = machines
+        self._first_digests = first_digests
+        self._store = store
         # The pieces of each machine so far; None once it is restored.
         self._pieces: dict[str, list[bytes] | None] = {}
 
     def execute(self, command: bytes) -> bytes:
         """Execute a LoadPiece. What this raises is the command's result."""
         piece = msgspec.msgpack.decode(command, type=LoadPiece)
-        if (pieces := self._pieces.get(piece.machine, [])) is None or piece.number < len(pieces):
+        pieces = self._pieces.get(piece.machine, [])
+        if pieces is None or piece.number < len(pieces):
+            # The client has repeated a piece.
             return b""
-        if self._store is None or not self._store.is_restoring or piece.number > len(pieces):
+        is_restoring = self._store is not None and self._store.is_restoring
+        if not is_restoring or piece.number > len(pieces):
             raise ValueError("no restore has come to this piece")
         if not piece.is_last:
             pieces.append(piece.content)
@@ -75,9 +92,8 @@ class Loader:
     def snapshot(self) -> Iterator[bytes]:
         """Return a part for each piece and each restored machine; so none in a cluster that has loaded nothing."""
         restored = [(name, None) for name, pieces in self._pieces.items() if pieces is None]
-        return map(
-            encode, [*restored, *((name, piece) for name, pieces in self._pieces.items() for piece in pieces or ())]
-        )
+        collected = [(name, piece) for name, pieces in self._pieces.items() for piece in pieces or ()]
+        return map(encode, [*restored, *collected])
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Take over the pieces."""

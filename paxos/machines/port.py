@@ -3,8 +3,8 @@
 A machine is deterministic: its state and its results depend only on the commands that it has executed, in their order.
 
 - It reads no clock, draws no random number, and never iterates over a set.
-- An exception of `execute` is the result of that command, and what the command has changed stays. MemoryError and OSError stop the node
-  instead, and so does every exception before the cluster has turned to release 4.
+- An exception of `execute` is the result of that command, and what the command has changed stays. MemoryError and
+  OSError stop the node instead, and so does every exception before the cluster has turned to release 4.
 - Replicas regularly compare digests of their results and machines. A replica that differs from the majority stops.
 """
 
@@ -55,26 +55,33 @@ class Machine(Protocol):
     def digest(self) -> int:
         """Return a checksum of the state, of 64 bits. Replicas with the same state must return the same.
 
-        It is called about once a second. A small machine may compute it from the whole state; a large one should keep it up to date.
+        It is called about once a second. A small machine may compute it from the whole state; a large one should keep
+        it up to date.
         """
         ...
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the state at the time of the call, in parts. Commands that are executed later must not change them.
 
-        A generator function is run to its end at once. If that takes too long, copy what may change, and return an iterator over the copy.
+        A generator function is run to its end at once. If that takes too long, copy what may change, and return an
+        iterator over the copy.
         """
         ...
 
     def restore(self, parts: Iterable[bytes]) -> None:
-        """Load the state from the parts of a snapshot, so that the digest is the same. Called only while the state is the first one.
+        """Load the state from the parts of a snapshot, so that the digest is the same.
+
+        Called only while the state is the first one.
 
         Before the log is truncated, each snapshot is tested like this: a new machine loads it, in a thread of its own.
         """
         ...
 
     def waiter(self, question: bytes) -> "Waiter":
-        """Return a function that answers the question, or returns b"" while there is no answer. It is called now and after each change."""
+        """Return a function that answers the question, or returns b"" while there is no answer.
+
+        It is called now and after each change.
+        """
         ...
 
 
@@ -89,11 +96,15 @@ class BatchMachine(Machine, Protocol):
         def execute_some(self, commands):
             return [self.execute(command) for command in commands]
 
-    An exception would not tell which of the commands ran. So it stops the node, and without the promise the node only calls `execute`.
+    An exception would not tell which of the commands ran. So it stops the node, and without the promise the node only
+    calls `execute`.
     """
 
     def execute_some(self, commands: Sequence[bytes]) -> list[bytes]:
-        """Execute commands in order and return their results. It may stop after the first when the results grow large."""
+        """Execute commands in order and return their results.
+
+        It may stop after the first when the results grow large.
+        """
         ...
 
 
@@ -124,13 +135,19 @@ class UpgradableMachine(Machine, Protocol):
     """A machine that does more in a later release of redpaxos. It begins as in release 1."""
 
     def turn_to(self, release: int) -> None:
-        """Behave as in this release from now on. Called where the log says so, and before a snapshot of that release is restored."""
+        """Behave as in this release from now on.
+
+        Called where the log says so, and before a snapshot of that release is restored.
+        """
         ...
 
 
 @runtime_checkable
 class LeftoverMachine(Machine, Protocol):
-    """A machine that frees removed state later, in slices. Leftovers must not show in any result, answer, digest or snapshot."""
+    """A machine that frees removed state later, in slices.
+
+    Leftovers must not show in any result, answer, digest or snapshot.
+    """
 
     def leftover_count(self) -> int:
         """Return how many leftovers there are. The replica takes no snapshot while there are many."""
@@ -177,7 +194,10 @@ class WatchableMachine(Machine, Protocol):
     """
 
     def watched(self) -> WatchRegistry:
-        """Return a new registry. When a node restarts its roles it keeps its machines, and drops the waiters of the old registry."""
+        """Return a new registry.
+
+        When a node restarts its roles it keeps its machines, and drops the waiters of the old registry.
+        """
         ...
 
 
@@ -207,7 +227,9 @@ _METHODS = ("execute", "query", "digest", "snapshot", "restore", "waiter")
 
 
 def checked(name: str, instance: object) -> Machine:
-    """Return an object with the six methods as it is, and any other as a replicated class. Every user's machine passes through here.
+    """Return an object with the six methods as it is, and any other as a replicated class.
+
+    Every user's machine passes through here.
 
     Raises ConfigurationError if it is neither. Otherwise the node would fail at the first command.
     """
@@ -232,12 +254,15 @@ def watched(machine: Machine) -> WatchRegistry:
 
 
 def batch_executor(machine: Executes, release: int) -> Callable[[Sequence[bytes]], Sequence[bytes | Raised]]:
-    """Return a function that executes many commands on this machine, as this release does. What it raises must stop the node."""
+    """Return a function that executes many commands on this machine, as this release does.
+
+    What it raises must stop the node.
+    """
     if release >= RAISED_RELEASE and not getattr(machine, "never_raises", False):
         return partial(_one_by_one, partial(_result_or_raised, machine))
-    return (
-        machine.execute_some if isinstance(machine, BatchMachine) else partial(_one_by_one, partial(_result, machine))
-    )
+    if isinstance(machine, BatchMachine):
+        return machine.execute_some
+    return partial(_one_by_one, partial(_result, machine))
 
 
 def _one_by_one(execute: Callable[[bytes], bytes | Raised], commands: Sequence[bytes]) -> list[bytes | Raised]:
@@ -262,7 +287,8 @@ def _result_or_raised(machine: Executes, command: bytes) -> bytes | Raised:
     try:
         return _result(machine, command)
     except BaseException as error:
-        # SystemExit is a result too: parsers raise it for bad input. KeyboardInterrupt comes from the person who runs a simulation.
+        # SystemExit is a result too: parsers raise it for bad input. KeyboardInterrupt comes from the person who runs a
+        # simulation.
         if isinstance(error, KeyboardInterrupt) or is_fault_of_node(error):
             raise
         return Raised.of(error)

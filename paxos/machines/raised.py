@@ -1,7 +1,7 @@
 """An exception of a state machine, as the result of the command that raised it.
 
-Replicas compare only its type, because texts hold addresses and other things that differ between processes. It travels as the reason of a
-rejection, which clients of every release show to their callers.
+Replicas compare only its type, because texts hold addresses and other things that differ between processes. It travels
+as the reason of a rejection, which clients of every release show to their callers.
 """
 
 from msgspec import Struct
@@ -40,9 +40,8 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
         if not reason.startswith(_REASON):
             return None
         shown = reason.removeprefix(_REASON).decode(errors="replace")
-        type_name, _, text = (
-            shown.encode("ascii", "backslashreplace").decode("unicode_escape", "replace").partition(": ")
-        )
+        unescaped = shown.encode("ascii", "backslashreplace").decode("unicode_escape", "replace")
+        type_name, _, text = unescaped.partition(": ")
         return cls(type_name, text)
 
     @property
@@ -62,11 +61,9 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
 
 def is_fault_of_node(error: BaseException) -> bool:
     """Return whether this exception tells of the node's memory or system, so that other replicas would not raise it."""
-    return (
-        error.subgroup(_NODE_FAULTS) is not None
-        if isinstance(error, BaseExceptionGroup)
-        else isinstance(error, _NODE_FAULTS)
-    )
+    if isinstance(error, BaseExceptionGroup):
+        return error.subgroup(_NODE_FAULTS) is not None
+    return isinstance(error, _NODE_FAULTS)
 
 
 def _cut(text: str, length: int) -> str:

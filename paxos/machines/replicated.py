@@ -1,7 +1,8 @@
 """A plain class with typed methods and fields, as a state machine.
 
-A command or question is a method's name and its arguments by name. An answer is a result, an exception of a read, or the reason why the
-method was not called. All are MessagePack. A question that names no read only asks whether the node could call that method.
+A command or question is a method's name and its arguments by name. An answer is a result, an exception of a read, or
+the reason why the method was not called. All are MessagePack. A question that names no read only asks whether the node
+could call that method.
 """
 
 import inspect
@@ -30,11 +31,11 @@ class NoResult(Struct, frozen=True, array_like=True):
 Answer = bytes | NoResult
 """A method's encoded result, or why it has none."""
 
-_READ_MARK = "__redpaxos_read__"
+_READ_FLAG = "__redpaxos_read__"
 
 
 def read(method: F) -> F:
-    """Mark a method of a replicated class that changes nothing.
+    """Declare that a method of a replicated class changes nothing.
 
     One node answers it, without a write to the log::
 
@@ -42,7 +43,7 @@ def read(method: F) -> F:
         def balance(self) -> int:
             return self.cents
     """
-    setattr(method, _READ_MARK, True)
+    setattr(method, _READ_FLAG, True)
     return method
 
 
@@ -52,7 +53,10 @@ class _Call(Struct, frozen=True, array_like=True):
 
 
 def describe_call(body: bytes) -> str | None:
-    """Return a command as a call for people to read, such as `add(cents=5)`; None if it is no call of a replicated class."""
+    """Return a command as a call for people to read, such as `add(cents=5)`.
+
+    Return None if the command is no call of a replicated class.
+    """
     try:
         call = msgspec.msgpack.decode(body, type=_Call)
         arguments = [f"{name}={msgspec.msgpack.decode(encoded)!r}" for name, encoded in call.arguments.items()]
@@ -62,16 +66,16 @@ def describe_call(body: bytes) -> str | None:
 
 
 class Method:
-    """A public method of a replicated class. Making this raises TypeError unless all its arguments and its result are annotated."""
+    """A public method of a replicated class.
+
+    Making this raises TypeError unless all its arguments and its result are annotated.
+    """
 
     def __init__(self, name: str, function: Callable[..., object]) -> None:
         self.name = name
-        self.is_read = hasattr(function, _READ_MARK)
-        if (
-            inspect.iscoroutinefunction(function)
-            or inspect.isgeneratorfunction(function)
-            or inspect.isasyncgenfunction(function)
-        ):
+        self.is_read = hasattr(function, _READ_FLAG)
+        is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+        if is_async or inspect.isgeneratorfunction(function):
             raise TypeError(f"{name}() must return its result, without async or yield")
         parameters = list(inspect.signature(function).parameters.values())[1:]
         self._signature = inspect.Signature(parameters)
@@ -87,12 +91,14 @@ class Method:
         }
 
     def encode(self, *args: object, **kwargs: object) -> bytes:
-        """Return the command or question; TypeError if the arguments do not fit. It has the defaults, which a later version may change."""
+        """Return the command or question, or raise TypeError if the arguments do not fit.
+
+        The command includes the defaults, because a later version of the class may change them.
+        """
         bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
-        return encode(
-            _Call(self.name, {name: self._arguments[name].encode(value) for name, value in bound.arguments.items()})
-        )
+        arguments = {name: self._arguments[name].encode(value) for name, value in bound.arguments.items()}
+        return encode(_Call(self.name, arguments))
 
     def decode(self, arguments: dict[str, bytes]) -> inspect.BoundArguments:
         """Return the arguments of a call; TypeError if they do not fit."""
@@ -104,6 +110,7 @@ class Method:
 
 
 def _hint(parameter: inspect.Parameter, hint: Any) -> Any:
+    """Return the type of what is bound to a parameter: a tuple for `*args`, a dict for `**kwargs`."""
     if parameter.kind is parameter.VAR_POSITIONAL:
         return tuple[hint, ...]
     return dict[str, hint] if parameter.kind is parameter.VAR_KEYWORD else hint
@@ -111,7 +118,10 @@ def _hint(parameter: inspect.Parameter, hint: Any) -> Any:
 
 @cache
 def methods_of(kind: type) -> dict[str, Method]:
-    """Return the public methods of a class by name. Raises TypeError if it has none, or one that cannot be replicated."""
+    """Return the public methods of a class by name.
+
+    Raises TypeError if it has none, or one that cannot be replicated.
+    """
     found = {name: inspect.getattr_static(kind, name) for name in dir(kind) if not name.startswith("_")}
     methods = {name: Method(name, function) for name, function in found.items() if inspect.isfunction(function)}
     if not methods:
@@ -128,7 +138,8 @@ class ReplicatedClass:
         self._methods = methods_of(kind)
         self._fields = Fields(instance)
         # Both take time in proportion to the state, so they are kept until it changes.
-        self._digest, self._saved = cache(self._fields.digest), cache(self._fields.save)
+        self._digest = cache(self._fields.digest)
+        self._saved = cache(self._fields.save)
 
     def execute(self, command: bytes) -> bytes:
         """Call a method. The result is encoded at once, so later commands cannot change it."""
@@ -173,7 +184,8 @@ class ReplicatedClass:
         except OSError as error:
             if error.errno is not None:
                 raise
-            # The method raised this itself, as in `raise PermissionError("not yours")`. As an OSError it would stop every node.
+            # The method raised this itself, as in `raise PermissionError("not yours")`. As an OSError it would stop
+            # every node.
             raise type(type(error).__name__, (Exception,), {})(str(error)) from error
 
     def _read(self, method: Method, call: Callable[[], object]) -> Answer:

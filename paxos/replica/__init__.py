@@ -1,6 +1,7 @@
 """Executes the log, the same on every node.
 
 replica            executes each chosen slot in order, and each command id once
+snapshots          saves the replica's state from time to time, and restores it after a restart
 executor           applies operations of sessions to the state machines
 sessions           make sure that each operation is executed once
 session_leases     tell the leader which sessions are alive

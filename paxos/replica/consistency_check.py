@@ -1,8 +1,8 @@
 """Find replicas whose state differs from the majority.
 
-From time to time the leader adds a digest request to a batch. Each replica that executes the batch sends the leader a digest of its state.
-The leader writes the majority's digest to the log, and a replica with a different digest stops. A leader that differs stops at once.
-If several checks in a row find no majority, the leader stops as well.
+From time to time the leader adds a digest request to a batch. Each replica that executes the batch sends the leader a
+digest of its state. The leader writes the majority's digest to the log, and a replica with a different digest stops. A
+leader that differs stops at once. If several checks in a row find no majority, the leader stops as well.
 
 Which replicas count:
 - Only members, if at least two of them answer.
@@ -10,9 +10,11 @@ Which replicas count:
 - If too few others are left for that, restored replicas count once every member has answered with the same digest.
 
 A command that raises starts a check at once, because it may have raised on one replica alone:
-- The leader tells the caller when a majority of the members has its digest. Members may be down, or have no replica. So at the end of
-  the check it is enough that no replica differs, unless all others have fallen silent since the check before.
-- Another replica asks the leader for a check, until the log has confirmed its digest. So it stops even if the cluster is idle.
+- The leader tells the caller when a majority of the members has its digest. Members may be down, or have no replica. So
+  at the end of the check it is enough that no replica differs, unless all others have fallen silent since the check
+  before.
+- Another replica asks the leader for a check, until the log has confirmed its digest. So it stops even if the cluster
+  is idle.
 """
 
 from collections import Counter
@@ -82,7 +84,8 @@ class ConsistencyCheck:
         self._digests: dict[str, int] = {}
         # The digests of replicas that were restored from another one's snapshot, and are not confirmed yet.
         self._unconfirmed_digests: dict[str, int] = {}
-        # The replicas that answered the check before. They still count: silence must not turn a minority into a majority.
+        # The replicas that answered the check before. They still count: silence must not turn a minority into a
+        # majority.
         self._reported_before: frozenset[str] = frozenset()
         # Checks in a row in which replicas differed and no digest had a majority.
         self._undecided_count = 0
@@ -96,19 +99,16 @@ class ConsistencyCheck:
         """Report this replica's digest to the leader or, as the leader, collect and compare the digests."""
         match message:
             case Executed():
-                effects = self._executed(message) if message.digest or message.ballot == self._ballot else NOTHING
-                return (
-                    effects
-                    if self._replica.executor.raised_slot is None or self._is_asking
-                    else effects + self._ask_for_check()
-                )
+                effects = NOTHING
+                if message.digest or message.ballot == self._ballot:
+                    effects = self._executed(message)
+                if self._replica.executor.raised_slot is not None and not self._is_asking:
+                    effects += self._ask_for_check()
+                return effects
             case StateDigest():
-                is_awaited = self._is_checking and message.slot == self._slot
-                return (
-                    self._record(source, message.digest, is_unconfirmed=message.is_unconfirmed)
-                    if is_awaited
-                    else NOTHING
-                )
+                if not self._is_checking or message.slot != self._slot:
+                    return NOTHING
+                return self._record(source, message.digest, is_unconfirmed=message.is_unconfirmed)
             case AskCheck() | SendAfterCheck():
                 return self._need_check(message) if self._ballot != ZERO else NOTHING
             case Expired():
@@ -119,11 +119,13 @@ class ConsistencyCheck:
             case Elected() | Deposed():
                 self._ballot = message.ballot if isinstance(message, Elected) else ZERO
                 self._is_checking = False
-                self._digests, self._reported_before, self._undecided_count, self._due_at = {}, frozenset(), 0, -1
+                self._digests = {}
+                self._reported_before = frozenset()
+                self._undecided_count = 0
+                self._due_at = -1
                 # Clients whose results are dropped here ask the next leader.
-                self._urgency = _Urgency(
-                    is_needed=self._ballot != ZERO and self._replica.executor.raised_slot is not None
-                )
+                has_raised = self._replica.executor.raised_slot is not None
+                self._urgency = _Urgency(is_needed=self._ballot != ZERO and has_raised)
                 return self._propose_check()
             case _:
                 assert_never(message)
@@ -134,22 +136,30 @@ class ConsistencyCheck:
         return self._end_check() if timer == CONSISTENCY_CHECK and self._is_checking else NOTHING
 
     def _executed(self, message: Executed) -> Effects:
+        """Act on a requested digest. After any other slot of this leader, request a digest if a check is due."""
         if message.digest:
             return self._executed_request(message)
-        if message.clock < self._due_at or not (message.results or message.entries) or self._urgency.covered:
+        if message.clock < self._due_at or self._urgency.covered:
             return NOTHING
-        is_first, self._due_at = self._due_at < 0, message.clock + round(self._settings.audit_seconds * 1000)
+        if not (message.results or message.entries):
+            # Otherwise the slots of one check would cause the next, and an idle cluster would never rest.
+            return NOTHING
+        is_first = self._due_at < 0
+        self._due_at = message.clock + round(self._settings.audit_seconds * 1000)
         return NOTHING if is_first else sending_local(Piggyback(DigestRequest()))
 
     def _executed_request(self, message: Executed) -> Effects:
+        """Report the digest to the leader or, as the leader that requested it, begin a check."""
         if message.ballot != self._ballot:
             # A replica that catches up also executes the digest requests of former leaders.
-            is_awaited = message.ballot.node == self._leader != self._node
+            is_awaited = message.ballot.node == self._leader and self._leader != self._node
             report = StateDigest(message.slot, message.digest, self._replica.is_unconfirmed)
             return sending(self._leader, report) if is_awaited else NOTHING
         effects = self._compare_digests(is_urgent=False) if self._is_checking else NOTHING
-        self._is_checking, self._slot = True, message.slot
-        self._digests, self._unconfirmed_digests = {}, {}
+        self._is_checking = True
+        self._slot = message.slot
+        self._digests = {}
+        self._unconfirmed_digests = {}
         waiting = self._urgency.covered + self._urgency.uncovered
         self._urgency = _Urgency(is_urgent=self._urgency.is_needed or bool(waiting), covered=waiting)
         effects += self._record(self._node, message.digest, is_unconfirmed=self._replica.is_unconfirmed)
@@ -157,34 +167,39 @@ class ConsistencyCheck:
 
     def _record(self, replica: str, digest: int, *, is_unconfirmed: bool) -> Effects:
         """Note a replica's digest. An urgent check acts on it without waiting for its timer."""
-        (self._unconfirmed_digests if is_unconfirmed else self._digests)[replica] = digest
+        digests = self._unconfirmed_digests if is_unconfirmed else self._digests
+        digests[replica] = digest
         if not self._urgency.is_urgent:
             return NOTHING
         counts = Counter(self._digests[member] for member in self._members & self._digests.keys())
         if len(counts) > 1 and counts.total() == len(self._members):
             return self._end_check()
         own = (self._digests | self._unconfirmed_digests)[self._node]
-        return self._tell_callers() + self._propose_check() if 2 * counts[own] > len(self._members) else NOTHING
+        has_majority = 2 * counts[own] > len(self._members)
+        return self._tell_callers() + self._propose_check() if has_majority else NOTHING
 
     def _end_check(self) -> Effects:
         """Compare the digests. Begin another check if results still wait."""
         reported = self._digests | self._unconfirmed_digests
-        is_undisputed = len(set(reported.values())) == 1 and (
-            len(reported) > 1 or self._reported_before <= {self._node}
-        )
+        have_all_others_fallen_silent = len(reported) == 1 and not self._reported_before <= {self._node}
+        is_undisputed = len(set(reported.values())) == 1 and not have_all_others_fallen_silent
         effects = self._compare_digests(is_urgent=self._urgency.is_urgent)
         if is_undisputed:
             effects += self._tell_callers()
         urgency = self._urgency
-        urgency.is_needed |= bool(urgency.covered)
-        urgency.covered, urgency.uncovered = [], urgency.covered + urgency.uncovered
+        if urgency.covered:
+            urgency.is_needed = True
+        urgency.uncovered = urgency.covered + urgency.uncovered
+        urgency.covered = []
         return effects + self._propose_check()
 
     def _compare_digests(self, *, is_urgent: bool) -> Effects:
         """Find the majority's digest, now that every replica had time to report."""
         self._is_checking = False
-        confirmed, reported = self._digests, self._digests | self._unconfirmed_digests
-        replicas, self._reported_before = self._reported_before | confirmed.keys(), frozenset(confirmed)
+        confirmed = self._digests
+        reported = self._digests | self._unconfirmed_digests
+        replicas = self._reported_before | confirmed.keys()
+        self._reported_before = frozenset(confirmed)
         if len(replicas & self._members) > 1:
             replicas &= self._members
         digests = [digest for replica, digest in confirmed.items() if replica in replicas]
@@ -216,13 +231,14 @@ class ConsistencyCheck:
             return NOTHING
         digests = ", ".join(f"{node} {digest}" for node, digest in sorted(confirmed.items()))
         raise NoMajorityDigestError(
-            f"state differs: after slot {self._slot} no digest has a majority, so it is unknown which replica is right: {digests}"
+            f"state differs: after slot {self._slot} no digest has a majority, "
+            f"so it is unknown which replica is right: {digests}"
         )
 
-    # ---- after a command has raised ----------------------------------------------------------------------------------------------
+    # ---- after a command has raised ----------------------------------------------------------------------------------
 
     def _ask_for_check(self) -> Effects:
-        """As a follower, ask the leader for a check, if a command has raised since the last digest that the log has confirmed."""
+        """As a follower, ask the leader for a check if a command has raised since the last confirmed digest."""
         slot = self._replica.executor.raised_slot
         self._is_asking = False
         if slot is None or self._leader in ("", self._node):
@@ -232,23 +248,34 @@ class ConsistencyCheck:
         return Effects(send=(Send(self._leader, AskCheck(slot)),), timers=(timer,))
 
     def _need_check(self, message: AskCheck | SendAfterCheck) -> Effects:
+        """As the leader, see to a check for results that tell of an exception, or for a follower that asks."""
         if isinstance(message, SendAfterCheck):
             self._urgency.uncovered += message.results
-        elif self._is_checking and self._urgency.is_urgent and message.slot <= self._slot:
+        elif self._is_urgently_checking(message.slot):
             return NOTHING
         self._urgency.is_needed = True
         return self._propose_check()
 
+    def _is_urgently_checking(self, slot: int) -> bool:
+        """Return whether an urgent check is under way that covers this slot."""
+        return self._is_checking and self._urgency.is_urgent and slot <= self._slot
+
     def _propose_check(self) -> Effects:
-        """Propose a digest request if one is needed. Not while results wait for the present check, which the next one would end."""
+        """Propose a digest request if one is needed.
+
+        Not while results wait for the present check, which the next one would end.
+        """
         urgency = self._urgency
-        if not urgency.is_needed or urgency.is_proposed or urgency.covered:
+        if not urgency.is_needed or urgency.is_proposed:
+            return NOTHING
+        if urgency.covered:
             return NOTHING
         urgency.is_proposed = True
         return sending_local(Propose((DigestRequest(),)))
 
     def _tell_callers(self) -> Effects:
-        covered, self._urgency.covered = self._urgency.covered, []
-        return Effects(
-            send=tuple(Send(client, Results((result,), self._replica.executor.end_slot)) for client, result in covered)
-        )
+        """Send the results that waited for the present check."""
+        covered = self._urgency.covered
+        self._urgency.covered = []
+        end_slot = self._replica.executor.end_slot
+        return Effects(send=tuple(Send(client, Results((result,), end_slot)) for client, result in covered))

@@ -1,8 +1,9 @@
 """Executes the operations of sessions on the state machines, the same on every replica.
 
-The executor keeps a running digest of all results. When a batch requests a digest, the executor adds one of the sessions and machines.
-A later batch may say which digest most replicas had after that slot; a replica that had another one must stop. A replica that executes its
-log again compares only the results, since another version of a machine may compute its digest in another way.
+The executor keeps a running digest of all results. When a batch requests a digest, the executor adds one of the
+sessions and machines. A later batch may say which digest most replicas had after that slot; a replica that had another
+one must stop. A replica that executes its log again compares only the results, since another version of a machine may
+compute its digest in another way.
 
 Of an exception that is a command's result, the digest has only the type (paxos/machines/raised.py).
 """
@@ -56,23 +57,23 @@ _STATE_BITS = 30
 _SESSION_BYTES = 64
 
 # Tells an exception in the digest from a result that is the name of its type.
-_RAISED_MARK = b"\xffraised\0"
+_RAISED_PREFIX = b"\xffraised\0"
 
 # At most this many missing machines are recorded. After that any other machine may have been missing too.
 _MISSING_COUNT = 1000
 
 SLOT_BYTES = 64 * 1024 * 1024
-"""When the results of one slot reach this size, its other operations are refused: small commands may have large results."""
+"""When the results of one slot reach this size, its other operations are refused.
+
+Small commands may have large results.
+"""
 
 Reply = tuple[str, Result]
 """A client, and a result for it."""
 
 
 class _Head(Struct, frozen=True, array_like=True):
-    """The start of a snapshot: the last executed slot, the digest after it, the log's clock, and how many sessions were ever opened.
-
-    `leader_ballot` is the highest ballot of any batch so far.
-    """
+    """The start of a snapshot: the last executed slot, and the fields of Executor and Sessions after that slot."""
 
     slot: int
     digest: int
@@ -100,7 +101,10 @@ _sessions_decoder = msgspec.msgpack.Decoder(list[tuple[int, Session]])
 
 
 def take_snapshot(machine: Machine) -> Iterator[bytes]:
-    """Return a machine's snapshot of this moment; a generator function would start later, and see what is executed until then."""
+    """Return a machine's snapshot of this moment.
+
+    A generator function is run to its end at once, because it would otherwise see what is executed later.
+    """
     parts = machine.snapshot()
     return iter(list(parts)) if inspect.isgeneratorfunction(machine.snapshot) else parts
 
@@ -132,7 +136,10 @@ def _check_digests(digests: Mapping[str, int], machines: Mapping[str, Machine]) 
 
 
 def verify_snapshot(contents: Iterable[bytes], machines: Mapping[str, Machine]) -> None:
-    """Restore new machines from an executor's snapshot, as a test; RestoreFailedError if their state is not the saved one."""
+    """Restore new machines from an executor's snapshot, as a test.
+
+    Raise RestoreFailedError if their state is not the saved one.
+    """
     rest = iter(contents)
     head = _head_decoder.decode(next(rest))
     _turn(machines, head.release)
@@ -147,20 +154,21 @@ class Executor:
 
     def __init__(self, machines: Mapping[str, Machine]) -> None:
         self.machines = machines
-        # A machine with its initial digest is left out of requested digests. So a machine can be added later, and the digests in the log
-        # still match.
+        # A machine with its initial digest is left out of requested digests. So a machine can be added later, and the
+        # digests in the log still match.
         self.initial_digests = {name: machine.digest() for name, machine in machines.items()}
         self._session_machines = {
             name: machine for name, machine in machines.items() if isinstance(machine, SessionMachine)
         }
         self.leftover_machines = [machine for machine in machines.values() if isinstance(machine, LeftoverMachine)]
-        self.key_value = store if isinstance(store := machines.get(KEY_VALUE), KeyValue) else None
+        store = machines.get(KEY_VALUE)
+        self.key_value = store if isinstance(store, KeyValue) else None
         self._loader = Loader(machines, self.initial_digests, self.key_value)
         # The ticks that were executed since the start.
         self.tick_count = 0
         self.sessions = Sessions(self._session_ended)
-        # The highest ballot that proposed any batch so far. A batch of a lower ballot is from a deposed leader that did not know it: its
-        # clock went on, but clients renewed their sessions at the new leader.
+        # The highest ballot that proposed any batch so far. A batch of a lower ballot is from a deposed leader that did
+        # not know it: its clock went on, but clients renewed their sessions at the new leader.
         self.leader_ballot: Ballot = ZERO
         # Commands do what they do in this release.
         self.release = 1
@@ -183,7 +191,10 @@ class Executor:
         self._digests: OrderedDict[int, int] = OrderedDict()
 
     def execute(self, slot: int, batch: Batch, *, is_replay: bool = False) -> tuple[Reply, ...]:
-        """Execute the operations of one slot in order; `is_replay` if this replica executed the slot before a restart."""
+        """Execute the actions of one slot in order.
+
+        `is_replay` is true if this replica executed the slot before a restart.
+        """
         is_current = batch.ballot >= self.leader_ballot
         if is_current:
             self.leader_ballot = batch.ballot
@@ -202,9 +213,8 @@ class Executor:
                     replies += zip(repeat(session.client), execute(session, action))
                 case OpenSession() if len(self.sessions) < SESSION_COUNT:
                     # A client without a reply asks again, and the leader then tells it that there is no room.
-                    replies.append(
-                        (action.client, Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",)))
-                    )
+                    opened = Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",))
+                    replies.append((action.client, opened))
                 case CloseSession(session):
                     self.sessions.close(session)
                 case ExpireSession(session, ends_at) if is_current:
@@ -215,16 +225,16 @@ class Executor:
                     self._check_majority_digest(slot, action, is_replay=is_replay)
                 case Tick(revision) if is_current and self.key_value is not None:
                     self.key_value.tick(revision, self.sessions.clock)
-                    self.change_count, self.tick_count = self.change_count + 1, self.tick_count + 1
+                    self.change_count = self.change_count + 1
+                    self.tick_count = self.tick_count + 1
                 case Upgrade(release) if release > self.release:
                     self._turn_to(release)
                 case _:
                     continue
         for client, result in replies:
             # One by one, since all results together may be large.
-            compared = (
-                result.bodies if (raised := raised_in(result)) is None else (_RAISED_MARK, raised.type_name.encode())
-            )
+            raised = raised_in(result)
+            compared = result.bodies if raised is None else (_RAISED_PREFIX, raised.type_name.encode())
             self.digest = zlib.crc32(b"".join((client.encode(), *compared)), self.digest)
         if wants_digest:
             self._store_digest(slot)
@@ -236,11 +246,9 @@ class Executor:
         if machine not in self._execute_some:
             return f"no state machine is called {machine!r}"
         is_restoring = self.release >= LOADING_RELEASE and self.key_value is not None and self.key_value.is_restoring
-        return (
-            "a backup is being restored into this cluster: wait until redpaxos restore has finished"
-            if is_restoring and machine not in (KEY_VALUE, LOADER)
-            else ""
-        )
+        if is_restoring and machine not in (KEY_VALUE, LOADER):
+            return "a backup is being restored into this cluster: wait until redpaxos restore has finished"
+        return ""
 
     def digest_after(self, slot: int) -> int:
         """Return the digest after a recent slot that requested one, or 0."""
@@ -276,14 +284,17 @@ class Executor:
     def restore(self, contents: Iterable[bytes]) -> None:
         """Take over the state of a snapshot, before anything is executed.
 
-        RestoreFailedError if a machine's state is not the saved one. If all replicas restored the same wrong state, no consistency check
-        would find it.
+        RestoreFailedError if a machine's state is not the saved one. If all replicas restored the same wrong state, no
+        consistency check would find it.
         """
         rest = iter(contents)
         head = _head_decoder.decode(next(rest))
         self._turn_to(head.release)
-        self.digest, self.end_slot, self.leader_ballot = head.digest, head.slot + 1, head.leader_ballot
-        self.sessions.clock, self.sessions.opened_count = head.clock, head.opened_count
+        self.digest = head.digest
+        self.end_slot = head.slot + 1
+        self.leader_ballot = head.leader_ballot
+        self.sessions.clock = head.clock
+        self.sessions.opened_count = head.opened_count
         self._missing_machines = dict.fromkeys(head.missing_machines)
         for name in self.machines.keys() - head.digests.keys():
             if name in self._missing_machines or len(self._missing_machines) == _MISSING_COUNT:
@@ -307,23 +318,31 @@ class Executor:
             self._execute_some.setdefault(LOADER, batch_executor(self._loader, release))
 
     def _execute_repeated(self, session: Session, run: Operations) -> Iterator[Result]:
-        """Execute those of the operations that are new, while the session lasts. Yield the results that the client has not settled."""
+        """Execute those of the operations that are new, while the session lasts.
+
+        Yield the results that the client has not settled.
+        """
         for place in range(len(run.bodies)):
             operation = run.part(place, place + 1)
             if operation.number < session.first_unanswered or self.sessions.find(run.session) is None:
                 continue
             known = session.result_of(operation)
-            if known is not None:
-                if self.sessions.remembered_bytes >= self._result_limit_bytes:
-                    # The client asks again, and is answered without the log.
-                    continue
+            if known is None:
+                yield from self._execute_new(session, operation)
+            elif self.sessions.remembered_bytes < self._result_limit_bytes:
+                # A repeated result counts against the slot's limit. Beyond that limit the client asks again, and is
+                # answered without the log.
                 self._result_limit_bytes -= len(session.results[operation.number] or known.bodies[0])
-            yield from self._execute_new(session, operation) if known is None else (known,)
+                yield known
 
     def _execute_new(self, session: Session, run: Operations) -> list[Result]:
-        """Execute operations while the session has room for results, and refuse the rest for good; stop if the session ends."""
+        """Execute operations while the session has room for results, and refuse the rest for good.
+
+        Stop if the session ends.
+        """
         self.change_count += 1
-        if run.machine and run.machine not in self._execute_some and len(self._missing_machines) < _MISSING_COUNT:
+        is_missing = run.machine and run.machine not in self._execute_some
+        if is_missing and len(self._missing_machines) < _MISSING_COUNT:
             self._missing_machines[run.machine] = None
         if (machine := self._session_machines.get(run.machine)) is not None:
             machine.enter_session(run.session)
@@ -338,7 +357,8 @@ class Executor:
                 self.raised_slot = self.end_slot
                 results += map(executed, repeat(run.session), count(run.number), bodies)
             else:
-                results.append(Result(run.session, run.number, ResultKind.DONE, tuple(bodies)))  # type: ignore[arg-type]  # None of them is Raised.
+                done: tuple[bytes, ...] = tuple(bodies)  # type: ignore[arg-type]  # None of them is Raised.
+                results.append(Result(run.session, run.number, ResultKind.DONE, done))
             if len(bodies) == len(run.bodies) or self.sessions.find(run.session) is None:
                 break
             run = run.part(len(bodies), len(run.bodies))
@@ -370,7 +390,8 @@ class Executor:
         digests = [(name, machine.digest()) for name, machine in sorted(self.machines.items())]
         machines = [(name, digest) for name, digest in digests if digest != self.initial_digests[name]]
         state = f"{self.sessions.clock} {self.sessions.opened_count} {len(self.sessions)} {machines}"
-        self._digests[slot] = self.digest << _STATE_BITS | zlib.crc32(state.encode()) >> 32 - _STATE_BITS
+        state_digest = zlib.crc32(state.encode()) >> (32 - _STATE_BITS)
+        self._digests[slot] = (self.digest << _STATE_BITS) | state_digest
         if len(self._digests) > _DIGEST_COUNT:
             self._digests.popitem(last=False)
 
@@ -381,10 +402,13 @@ class Executor:
         mine = self._digests.get(majority.slot, majority.digest) >> ignored_bits
         if mine != most:
             # Different results in a replay may come from another version of a machine, which all replicas may have.
-            raise (NoMajorityDigestError if is_replay else StateDiffersError)(
-                f"state differs: after slot {majority.slot} most replicas had the digest {most}, this one {mine}, found at slot {slot}; "
+            error = NoMajorityDigestError if is_replay else StateDiffersError
+            raise error(
+                f"state differs: after slot {majority.slot} most replicas had the digest {most}, "
+                f"this one {mine}, found at slot {slot}; "
                 "give this node the state machines that the other nodes have, in the same versions"
             )
         if self.raised_slot is not None and majority.slot >= self.raised_slot:
             self.raised_slot = None
-        self.is_confirmed = self.is_confirmed or (majority.slot in self._digests and not is_replay)
+        if majority.slot in self._digests and not is_replay:
+            self.is_confirmed = True

@@ -1,11 +1,12 @@
 """Session leases: the leader remembers which sessions are alive, so that keep-alives need not go through the log.
 
-The leases are in memory only. The leader tells a client that its session is alive once a quorum has confirmed that no other node leads. If
-neither the log nor the leader hears of a session for as long as it lasts, the leader proposes to end it (`ExpireSession`).
+The leases are in memory only. The leader tells a client that its session is alive once a quorum has confirmed that no
+other node leads. If neither the log nor the leader hears of a session for as long as it lasts, the leader proposes to
+end it (`ExpireSession`).
 
-A new leader counts all sessions as renewed when its term begins. So a session lasts its whole time from the client's last confirmed
-keep-alive, even if the leader changes (docs/design.md#sessions). Gray and Cheriton, "Leases: an efficient fault-tolerant mechanism
-for distributed file cache consistency" (1989).
+A new leader counts all sessions as renewed when its term begins. So a session lasts its whole time from the client's
+last confirmed keep-alive, even if the leader changes (docs/design.md#sessions). Gray and Cheriton, "Leases: an
+efficient fault-tolerant mechanism for distributed file cache consistency" (1989).
 """
 
 import heapq
@@ -27,9 +28,11 @@ class SessionLeases:
         # When each session was last renewed without a write, and the sessions that were renewed since the last check.
         self._renewed_at: dict[int, int] = {}
         self._just_renewed: set[int] = set()
-        # Sessions that were proposed to end, each with its `ends_at` at that time. An operation that is executed first voids the proposal.
+        # Sessions that were proposed to end, each with its `ends_at` at that time. An operation that is executed first
+        # voids the proposal.
         self._expired: dict[int, int] = {}
-        # When to check each session next, the earliest first. Sessions above `_known_count` were opened since the last check.
+        # When to check each session next, the earliest first. Sessions above `_known_count` were opened since the last
+        # check.
         self._next_checks = [(0, number) for number in sessions]
         self._known_count = sessions.opened_count
 
@@ -44,12 +47,9 @@ class SessionLeases:
     def has_work(self, now: int) -> bool:
         """Return whether find_expired() has anything to note or to check. In most cycles it has not."""
         checks = self._next_checks
-        return (
-            not checks
-            or checks[0][0] <= now
-            or bool(self._just_renewed)
-            or self._known_count < self._sessions.opened_count
-        )
+        if not checks or checks[0][0] <= now:
+            return True
+        return bool(self._just_renewed) or self._known_count < self._sessions.opened_count
 
     def find_expired(self, now: int, clock: int) -> list[ExpireSession]:
         """Return the sessions to end, at `now` of this node's clock and `clock` of the log's clock."""

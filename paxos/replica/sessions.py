@@ -1,11 +1,12 @@
 """Sessions make sure that each operation is executed once, however often its client sends it.
 
-The log opens and ends sessions, so every replica ends one at the same slot. A session ends when its client closes it, or when the leader
-has not heard of it for as long as it lasts (paxos/replica/session_leases.py). None ends while there is no leader. The log's clock is the
-highest timestamp of any batch so far; a leader advances it by the time that it has led.
+The log opens and ends sessions, so every replica ends one at the same slot. A session ends when its client closes it,
+or when the leader has not heard of it for as long as it lasts (paxos/replica/session_leases.py). None ends while there
+is no leader. The log's clock is the highest timestamp of any batch so far; a leader advances it by the time that it has
+led.
 
-The client numbers its operations. A session keeps the results that its client has not settled, and answers a repeated operation with the
-same result. Unsettled results are limited:
+The client numbers its operations. A session keeps the results that its client has not settled, and answers a repeated
+operation with the same result. Unsettled results are limited:
 - Beyond KEPT_RESULT_BYTES the session's operations are refused; beyond KEPT_RESULT_COUNT it ends.
 - Beyond ALL_KEPT_RESULT_BYTES in all sessions, the one with the most ends.
 Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
@@ -77,9 +78,8 @@ def raised_in(result: Result) -> Raised | None:
 
 def refused(operations: Operations) -> Result:
     """Return the result for a client that has settled too little."""
-    return Result(
-        operations.session, operations.number, ResultKind.REFUSED, (TOO_MANY_KEPT_RESULTS,) * len(operations.bodies)
-    )
+    reasons = (TOO_MANY_KEPT_RESULTS,) * len(operations.bodies)
+    return Result(operations.session, operations.number, ResultKind.REFUSED, reasons)
 
 
 def _size_of(bodies: Collection[bytes | Raised | None]) -> int:
@@ -99,7 +99,8 @@ class Sessions:
         # Sessions are numbered 1, 2, 3 … in the order in which they are opened.
         self.opened_count = 0
         # The size of all results that sessions keep, and of all that they ever kept since the start.
-        self.result_bytes = self.remembered_bytes = 0
+        self.result_bytes = 0
+        self.remembered_bytes = 0
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -150,7 +151,8 @@ class Sessions:
         `number` is the session's, `first` the first operation's.
         """
         session = self._sessions[number]
-        results, size = session.results, RESULT_BYTES * len(bodies)
+        results = session.results
+        size = RESULT_BYTES * len(bodies)
         for operation, body in enumerate(bodies, first):
             results[operation] = body
             size += len(body) if body else 0
@@ -175,19 +177,23 @@ class Sessions:
     def enter(self, operations: Operations, *, is_late: bool = False) -> Session | None:
         """Return the session of these operations, extended and with the settled results removed; None if it has ended.
 
-        `is_late` if a deposed leader proposed them. The log's clock does not move then, but an end that was proposed before must be void
-        all the same.
+        `is_late` is true if a deposed leader proposed the operations. The log's clock does not move then. The session's
+        end moves by a millisecond all the same, because that voids an `ExpireSession` that was proposed before.
         """
         session = self._sessions.get(operations.session)
         if session is None:
             return None
-        session.ends_at = max(self.clock + session.expiry_milliseconds, session.ends_at + is_late)
+        least_end = session.ends_at + 1 if is_late else session.ends_at
+        session.ends_at = max(self.clock + session.expiry_milliseconds, least_end)
         if operations.first_unanswered > session.first_unanswered:
             self._settle(session, operations.first_unanswered)
         return session
 
     def _settle(self, session: Session, first_unanswered: int) -> None:
-        """Remove settled results; the cost is limited by the number of results, however far ahead the client settles."""
+        """Remove settled results.
+
+        The cost is limited by the number of results, however far ahead the client settles.
+        """
         self.result_bytes -= session.result_bytes
         results = session.results
         if first_unanswered >= session.end_number:

@@ -1,8 +1,8 @@
 """Copies the state of another replica to one that can no longer restore its own.
 
-A replica is without state if the others have truncated slots that it missed, or if it lost its snapshot. It learns, votes and serves the
-log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part by part as its own, and then the node
-restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
+A replica is without state if the others have truncated slots that it missed, or if it lost its snapshot. It learns,
+votes and serves the log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part
+by part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 """
 
 from collections import OrderedDict
@@ -50,24 +50,29 @@ class SnapshotSource:
     def __init__(self, store_reader: StoreReader, replica: Replica, time: CycleTime) -> None:
         self._store_reader = store_reader
         self._replica = replica
-        # By the replica that reads it, the latest last; a replica that has to make room starts again from the first part.
+        # By the replica that reads it, the latest last; a replica that has to make room starts again from the first
+        # part.
         self._open_snapshots: OrderedDict[str, _OpenSnapshot] = OrderedDict()
         self._time = time
         # Whether the file ended before the last part.
         self._is_damaged = False
 
     def handle(self, source: str, message: AskSnapshot | Heartbeat) -> Effects:
-        """Answer with pages of the snapshot, or save one if there is none that is recent enough. A heartbeat is the time to tidy up."""
+        """Answer with pages of the snapshot, or save one if there is none that is recent enough.
+
+        A heartbeat is the time to tidy up.
+        """
         if isinstance(message, Heartbeat):
             self._close_idle()
             return NOTHING
-        if self._replica.durable_slot < message.from_slot:
+        if self._replica.snapshots.durable_slot < message.from_slot:
             return self._replica.begin_saving() if self._replica.next_slot >= message.from_slot else NOTHING
         pages = tuple(Send(source, page) for page in self._pages(source, message))
         if pages:
             return Effects(send=pages)
         # The state that a damaged snapshot was made of is still in memory.
-        is_damaged, self._is_damaged = self._is_damaged, False
+        is_damaged = self._is_damaged
+        self._is_damaged = False
         return self._replica.begin_saving() if is_damaged else NOTHING
 
     def _close_idle(self) -> None:
@@ -77,34 +82,44 @@ class SnapshotSource:
                 del self._open_snapshots[source]
 
     def _pages(self, source: str, message: AskSnapshot) -> Iterator[SnapshotPage]:
-        """Yield the requested page and, unless all replicas were asked, the pages after it: each request takes a round trip."""
-        part, size = self._part(source, message), 0
-        begin = message.begin if part is not None and (part.slot, part.number) == (message.slot, message.number) else 0
+        """Yield the requested page and, unless all replicas were asked, the pages after it, which saves round trips."""
+        part = self._part(source, message)
+        size = 0
+        is_requested_part = part is not None and (part.slot, part.number) == (message.slot, message.number)
+        begin = message.begin if is_requested_part else 0
         while part is not None:
             piece = part.content[begin : begin + _PIECE_BYTES]
             yield SnapshotPage(part.slot, part.number, begin, piece, len(part.content), part.digest)
-            begin, size = begin + len(piece), size + len(piece)
-            if (begin == len(part.content) and part.digest) or message.slot == 0:
-                # The replica has everything. Or all replicas were asked, and the next request may go to another one.
+            begin = begin + len(piece)
+            size = size + len(piece)
+            is_complete = begin == len(part.content) and part.digest
+            # A request for slot 0 went to all replicas, and the next request may go to another one.
+            if is_complete or message.slot == 0:
                 del self._open_snapshots[source]
                 return
             if size >= _ANSWER_BYTES:
                 return
             if begin == len(part.content):
-                part, begin = self._part(source, AskSnapshot(message.from_slot, part.slot, part.number + 1)), 0
+                part = self._part(source, AskSnapshot(message.from_slot, part.slot, part.number + 1))
+                begin = 0
 
     def _part(self, source: str, message: AskSnapshot) -> SnapshotPart | None:
         """Return the requested part, or the first part of a newer snapshot; None if there is no such part."""
         snapshot = self._open_snapshots.get(source)
-        if snapshot is None or snapshot.part.slot != message.slot or snapshot.part.number > message.number:
-            snapshot = self._open(source)
-        while snapshot is not None and snapshot.part.slot == message.slot and snapshot.part.number < message.number:
+        if snapshot is not None and (snapshot.part.slot != message.slot or snapshot.part.number > message.number):
+            # The file is read forwards only, so another snapshot or an earlier part needs a new start.
+            snapshot = None
+        snapshot = snapshot or self._open(source)
+        if snapshot is None:
+            return None
+        while snapshot.part.slot == message.slot and snapshot.part.number < message.number:
             part = next(snapshot.rest, None)
             if part is None:
                 self._is_damaged = not snapshot.part.digest
                 return None
-            snapshot.part, snapshot.asked_at = part, self._time.milliseconds
-        return snapshot.part if snapshot is not None else None
+            snapshot.part = part
+            snapshot.asked_at = self._time.milliseconds
+        return snapshot.part
 
     def _open(self, source: str) -> _OpenSnapshot | None:
         """Start to read the current snapshot."""
@@ -115,7 +130,8 @@ class SnapshotSource:
             return None
         if len(self._open_snapshots) >= _MAX_OPEN_SNAPSHOTS:
             self._open_snapshots.popitem(last=False)
-        snapshot = self._open_snapshots[source] = _OpenSnapshot(first, parts, self._time.milliseconds)
+        snapshot = _OpenSnapshot(first, parts, self._time.milliseconds)
+        self._open_snapshots[source] = snapshot
         return snapshot
 
 
@@ -134,14 +150,18 @@ class SnapshotTransfer:
         self._source = ""
         self._copier: SnapshotCopier | None = None
         self._content = b""
-        # The last part, which makes the snapshot complete; it is kept back until the log has reached the snapshot's slot.
+        # The last part, which makes the snapshot complete; it is kept back until the log has reached the snapshot's
+        # slot.
         self._last: SnapshotPart | None = None
         # How many bytes of the current answer arrived, and whether that was all; an answer comes in several pages.
-        self._received_bytes, self._is_answered = 0, True
-        # The factor on the usual delay before asking again; it doubles when an answer comes twice, since the source is only slow.
+        self._received_bytes = 0
+        self._is_answered = True
+        # The factor on the usual delay before asking again; it doubles when an answer comes twice, since the source is
+        # only slow.
         self._retry_factor = 1
         self._asked_twice = False
-        # Requests since the last answer, and sources that fell silent or have a damaged snapshot. These are asked again if all others fail.
+        # Requests since the last answer, and sources that fell silent or have a damaged snapshot. These are asked again
+        # if all others fail.
         self._unanswered_count = 0
         self._bad_sources: set[str] = set()
 
@@ -173,7 +193,8 @@ class SnapshotTransfer:
         """Ask for the next pages; after several requests without an answer, ask all replicas."""
         self._unanswered_count += 1
         self._asked_twice = not self._is_answered
-        self._received_bytes, self._is_answered = 0, False
+        self._received_bytes = 0
+        self._is_answered = False
         if self._unanswered_count > _MAX_UNANSWERED:
             self._bad_sources = {*self._bad_sources, self._source} if self._source else set()
             self._give_up()
@@ -185,43 +206,51 @@ class SnapshotTransfer:
 
     def _ask_later(self) -> Effects:
         """Ask again soon if the last request was answered in full; otherwise later, so that no page is sent twice."""
-        seconds = (
-            self._settings.snapshot_pause_seconds
-            if self._is_answered
-            else self._settings.retry_seconds * self._retry_factor
-        )
+        if self._is_answered:
+            seconds = self._settings.snapshot_pause_seconds
+        else:
+            seconds = self._settings.retry_seconds * self._retry_factor
         return Effects(timers=(StartTimer(ASK, seconds),))
 
     def _give_up(self) -> None:
-        self._source, self._copier, self._content, self._last = "", None, b"", None
+        self._source = ""
+        self._copier = None
+        self._content = b""
+        self._last = None
         self._unanswered_count = 0
 
+    def _may_take(self, source: str, page: SnapshotPage) -> bool:
+        """Return whether pages are still missing, and this one is of a recent snapshot from the right replica."""
+        if self._last is not None or page.slot < self._from_slot:
+            return False
+        return self._source in ("", source) and source not in self._bad_sources
+
+    def _is_next(self, page: SnapshotPage, copier: SnapshotCopier) -> bool:
+        return (page.slot, page.number, page.begin) == (copier.slot, copier.next_number, len(self._content))
+
     def _take(self, source: str, page: SnapshotPage) -> Effects:
-        if (
-            self._last is not None
-            or self._source not in ("", source)
-            or source in self._bad_sources
-            or page.slot < self._from_slot
-        ):
+        """Add the next page to the part that is being copied, and store the part once it is whole."""
+        if not self._may_take(source, page):
             return NOTHING
-        if (page.number, page.begin) == (0, 0) and (self._copier is None or page.slot != self._copier.slot):
+        is_first_page = (page.number, page.begin) == (0, 0)
+        is_other_snapshot = self._copier is None or page.slot != self._copier.slot
+        if is_first_page and is_other_snapshot:
             # The first replica that answers is the source; it may also have a newer snapshot by now.
-            self._source, self._copier, self._content = source, SnapshotCopier(page.slot, self._store_id), b""
+            self._source = source
+            self._copier = SnapshotCopier(page.slot, self._store_id)
+            self._content = b""
         copier = self._copier
-        if copier is None or (page.slot, page.number, page.begin) != (
-            copier.slot,
-            copier.next_number,
-            len(self._content),
-        ):
+        if copier is None or not self._is_next(page, copier):
             if self._asked_twice:
                 # The answer to the first request was only slow.
-                self._asked_twice, self._retry_factor = False, min(2 * self._retry_factor, _MAX_RETRY_FACTOR)
+                self._asked_twice = False
+                self._retry_factor = min(2 * self._retry_factor, _MAX_RETRY_FACTOR)
             return NOTHING
         self._unanswered_count = 0
         self._content += page.content
         self._received_bytes += len(page.content)
         # All replicas receive the first request, and each answers it with one page.
-        self._is_answered = (page.number, page.begin) == (0, 0) or self._received_bytes >= _ANSWER_BYTES
+        self._is_answered = is_first_page or self._received_bytes >= _ANSWER_BYTES
         if len(self._content) < page.size:
             return self._ask_later()
         part = copier.take(SnapshotPart(page.slot, page.number, self._content, page.digest))

@@ -1,10 +1,11 @@
 """Truncation: deletes slots that only changed state machines, so that the log does not grow for ever.
 
-A slot that gave entries stays, since users read the values that were proposed. Any other slot is deleted once enough nodes have its effects
-in a snapshot on disk: this one, and as many others as may lose their disks. Some of the log is kept behind the snapshot, for nodes that
-were away for a moment; a node that was away for longer copies a snapshot (paxos/replica/snapshot_transfer.py). The acceptor on the same
-node deletes its votes for these slots. Chandra, Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5.
-docs/design.md#snapshots-and-truncation says why nothing is lost.
+A slot that gave entries stays, since users read the values that were proposed. Any other slot is deleted once enough
+nodes have its effects in a snapshot on disk: this one, and as many others as may lose their disks. Some of the log is
+kept behind the snapshot, for nodes that were away for a moment; a node that was away for longer copies a snapshot
+(paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots. Chandra,
+Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5. docs/design.md#snapshots-and-truncation says why nothing is
+lost.
 """
 
 from typing import get_args
@@ -31,7 +32,8 @@ class Truncation:
 
     def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica) -> None:
         self._node = context.node
-        self._replica = replica
+        self._group = replica.group
+        self._snapshots = replica.snapshots
         quorum = context.quorum
         # If this node is a member, only snapshots of members count: other nodes may leave at any time.
         self._members = quorum.members
@@ -39,34 +41,37 @@ class Truncation:
         self._needed_snapshots = max(1, len(quorum.members) - max(quorum.prepare_count, quorum.accept_count))
         self._kept_bytes = context.settings.kept_log_bytes
         # The replica's last position when truncation was last considered.
-        self._last_position = replica.log_positions[-1]
+        self._last_position = replica.snapshots.log_positions[-1]
         self._truncated_slot = store_reader.truncated(replica.group)
         # What this node last told the others; a lost message is made up for by the next one.
         self._last_sent = SnapshotSaved(0, 0)
         # The slot of the snapshot that each other node has on disk.
         self._saved_slots: dict[str, int] = {}
-        # False after a step of the greatest length, which may have left more. One step for many slots would not keep up with them.
+        # False after a step of the greatest length, which may have left more. One step for many slots would not keep up
+        # with them.
         self.is_idle = True
 
     def handle(self, source: str, message: TruncationMessage) -> Effects:
         """Note the snapshots of other nodes, and truncate the log when the replica has a new position."""
         if isinstance(message, SnapshotSaved):
-            if source != self._node and (source in self._members or self._node not in self._members):
+            counts = source in self._members or self._node not in self._members
+            if counts and source != self._node:
                 self._saved_slots[source] = message.saved_slot
             return NOTHING
-        if self._replica.log_positions[-1] == self._last_position:
+        if self._snapshots.log_positions[-1] == self._last_position:
             return NOTHING
-        self._last_position = self._replica.log_positions[-1]
+        self._last_position = self._snapshots.log_positions[-1]
         return self._truncate()
 
     def _truncate(self) -> Effects:
         """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
         saved = sorted(self._saved_slots.values(), reverse=True)
         shared = saved[self._needed_snapshots - 1] if len(saved) >= self._needed_snapshots else 0
-        limit_slot = min(self._replica.durable_slot, shared)
+        limit_slot = min(self._snapshots.durable_slot, shared)
         # A node that missed less than a snapshot's size catches up faster from the log.
-        limit_bytes = self._replica.executed_bytes - max(self._kept_bytes, self._replica.saved_bytes)
-        slot, log_positions = self._truncated_slot, self._replica.log_positions
+        limit_bytes = self._snapshots.executed_bytes - max(self._kept_bytes, self._snapshots.saved_bytes)
+        slot = self._truncated_slot
+        log_positions = self._snapshots.log_positions
         position_count = len(log_positions)
         # The last position stays, since the distance to the next one is counted from there.
         for position in log_positions[:-1][:_MAX_POSITIONS]:
@@ -74,11 +79,13 @@ class Truncation:
                 slot = max(slot, position.slot)
                 log_positions.remove(position)
         self.is_idle = position_count - len(log_positions) < _MAX_POSITIONS
-        is_shorter, self._truncated_slot = slot > self._truncated_slot, slot
-        former, self._last_sent = self._last_sent, SnapshotSaved(self._replica.durable_slot, slot)
+        is_shorter = slot > self._truncated_slot
+        self._truncated_slot = slot
+        former = self._last_sent
+        self._last_sent = SnapshotSaved(self._snapshots.durable_slot, slot)
         if former == self._last_sent:
             return NOTHING
         return Effects(
-            persist=(Truncated(self._replica.group, slot),) if is_shorter else (),
+            persist=(Truncated(self._group, slot),) if is_shorter else (),
             send=(Send(EVERYONE, self._last_sent),),
         )

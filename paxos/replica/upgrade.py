@@ -1,18 +1,22 @@
 """Turn the cluster to a later release, by a decision in its log, once every node has that release.
 
-Each message of a node says which release it offers. When all members offer a later one, the leader asks every node for a report, because
-nodes that are no members are mostly silent. If all members answer, the leader proposes `Upgrade` to the lowest offer. From that action
-on, replicas execute commands as the new release does. A node of an older release cannot decode it, and so never executes a later slot.
+Each message of a node says which release the node *offers*. When all members offer a later one, the leader asks every
+node for a report, because nodes that are no members are mostly silent. If all members answer, the leader proposes
+`Upgrade` to the lowest offer. From that action on, replicas execute commands as the new release does. A node of an
+older release cannot decode the action, and so never executes a later slot.
 
-A member that is about to be removed or replaced need not answer: that change may need the later release, and the member may be lost.
+A member that is about to be removed or replaced need not answer: that change may need the later release, and the member
+may be lost.
 
-A cluster that runs as ID_RELEASE needs an id. The leader draws one, and has it decided in a group of its own. That decision names a
-release, and so turns a cluster whose log is empty: programs may expect their first value in slot 0. A cluster that has an id and an empty
-log turns after its first write, or when a client needs the release.
+A cluster that runs as ID_RELEASE needs an id. The leader draws one, and has it decided in a group of its own. That
+decision names a release, so it turns a cluster without taking a slot. This matters while the log is empty, because
+programs may expect their first value in slot 0. A cluster that has an id and an empty log turns after its first write,
+or when a client needs the release.
 
-The first leader of a new cluster lets commands wait for the id, so that none runs as release 1. It draws as soon as all members offer
-ID_RELEASE, and names the lowest offer. After an election time-out, as many members as may begin a cluster are enough. A node older than
-ID_RELEASE that it hears ends that.
+The *founder* is the first leader of a new cluster. It lets commands wait for the id, so that none runs as release 1.
+The founder draws as soon as all members offer ID_RELEASE, and names the lowest offer. After an election time-out, as
+many members as may begin a cluster are enough. If the founder hears a node older than ID_RELEASE, it stops waiting,
+because that node could not follow.
 """
 
 from collections.abc import Callable
@@ -31,11 +35,13 @@ UpgradeMessage = Begin | Elected | Deposed | Expired | FindLeader | Upgraded
 
 FOUND = "found"
 # A founder looks at the offers and for the id after pauses that double, from the first to the longest.
-_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS = 0.001, 0.01
+_FIRST_PAUSE_SECONDS = 0.001
+_LONGEST_PAUSE_SECONDS = 0.01
 _LONGEST_SILENCE_SECONDS = 1.0
 
-# The leader waits for so many heartbeats for the reports, and asks again after the second number.
+# In each round of questions, the leader waits so many heartbeats for the reports.
 _ANSWER_HEARTBEATS = 3
+# A round lasts so many heartbeats. Then the leader may ask again.
 _ROUND_HEARTBEATS = 20
 # A client that wants members to leave has given up after this time.
 _LEAVING_MILLISECONDS = 5000
@@ -49,23 +55,23 @@ class ClusterUpgrade:
     def __init__(self, context: NodeContext, next_slot: Callable[[], int], store_reader: StoreReader) -> None:
         self._cluster_id = context.cluster_id
         self._identity = store_reader.identity
-        # Whether the store is new, or was made by a node of this release. Any other may belong to an older cluster with an empty log.
+        # Only a store that a node of ID_RELEASE or later has made may found a cluster. Any other may belong to an older
+        # cluster with an empty log.
         self._is_new_store = self._identity.boot_count == 1 and context.settings.highest_release >= ID_RELEASE
         self._may_found = self._is_new_store or FOUNDER in store_reader.peer_stores()
         self._pause_seconds = _FIRST_PAUSE_SECONDS
         self._has_drawn = False
         self._quorum = context.quorum
         # How long a founder waits for silent members, and when that ends, in milliseconds.
-        self._silence_milliseconds = round(
-            1000 * min(context.settings.election_timeout_seconds, _LONGEST_SILENCE_SECONDS)
-        )
+        silence_seconds = min(context.settings.election_timeout_seconds, _LONGEST_SILENCE_SECONDS)
+        self._silence_milliseconds = round(1000 * silence_seconds)
         self._silence_end = 0
         self._releases = context.releases
         self._members = context.quorum.members
         self._own_offer = context.settings.highest_release
-        # Programs may expect their first value in slot 0. So an empty log gets an Upgrade only if a client waits for that.
         self._next_slot = next_slot
-        self._is_awaited = False
+        # Whether a client has asked for a release that the cluster has not turned to.
+        self._is_needed_by_client = False
         # Members that need not answer, until the end of the next round of questions, or until that time.
         self._leaving: frozenset[str] = frozenset()
         self._leaving_until = 0
@@ -76,14 +82,11 @@ class ClusterUpgrade:
     def handle(self, source: str, message: UpgradeMessage) -> Effects:
         """Look at the offers with each heartbeat of this node, or record the upgrade."""
         match message:
-            case Expired() if message.timer != HEARTBEAT:
-                return self._found() if message.timer == FOUND and self._cluster_id.is_awaited else NOTHING
             case Expired():
-                return self._draw_if_due() + (
-                    self._heartbeat() if self._releases.cluster < self._own_offer else NOTHING
-                )
+                return self._expired(message.timer)
             case FindLeader():
-                self._is_awaited |= message.needed_release > self._releases.cluster
+                if message.needed_release > self._releases.cluster:
+                    self._is_needed_by_client = True
                 if message.leaving:
                     self._leaving = self._members.intersection(message.leaving)
                     self._leaving_until = self._time.milliseconds + _LEAVING_MILLISECONDS
@@ -96,42 +99,77 @@ class ClusterUpgrade:
                 self._cluster_id.is_awaited = False
                 return NOTHING
             case Upgraded():
-                self._heartbeat_count, self._releases.executed = 0, message.release
+                self._heartbeat_count = 0
+                self._releases.executed = message.release
                 return Effects(persist=self._releases.turn_to(message.release))
             case _:
                 assert_never(message)
 
+    def _expired(self, timer: str) -> Effects:
+        if timer == FOUND and self._cluster_id.is_awaited:
+            return self._found()
+        if timer != HEARTBEAT:
+            return NOTHING
+        effects = self._draw_if_due()
+        if self._releases.cluster < self._own_offer:
+            effects += self._heartbeat()
+        return effects
+
+    # ---- the cluster's id --------------------------------------------------------------------------------------------
+
     def _draw_if_due(self) -> Effects:
+        """Draw an id for a cluster that has turned to ID_RELEASE through its log, and so has none yet."""
         present = self._releases.cluster
         return self._draw(present) if not self._cluster_id.known and present >= ID_RELEASE else NOTHING
 
     def _elected(self, message: Elected) -> Effects:
-        """Found the cluster if this node is elected by the first members, and has an empty log that no older release has made."""
+        """Begin to found the cluster if it is new; otherwise only see to its id."""
         self._heartbeat_count = 0
-        is_first = message.free_slot == 0 and self._may_found and self._quorum.number == 0
-        if not is_first or not self._releases.offered:
+        has_first_members = self._quorum.number == 0
+        is_new_cluster = message.free_slot == 0 and has_first_members and self._may_found
+        if not is_new_cluster or not self._releases.offered:
             return self._draw_if_due()
         self._silence_end = self._time.milliseconds + self._silence_milliseconds
         effects = self._found()
-        return (
-            effects + sending(EVERYONE, AskReport()) if self._cluster_id.is_awaited and not self._has_drawn else effects
-        )
+        if self._cluster_id.is_awaited and not self._has_drawn:
+            # The founder still lacks offers, and every report has one.
+            effects += sending(EVERYONE, AskReport())
+        return effects
 
     def _found(self) -> Effects:
-        """Draw the id if it is time. Look again soon, unless the cluster has an id, or cannot get one now."""
-        heard, is_late = (
-            self._members.intersection(self._releases.offered),
-            self._time.milliseconds >= self._silence_end,
-        )
-        is_enough = heard == self._members or (is_late and len(heard) > self._quorum.admit_count)
-        may_draw = self._lowest_offer() >= ID_RELEASE and (is_enough or not is_late)
-        self._cluster_id.is_awaited = not self._cluster_id.expected and (may_draw or self._has_drawn)
+        """As the founder, draw the id once enough members were heard. Look again soon while commands wait for it."""
+        self._cluster_id.is_awaited = self._can_expect_id()
         if not self._cluster_id.is_awaited:
             return NOTHING
-        pause, self._pause_seconds = self._pause_seconds, min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
-        return Effects(timers=(StartTimer(FOUND, pause),)) + (
-            self._draw(self._lowest_offer()) if is_enough else NOTHING
-        )
+        effects = Effects(timers=(StartTimer(FOUND, self._pause_seconds),))
+        self._pause_seconds = min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
+        if self._has_heard_enough():
+            effects += self._draw(self._lowest_offer())
+        return effects
+
+    def _can_expect_id(self) -> bool:
+        """Return whether an id of this founder may still come, so that commands should wait for it."""
+        if self._cluster_id.expected:
+            # The id is decided, or the operator has given one.
+            return False
+        if self._has_drawn:
+            # The decision is under way, and will turn the cluster.
+            return True
+        if self._lowest_offer() < ID_RELEASE:
+            # An older node could not follow a cluster that has an id.
+            return False
+        # Silent members may be older nodes too. If too many stay silent, commands go ahead without an id.
+        return self._has_heard_enough() or not self._is_silence_over()
+
+    def _has_heard_enough(self) -> bool:
+        """Return whether the founder knows the offers of all members or, after waiting, enough to begin a cluster."""
+        heard = self._members.intersection(self._releases.offered)
+        if heard == self._members:
+            return True
+        return self._is_silence_over() and len(heard) > self._quorum.admit_count
+
+    def _is_silence_over(self) -> bool:
+        return self._time.milliseconds >= self._silence_end
 
     def _draw(self, release: int) -> Effects:
         """Draw an id, once: the proposer of its decree goes on until one is decided."""
@@ -143,26 +181,54 @@ class ClusterUpgrade:
     def _lowest_offer(self) -> int:
         return min([self._own_offer, *self._releases.offered.values()])
 
+    # ---- turning to a later release ----------------------------------------------------------------------------------
+
     def _heartbeat(self) -> Effects:
+        """Take the next step of a round: ask all nodes for their offers, wait, and turn if the offers allow it."""
         if self._time.milliseconds > self._leaving_until:
             self._leaving = frozenset()
-        offered, present = self._releases.offered, self._releases.cluster
-        members_offer = all(offered.get(member, 0) > present for member in self._members - self._leaving)
-        needs_slot = self._is_awaited or self._next_slot() > 0
-        may_draw = present < ID_RELEASE <= min([self._own_offer, *(offered.get(member, 0) for member in self._members)])
-        is_deciding_id = self._has_drawn and not self._cluster_id.known
-        if is_deciding_id or not (self._heartbeat_count or (members_offer and (needs_slot or may_draw))):
+        if self._has_drawn and not self._cluster_id.known:
+            # The decision of the id will turn the cluster.
             return NOTHING
-        count, self._heartbeat_count = self._heartbeat_count, (self._heartbeat_count + 1) % _ROUND_HEARTBEATS
+        count = self._heartbeat_count
+        if count == 0 and not self._is_worth_asking():
+            return NOTHING
+        self._heartbeat_count = (count + 1) % _ROUND_HEARTBEATS
         if count == 0:
             # Only what nodes say from now on counts: one may have been set back, or be gone.
-            offered.clear()
+            self._releases.offered.clear()
             return sending(EVERYONE, AskReport())
-        if count != _ANSWER_HEARTBEATS:
-            return NOTHING
-        self._leaving, lowest = frozenset(), self._lowest_offer()
+        return self._turn_if_offered() if count == _ANSWER_HEARTBEATS else NOTHING
+
+    def _is_worth_asking(self) -> bool:
+        """Return whether a round could turn the cluster, if the members repeat their last offers."""
+        if not self._members_offer_more():
+            return False
+        offers = [self._releases.offered.get(member, 0) for member in self._members]
+        could_draw_id = self._releases.cluster < ID_RELEASE <= min([self._own_offer, *offers])
+        return self._may_take_slot() or could_draw_id
+
+    def _turn_if_offered(self) -> Effects:
+        """Turn the cluster to the lowest offer, if every member has answered and no node is too old."""
+        members_offer = self._members_offer_more()
+        self._leaving = frozenset()
+        present = self._releases.cluster
+        lowest = self._lowest_offer()
         if not members_offer or lowest <= present:
             return NOTHING
         if present < ID_RELEASE <= lowest and self._next_slot() == 0:
+            # The id's decision turns the cluster, and leaves slot 0 to the first value.
             return self._draw(lowest)
-        return sending_local(Propose((Upgrade(lowest),))) if needs_slot else NOTHING
+        return sending_local(Propose((Upgrade(lowest),))) if self._may_take_slot() else NOTHING
+
+    def _members_offer_more(self) -> bool:
+        """Return whether every member that stays offers a later release than the cluster runs as."""
+        staying = self._members - self._leaving
+        return all(self._releases.offered.get(member, 0) > self._releases.cluster for member in staying)
+
+    def _may_take_slot(self) -> bool:
+        """Return whether `Upgrade` may take the next slot.
+
+        Programs may expect their first value in slot 0, so that slot is taken only if a client needs the release.
+        """
+        return self._is_needed_by_client or self._next_slot() > 0

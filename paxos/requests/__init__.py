@@ -1,12 +1,15 @@
 """What clients ask a node, one file for each kind of request.
 
 commands          put values into the log
+waiting_commands  keeps the commands that wait for their outcome
 decrees           decide named values, each once, and list their names
 key_expiry        ends keys that have a time to live
 backups           hands out pages of a backup, and loads its log
 retention         which proposed values the log forgets, on request or by the settings
 decree_fast_path  decides an uncontested decree in fewer steps
 operations        change the state machines, within a session
-queries           read the state machines without a write, at once or when they change
+queries           read the state machines without a write
+watches           read the state machines when they change
+answers           makes the answers to queries and watches, and limits those of one cycle
 log_pages         read the log
 """

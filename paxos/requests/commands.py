@@ -1,8 +1,8 @@
 """Accepts clients' commands for the log, and returns their outcomes.
 
-Each request has one of three outcomes: done (with its entry), not done (this request did not and will not put it into the log), or
-unknown. A node that does not lead redirects clients to the leader. Every node receives the proposals of the JSON channel, and keeps each
-until it is executed, so that few are lost when the leader changes.
+Each request has one of three outcomes: done (with its entry), not done (this request did not and will not put it into
+the log), or unknown. A node that does not lead redirects clients to the leader. Every node receives the proposals of
+the JSON channel, and keeps each until it is executed, so that few are lost when the leader changes.
 """
 
 from collections import OrderedDict
@@ -10,7 +10,6 @@ from collections.abc import Iterable
 from typing import assert_never, get_args
 from zlib import crc32
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.paxos.batch import entry_at, trimmed_value
@@ -30,40 +29,19 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import OVERLOADED, FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit
+from redpaxos.paxos.requests.waiting_commands import Key, WaitingCommand, WaitingCommands
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Command, Entry
 
 CommandMessage = Expired | FindLeader | Submit | JsonRequest | Elected | Deposed | Following | Executed | Withdrawn
 
+# A sweep is the regular look at all waiting commands, which ends those that have waited too long.
 SWEEP = "sweep"
 _SWEEPS_PER_PATIENCE = 4
 _WAITING_FOR_LEADER_COUNT = 1000
 _OVERTAKEN_COUNT = 10_000
-_REQUEST_BYTES = 256
-"""The approximate size of a request without its value."""
-_ATTEMPT_BYTES = 100
-"""The approximate size of each attempt after the first."""
 NO_QUORUM = "no quorum of acceptors answered; redpaxos status shows which are missing, and why"
-
-
-Key = str | tuple[int]
-"""A command's id. A command without id has a number of its own in a tuple, which equals no id."""
-
-
-class WaitingCommand(Struct):
-    """A command that waits for its outcome."""
-
-    key: Key
-    command: Command
-    # Clients to answer, each with the number of its attempt; empty for a proposal from the JSON channel.
-    clients: list[tuple[str, int]]
-    # The number of sweeps since it arrived.
-    age: int = 0
-    # The proposer has it, so it may be in an Accept.
-    is_proposed: bool = False
-    # It may be in an Accept of an earlier term of leadership, and so may still be chosen.
-    may_be_chosen: bool = False
 
 
 class CommandHandler:
@@ -82,35 +60,32 @@ class CommandHandler:
         # The node to which clients are redirected; empty if no leader is known.
         self.leader = ""
         self._leads = False
-        # A leader proposes commands only after every slot below is executed, so that it knows the ids that former leaders got chosen.
+        # A leader proposes commands only after every slot below is executed, so that it knows the ids that former
+        # leaders got chosen.
         self._ready_slot = 0
         self._next_slot = store_reader.learned_end(group)[0]
-        self._requests: dict[Key, WaitingCommand] = {}
-        # Requests without id, by value and in order of arrival.
-        self._without_id: dict[bytes, dict[Key, WaitingCommand]] = {}
-        # How often each of the latest values without id was executed before its proposal arrived here, by its checksum. A proposal and
-        # its decision may come over different servers.
+        self._waiting = WaitingCommands(context.settings.waiting_bytes)
+        # How often each of the latest values without id was executed before its proposal arrived here, by its checksum.
+        # A proposal and its decision may come over different servers.
         self._overtaken: OrderedDict[int, int] = OrderedDict()
-        # Requests that the proposer does not have, in the order in which it will get them.
-        self._unproposed: dict[Key, WaitingCommand] = {}
-        self._waiting_bytes = 0
         self._anonymous_count = 0
         # Clients that asked for the leader while there was none, in order.
         self._waiting_for_leader: dict[str, None] = {}
         self._is_sweep_planned = False
-        # The next slot at the last sweep, and why a request that waits too long fails: no quorum, or overload if slots were executed since.
+        # The next slot at the last sweep, and why a request that waits too long fails: no quorum, or overload if slots
+        # were executed since.
         self._swept_slot = self._next_slot
         self._give_up_reason = NO_QUORUM
 
     @property
     def waiting_count(self) -> int:
         """Return how many commands wait for their outcome."""
-        return len(self._requests)
+        return len(self._waiting.by_key)
 
     @property
     def is_idle(self) -> bool:
         """Whether no command waits for a slot."""
-        return not self._requests
+        return not self._waiting.by_key
 
     def handle(self, source: str, message: CommandMessage) -> Effects:
         """Take a request, or a message that decides its outcome."""
@@ -119,7 +94,7 @@ class CommandHandler:
                 return self._submit(source, message)
             case Executed():
                 self._next_slot = message.slot + 1
-                return self._executed(message) if self._requests or message.entries else NOTHING
+                return self._executed(message) if self._waiting.by_key or message.entries else NOTHING
             case JsonRequest():
                 return self._json_request(message)
             case FindLeader():
@@ -133,7 +108,7 @@ class CommandHandler:
             case _:
                 assert_never(message)
 
-    # ---- requests ----------------------------------------------------------------------------------------------------------------
+    # ---- requests ----------------------------------------------------------------------------------------------------
 
     def _submit(self, source: str, message: Submit) -> Effects:
         if message.incarnation != self._incarnation:
@@ -147,49 +122,53 @@ class CommandHandler:
         return Effects(send=answers) + self._propose_queued() + self._start_sweep_timer()
 
     def _queue_or_answer(self, command: Command, asker: tuple[str, int]) -> Outcome | None:
-        """Queue a client's command, or return its outcome if that is known at once; `asker` is the client with its attempt."""
-        known = self._requests.get(command.id)
+        """Queue a client's command, or return its outcome if that is known at once.
+
+        `asker` is the client with the number of its attempt.
+        """
+        known = self._waiting.by_key.get(command.id)
         attempts = (asker[1],)
         if known is not None:
-            return self._add_attempt(known, asker)
+            # Without room for this attempt, the earlier attempts still wait.
+            if self._waiting.add_attempt(known, asker):
+                return None
+            return self._outcome(known.command.id, OutcomeKind.NOT_DONE, OVERLOADED, attempts)
         # This comes before the check of the command: a former leader with higher limits may have accepted it.
-        if command.id and (entry := self._entry(command)) is not None:
+        entry = self._entry(command)
+        if entry is not None:
             return self._done(entry, attempts)
-        if (reason := rejection_reason(command, self._settings)) or not command.id:
+        reason = rejection_reason(command, self._settings)
+        if reason or not command.id:
             return self._outcome(command.id, OutcomeKind.REJECTED, reason or "a client's command needs an id", attempts)
         if not self._leads and self.leader not in ("", self._node):
             return self._outcome(command.id, OutcomeKind.REDIRECT, "another node leads", attempts)
-        if self._is_full(command):
+        if not self._waiting.has_room(command):
             return self._outcome(command.id, OutcomeKind.NOT_DONE, OVERLOADED, attempts)
-        self._add(WaitingCommand(command.id, command, [asker]))
-        return None
-
-    def _add_attempt(self, known: WaitingCommand, asker: tuple[str, int]) -> Outcome | None:
-        """Let another attempt wait for the same outcome; without room for it, the earlier attempts still wait."""
-        if self._waiting_bytes + _ATTEMPT_BYTES > self._settings.waiting_bytes:
-            return self._outcome(known.command.id, OutcomeKind.NOT_DONE, OVERLOADED, (asker[1],))
-        self._waiting_bytes += _ATTEMPT_BYTES if known.clients else 0
-        known.clients.append(asker)
+        self._waiting.add(WaitingCommand(command.id, command, [asker]))
         return None
 
     def _json_request(self, message: JsonRequest) -> Effects:
         """Take a proposal from the JSON channel: every node receives it, and the leader proposes it."""
         command = message.command
-        if command is None or command.id in self._requests:
+        if command is None or command.id in self._waiting.by_key:
             return NOTHING
-        if command.id and (entry := self._entry(command)) is not None:
+        entry = self._entry(command)
+        if entry is not None:
             return Effects(announce=(repetition(self.group, entry),)) if self._answers_json_channels() else NOTHING
-        if not (command.id or self._leads) and self._overtaken.get(checksum := crc32(command.value)):
-            # Kept, it would be proposed again if this node led next. If it is a new proposal after all, the leader has it too.
-            self._overtaken[checksum] -= 1
-            return NOTHING
+        if not (command.id or self._leads):
+            checksum = crc32(command.value)
+            if self._overtaken.get(checksum):
+                # The value is executed already. Kept, it would be proposed again if this node led next. If it is a new
+                # proposal after all, the leader has it too.
+                self._overtaken[checksum] -= 1
+                return NOTHING
         if reason := rejection_reason(command, self._settings):
-            return self._reject(command, reason) if self._answers_json_channels() else NOTHING
-        if self._is_full(command):
+            return self._reject(command, reason)
+        if not self._waiting.has_room(command):
             # Another node may have room for it and become the leader, so the outcome is unknown.
-            return self._reject(command, f"unknown: {OVERLOADED}") if self._answers_json_channels() else NOTHING
+            return self._reject(command, f"unknown: {OVERLOADED}")
         self._anonymous_count += 1
-        self._add(WaitingCommand(command.id or (self._anonymous_count,), command, []))
+        self._waiting.add(WaitingCommand(command.id or (self._anonymous_count,), command, []))
         return self._propose_queued() + self._start_sweep_timer()
 
     def _answers_json_channels(self) -> bool:
@@ -197,12 +176,22 @@ class CommandHandler:
         return self.leader in ("", self._node)
 
     def _entry(self, command: Command) -> Entry | None:
-        """Return the entry with the command's id, unless that has expired. A trimmed entry of this very command gets its value back."""
+        """Return the entry with the command's id, unless that has expired.
+
+        A trimmed entry of this very command gets its value back.
+        """
+        if not command.id:
+            return None
         revision = self._store_reader.revision_of(self.group, command.id)
-        if not revision or revision < (horizon := self._store_reader.horizon(self.group)).first_id_revision:
+        if not revision:
+            return None
+        horizon = self._store_reader.horizon(self.group)
+        if revision < horizon.first_id_revision:
             return None
         entry = entry_at(self.group, revision, self._store_reader)
-        if entry is not None and revision < horizon.first_revision and entry.value == trimmed_value(command.value):
+        if entry is None or revision >= horizon.first_revision:
+            return entry
+        if entry.value == trimmed_value(command.value):
             return replace(entry, value=command.value)
         return entry
 
@@ -217,17 +206,18 @@ class CommandHandler:
         """Tell the clients that asked for the leader while there was none."""
         if not self.leader:
             return NOTHING
-        clients, self._waiting_for_leader = self._waiting_for_leader, {}
-        return Effects(
-            send=tuple(Send(client, LeaderInfo(self.leader, self._incarnation, self._members)) for client in clients)
-        )
+        clients = self._waiting_for_leader
+        self._waiting_for_leader = {}
+        leader_info = LeaderInfo(self.leader, self._incarnation, self._members)
+        return Effects(send=tuple(Send(client, leader_info) for client in clients))
 
-    # ---- proposing ---------------------------------------------------------------------------------------------------------------
+    # ---- proposing ---------------------------------------------------------------------------------------------------
 
     def _leadership_changed(self, message: Elected | Deposed | Following) -> Effects:
         match message:
             case Elected():
-                self._leads, self._ready_slot = True, message.free_slot
+                self._leads = True
+                self._ready_slot = message.free_slot
                 return self._propose_queued()
             case Following():
                 self.leader = message.leader
@@ -242,17 +232,20 @@ class CommandHandler:
         """Give the queued commands to the proposer, once this node leads and has caught up."""
         if not self._leads or self._next_slot < self._ready_slot:
             return NOTHING
-        queued, self._unproposed = self._unproposed, {}
+        queued = self._waiting.unproposed
+        self._waiting.unproposed = {}
         for request in queued.values():
             request.is_proposed = True
         return sending_local(Propose(tuple(request.command for request in queued.values()))) if queued else NOTHING
 
     def _withdrawn(self, message: Withdrawn) -> Effects:
+        """Queue the commands that the proposer has given back, or give up those that have waited too long."""
         effects = NOTHING
         for command in message.commands:
-            if isinstance(command, Command) and (request := self._find(command)) is not None:
+            request = self._waiting.find(command) if isinstance(command, Command) else None
+            if request is not None:
                 request.is_proposed = False
-                self._unproposed[request.key] = request
+                self._waiting.unproposed[request.key] = request
                 if request.age >= _SWEEPS_PER_PATIENCE:
                     # Queued again, it would be the last, and be withdrawn again.
                     effects += self._give_up(request.key, request)
@@ -261,11 +254,12 @@ class CommandHandler:
     def _stop_leading(self) -> Effects:
         """Answer "unknown" for what may be in an Accept; proposals of the JSON channel wait for the next term."""
         sends: list[Send] = []
-        for key, request in list(self._requests.items()):
+        for key, request in list(self._waiting.by_key.items()):
             if request.is_proposed and request.clients:
                 sends += self._answer(key, request, OutcomeKind.UNKNOWN, "the leader changed")
-            request.may_be_chosen, request.is_proposed = request.may_be_chosen or request.is_proposed, False
-        self._unproposed = self._requests.copy()
+            request.may_be_chosen = request.may_be_chosen or request.is_proposed
+            request.is_proposed = False
+        self._waiting.unproposed = self._waiting.by_key.copy()
         return Effects(send=tuple(sends))
 
     def _redirect_clients(self) -> Effects:
@@ -273,19 +267,20 @@ class CommandHandler:
         if self.leader in ("", self._node):
             return NOTHING
         sends: list[Send] = []
-        for key, request in list(self._requests.items()):
+        for key, request in list(self._waiting.by_key.items()):
             if request.clients:
                 kind = OutcomeKind.UNKNOWN if request.may_be_chosen else OutcomeKind.REDIRECT
                 sends += self._answer(key, request, kind, "another node leads")
         return Effects(send=tuple(sends))
 
     def _executed(self, message: Executed) -> Effects:
+        """Answer the requests for a slot's entries, and remember values without id that no request has here."""
         sends: list[Send] = []
         for entry in message.entries:
-            request = self._find(Command(entry.id, entry.value)) if self._requests else None
+            request = self._waiting.find(Command(entry.id, entry.value)) if self._waiting.by_key else None
             if request is not None:
                 sends += self._answer_done(request, entry)
-                self._drop(request.key)
+                self._waiting.drop(request.key)
             elif not entry.id:
                 checksum = crc32(entry.value)
                 self._overtaken[checksum] = self._overtaken.pop(checksum, 0) + 1
@@ -293,26 +288,27 @@ class CommandHandler:
                     self._overtaken.popitem(last=False)
         return Effects(send=tuple(sends)) + self._propose_queued()
 
-    # ---- timeouts ----------------------------------------------------------------------------------------------------------------
+    # ---- timeouts ----------------------------------------------------------------------------------------------------
 
     def _start_sweep_timer(self) -> Effects:
-        if self._is_sweep_planned or not self._requests:
+        if self._is_sweep_planned or not self._waiting.by_key:
             return NOTHING
         self._is_sweep_planned = True
         return Effects(timers=(StartTimer(SWEEP, self._settings.patience_seconds / _SWEEPS_PER_PATIENCE),))
 
     def _sweep(self) -> Effects:
-        """Answer requests that were executed unnoticed, fail those that were never proposed, and withdraw those that wait too long."""
+        """Answer requests that were executed unnoticed, and end those that have waited too long."""
         self._is_sweep_planned = False
         self._give_up_reason = OVERLOADED if self._next_slot > self._swept_slot else NO_QUORUM
         self._swept_slot = self._next_slot
         effects = NOTHING
         stale: list[Command] = []
-        for key, request in list(self._requests.items()):
+        for key, request in list(self._waiting.by_key.items()):
             request.age += 1
-            if request.command.id and (entry := self._entry(request.command)) is not None:
+            entry = self._entry(request.command)
+            if entry is not None:
                 effects += Effects(send=tuple(self._answer_done(request, entry)))
-                self._drop(key)
+                self._waiting.drop(key)
             elif request.age >= _SWEEPS_PER_PATIENCE:
                 if request.is_proposed:
                     stale.append(request.command)
@@ -321,49 +317,21 @@ class CommandHandler:
         return effects + (sending_local(Withdraw(tuple(stale))) if stale else NOTHING) + self._start_sweep_timer()
 
     def _give_up(self, key: Key, request: WaitingCommand) -> Effects:
-        """Stop trying to propose a command. On the JSON channel the outcome is unknown, since other nodes have the proposal too."""
+        """Stop trying to propose a command.
+
+        On the JSON channel the outcome is unknown, since other nodes have the proposal too.
+        """
         if request.clients:
             kind = OutcomeKind.UNKNOWN if request.may_be_chosen else OutcomeKind.NOT_DONE
             return Effects(send=tuple(self._answer(key, request, kind, self._give_up_reason)))
-        self._drop(key)
-        return (
-            self._reject(request.command, f"unknown: {self._give_up_reason}")
-            if self._answers_json_channels()
-            else NOTHING
-        )
+        self._waiting.drop(key)
+        return self._reject(request.command, f"unknown: {self._give_up_reason}")
 
-    # ---- bookkeeping -------------------------------------------------------------------------------------------------------------
-
-    def _is_full(self, command: Command) -> bool:
-        return self._waiting_bytes + _size_bytes(command) > self._settings.waiting_bytes
-
-    def _add(self, request: WaitingCommand) -> None:
-        self._requests[request.key] = request
-        if not request.command.id:
-            self._without_id.setdefault(request.command.value, {})[request.key] = request
-        self._unproposed[request.key] = request
-        self._waiting_bytes += _size_bytes(request.command)
-
-    def _drop(self, key: Key) -> None:
-        request = self._requests.pop(key)
-        if not request.command.id:
-            alike = self._without_id[request.command.value]
-            del alike[key]
-            if not alike:
-                del self._without_id[request.command.value]
-        # No client waits for it any more, so it is not proposed either.
-        self._unproposed.pop(key, None)
-        self._waiting_bytes -= _size_bytes(request.command) + _ATTEMPT_BYTES * max(0, len(request.clients) - 1)
-
-    def _find(self, command: Command) -> WaitingCommand | None:
-        """Return the request for this command; one without id is found by its value, and those that the proposer has come first."""
-        if command.id:
-            return self._requests.get(command.id)
-        alike = self._without_id.get(command.value, {}).values()
-        return next((request for request in alike if request.is_proposed), next(iter(alike), None))
+    # ---- answers -----------------------------------------------------------------------------------------------------
 
     def _answer(self, key: Key, request: WaitingCommand, kind: OutcomeKind, reason: str) -> list[Send]:
-        self._drop(key)
+        """End a request that is not known to be done, and tell its clients."""
+        self._waiting.drop(key)
         return [
             Send(client, self._outcome(request.command.id, kind, reason, attempts))
             for client, attempts in by_client(request.clients)
@@ -379,11 +347,10 @@ class CommandHandler:
         return Outcome(entry.id, OutcomeKind.DONE, (entry,), "", self.leader, attempts)
 
     def _reject(self, command: Command, reason: str) -> Effects:
+        """Reject a proposal on the JSON channel, unless another node answers there."""
+        if not self._answers_json_channels():
+            return NOTHING
         return Effects(announce=(rejection(self.group, command, reason),))
-
-
-def _size_bytes(command: Command) -> int:
-    return len(command.value) + _REQUEST_BYTES
 
 
 def rejection_reason(command: Command, settings: Settings) -> str:

@@ -1,8 +1,9 @@
 """The fast path of a decree that is proposed once, from its proposal to the decision.
 
-Almost every decree is proposed once, at its first ballot (paxos/consensus/first_ballots.py), and needs none of its seven roles. This class
-returns the same effects as they would. If any other message arrives, it makes the roles, and replays to them what has happened. It
-ignores their effects, which were carried out before. tests/properties/test_decree_fast_path.py compares both paths.
+Almost every decree is proposed once, at its first ballot (paxos/consensus/first_ballots.py), and needs none of its
+seven roles. This class returns the same effects as they would. If any other message arrives, it makes the roles, and
+replays to them what has happened. It ignores their effects, which were carried out before.
+tests/properties/test_decree_fast_path.py compares both paths.
 """
 
 from typing import Protocol
@@ -25,7 +26,10 @@ from redpaxos.paxos.values import Entry, value_digest
 
 
 class RoleGroupMaker(Protocol):
-    """Makes all the roles of a decree; with `replays_first_ballot` they may use the first ballot again, whatever is on disk."""
+    """Makes all the roles of a decree.
+
+    With `replays_first_ballot` they may use the first ballot again, whatever is on disk.
+    """
 
     def __call__(self, *, replays_first_ballot: bool) -> RoleGroup: ...
 
@@ -73,7 +77,8 @@ class DecreeFastPath(RoleGroup):
                 return NOTHING
             if isinstance(message, Submit) and self._is_plain(message):
                 return self._take(source, message)
-            if isinstance(message, Expired) and message.timer == RETRY and self._value and not self._is_decided:
+            is_in_flight = self._value and not self._is_decided
+            if is_in_flight and isinstance(message, Expired) and message.timer == RETRY:
                 return self._repeat()
         return self._all_roles().handle(source, message)
 
@@ -87,20 +92,18 @@ class DecreeFastPath(RoleGroup):
 
     def _is_plain(self, message: Submit) -> bool:
         """Whether this is the first proposal, and it can be proposed as it is."""
-        if (
-            self._submit is not None
-            or self._is_over
-            or message.incarnation != self._context.incarnation
-            or len(message.commands) != 1
-        ):
+        if self._submit is not None or self._is_over:
+            return False
+        if message.incarnation != self._context.incarnation or len(message.commands) != 1:
             return False
         (command,) = message.commands
-        return request_bytes(command) <= self._budget.left_bytes and not rejection_reason(
-            command, self._context.settings
-        )
+        if request_bytes(command) > self._budget.left_bytes:
+            return False
+        return not rejection_reason(command, self._context.settings)
 
     def _take(self, source: str, message: Submit) -> Effects:
-        self._client, self._submit = source, message
+        self._client = source
+        self._submit = message
         self._budget.left_bytes -= request_bytes(message.commands[0])
         patience = StartTimer(PATIENCE, self._context.settings.patience_seconds)
         return Effects(persist=(RoundUsed(self._group, self._ballot.round + 1),), timers=(patience,))
@@ -124,8 +127,11 @@ class DecreeFastPath(RoleGroup):
 
     def _is_for_ours(self, source: str, message: Accepted) -> bool:
         """Whether an acceptor voted for the value that was proposed here; the roles handle any other vote."""
-        is_ours = message.ballot == self._ballot and message.value_digest == self._digest != 0
-        return is_ours and message.first_slot == message.last_slot == 0 and source in self._context.quorum.members
+        # The digest is 0 until the value is proposed.
+        if self._digest == 0 or source not in self._context.quorum.members:
+            return False
+        is_ours = message.ballot == self._ballot and message.value_digest == self._digest
+        return is_ours and (message.first_slot, message.last_slot) == (0, 0)
 
     def _accepted(self, source: str, message: Accepted) -> Effects:
         """Count distinct acceptors; a quorum decides."""
@@ -149,7 +155,9 @@ class DecreeFastPath(RoleGroup):
     def _end(self) -> Effects:
         """Tell the other learners the decision; from here on the store has it."""
         decided = Decided(self._ballot, 0, self._value)
-        self._is_over, self._submit, self._value = True, None, b""
+        self._is_over = True
+        self._submit = None
+        self._value = b""
         self._votes.clear()
         return sending(LEARNERS, decided)
 
@@ -162,7 +170,10 @@ class DecreeFastPath(RoleGroup):
         return self._role_group
 
     def _replay(self, role_group: RoleGroup, message: Submit) -> None:
-        """Replay the proposal and the votes; InvariantViolation if the roles propose another value, since the ballot is used."""
+        """Replay the proposal and the votes.
+
+        Raise InvariantViolation if the roles propose another value, since the ballot is used.
+        """
         # The roles reserve these bytes again, and must find them even if other decrees have used up the rest.
         size = request_bytes(message.commands[0])
         self._budget.left_bytes += size

@@ -1,7 +1,7 @@
 """Decides decrees: named values, each decided once.
 
-Every client that proposes a value gets the one that was chosen, its own or another. A decree is a group of which only slot 0 is used. It
-has no leader: any node may propose.
+Every client that proposes a value gets the one that was chosen, its own or another. A decree is a group of which only
+slot 0 is used. It has no leader: any node may propose.
 
 Acceptors list the decrees: any quorum of them has a vote for every decided decree, which no single learner need know.
 """
@@ -92,7 +92,8 @@ class DecreeHandler:
         # Whether the patience timer runs, and how often it expired without a decision.
         self._is_timer_running = False
         self._timeout_count = 0
-        # Proposals from the JSON channel that another node should propose; this one does if the decision takes too long.
+        # Proposals from the JSON channel that another node should propose; this one does if the decision takes too
+        # long.
         self._deferred: list[Command] = []
 
     def handle(self, source: str, message: DecreeMessage) -> Effects:
@@ -109,7 +110,9 @@ class DecreeHandler:
             case Executed():
                 return self._answer_all(message.entries[0])
             case Forget():
-                self._is_forgotten, self._decided, self._being_answered = True, None, []
+                self._is_forgotten = True
+                self._decided = None
+                self._being_answered = []
                 return self._end(self.requests, OutcomeKind.REJECTED, FORGOTTEN_REASON)
             case Undecided():
                 return self._undecided()
@@ -133,10 +136,10 @@ class DecreeHandler:
             return self._answer(request, entry)
         if reason := rejection_reason(command, self._limits):
             return self._refuse([request], OutcomeKind.REJECTED, reason)
-        if decides_members(self.group) and (
-            reason := objection(self.group, command, self._context, self._store_reader)
-        ):
-            return self._refuse([request], OutcomeKind.NOT_DONE, reason)
+        if decides_members(self.group):
+            reason = objection(self.group, command, self._context, self._store_reader)
+            if reason:
+                return self._refuse([request], OutcomeKind.NOT_DONE, reason)
         known = any(waiting.command == command for waiting in self.requests)
         if not self._has_room(request):
             # The first attempt is answered.
@@ -176,9 +179,14 @@ class DecreeHandler:
         return sending_local(FindDecision())
 
     def _json_request(self, message: JsonRequest) -> Effects:
-        """Take a request from the JSON channel: every node receives it, one acts at once, and the others if that one fails."""
-        if not message.eager and message.command is not None and self._winner() is None and not self._is_forgotten:
-            return self._defer(message.command)
+        """Take a request from the JSON channel.
+
+        Every node receives it. The `eager` node acts at once, and the others only if that one fails.
+        """
+        if not message.eager and message.command is not None:
+            is_open = self._winner() is None and not self._is_forgotten
+            if is_open:
+                return self._defer(message.command)
         if not (message.eager or message.answers):
             return NOTHING
         if message.command is None:
@@ -188,32 +196,33 @@ class DecreeHandler:
     def _defer(self, command: Command) -> Effects:
         """Keep a proposal for a while; repeated and further proposals do not restart the timer."""
         request = WaitingRequest(JSON_CHANNEL, 0, command.id, command)
-        if (
-            command in self._deferred
-            or len(self._deferred) >= _DEFERRED_COUNT
-            or rejection_reason(command, self._settings)
-            or not self._has_room(request)
-        ):
+        if command in self._deferred or len(self._deferred) >= _DEFERRED_COUNT:
+            return NOTHING
+        if rejection_reason(command, self._settings) or not self._has_room(request):
             return NOTHING
         self._deferred.append(command)
         self._set_waiting_bytes(self._waiting_bytes + _size_bytes(request))
         if len(self._deferred) > 1:
             return NOTHING
-        return Effects(
-            timers=(StartTimer(DEFERRED, self._settings.retry_seconds * 4, self._settings.retry_seconds * 4),)
-        )
+        seconds = self._settings.retry_seconds * 4
+        return Effects(timers=(StartTimer(DEFERRED, seconds, seconds),))
 
     def _winner(self) -> Entry | None:
+        """Return the decided entry, or None if this node knows no decision."""
         return self._decided or entry_at(self.group, 1, self._store_reader)
 
     def _answer_all(self, entry: Entry) -> Effects:
         self._decided = entry
-        waiting, self.requests, self._being_answered = self.requests, [], []
+        waiting = self.requests
+        self.requests = []
+        self._being_answered = []
         self._set_waiting_bytes(0)
-        # No request waits any more, and a running timer would mark the node as busy.
+        # No request waits any more, and with a running timer the node would count as busy.
         effects = Effects(timers=(CancelTimer(PATIENCE),)) if self._is_timer_running else NOTHING
-        effects += Effects(timers=(CancelTimer(DEFERRED),)) if self._deferred else NOTHING
-        self._is_timer_running, self._deferred = False, []
+        if self._deferred:
+            effects += Effects(timers=(CancelTimer(DEFERRED),))
+        self._is_timer_running = False
+        self._deferred = []
         for request in waiting:
             # The JSON channel gets the decision from the JsonAnnouncer.
             if request.client != JSON_CHANNEL:
@@ -227,12 +236,14 @@ class DecreeHandler:
         return Effects(send=(Send(request.client, outcome),))
 
     def _undecided(self) -> Effects:
-        answered, self._being_answered = self._being_answered, []
+        answered = self._being_answered
+        self._being_answered = []
         return self._end(answered, OutcomeKind.UNDECIDED, "nothing was proposed") + self._find_decision()
 
     def _expired(self, message: Expired) -> Effects:
         if message.timer == DEFERRED:
-            deferred, self._deferred = self._deferred, []
+            deferred = self._deferred
+            self._deferred = []
             self._set_waiting_bytes(sum(map(_size_bytes, self.requests)))
             return self._submit(JSON_CHANNEL, 0, tuple(deferred))
         if message.timer != PATIENCE:
@@ -245,11 +256,8 @@ class DecreeHandler:
         queries = [request for request in self.requests if request.command is None]
         self._being_answered = []
         commands = tuple(request.command for request in self.requests if request.command is not None)
-        return (
-            self._end(queries, OutcomeKind.NOT_DONE, NO_QUORUM)
-            + sending_local(Withdraw(commands))
-            + self._start_timer()
-        )
+        refusals = self._end(queries, OutcomeKind.NOT_DONE, NO_QUORUM)
+        return refusals + sending_local(Withdraw(commands)) + self._start_timer()
 
     def _give_up(self, commands: tuple[Action, ...]) -> Effects:
         """Fail requests whose commands were never proposed, so they are certainly not done."""
@@ -285,8 +293,11 @@ class DecreeHandler:
 def answered_at_once(
     group: str, source: str, message: Submit | Query | JsonRequest, store_reader: StoreReader
 ) -> Effects | None:
-    """Return the answer to a request for a decided decree, which needs none of its roles, and None if it is not decided."""
-    if store_reader.learned_end(group)[0] == 0 or (entry := entry_at(group, 1, store_reader)) is None:
+    """Return the answer to a request for a decided decree, which needs none of its roles; None if it is undecided."""
+    if store_reader.learned_end(group)[0] == 0:
+        return None
+    entry = entry_at(group, 1, store_reader)
+    if entry is None:
         return None
     if isinstance(message, JsonRequest):
         return Effects(announce=(repetition(group, entry),)) if message.eager or message.answers else NOTHING
@@ -303,8 +314,12 @@ def request_ids(message: Submit | Query) -> tuple[str, ...]:
 
 
 def learned_at_once(group: str, source: str, message: Decided, store_reader: StoreReader) -> Effects | None:
-    """Return what to write for a decision that needs none of the learner's roles, as most do; None if the roles must handle it."""
-    if message.ballot.node != source or message.slot != 0 or store_reader.learned_end(group)[0] > 0:
+    """Return what to write for a decision that needs none of the learner's roles, as most do.
+
+    Return None if the roles must handle the decision.
+    """
+    is_from_its_proposer = message.ballot.node == source and message.slot == 0
+    if not is_from_its_proposer or store_reader.learned_end(group)[0] > 0:
         return None
     actions = decode_batch(message.value).actions
     if len(actions) != 1 or not isinstance(actions[0], Command):

@@ -1,7 +1,8 @@
 """End keys that have a time to live. The leader proposes a `Tick`, at which all replicas start and end the same times.
 
-A key's time starts at the first tick that a leader proposed after it had executed the write. That leader, and every later one, adds to the
-log's clock only time that has elapsed since the write was sent. So no key ends early, even if a deposed leader's write is chosen late.
+A key's time starts at the first tick that a leader proposed after it had executed the write. That leader, and every
+later one, adds to the log's clock only time that has elapsed since the write was sent. So no key ends early, even if a
+deposed leader's write is chosen late.
 """
 
 from typing import get_args
@@ -18,7 +19,8 @@ ExpiryMessage = Elected | Deposed | Expired
 
 NEXT_TICK = "next tick"
 _SOON = Effects(timers=(StartTimer(NEXT_TICK, 0.02),))
-# A change of leader loses the time since the last slot. So an idle leader ticks after a tenth of what the next key has left, within bounds.
+# A change of leader loses the time since the last slot. So an idle leader ticks after a tenth of what the next key has
+# left, within bounds.
 _IDLE_SHARE = 10
 _LEAST_IDLE_MILLISECONDS = 1000
 _MOST_IDLE_MILLISECONDS = 60_000
@@ -41,13 +43,12 @@ class KeyExpiry:
     def handle(self, source: str, message: ExpiryMessage) -> Effects:
         """Look at the keys with each heartbeat, and sooner while one tick is not enough for them."""
         if not isinstance(message, Expired):
-            self._ready_slot, self._awaited_count = message.free_slot if isinstance(message, Elected) else END_SLOT, 0
+            self._ready_slot = message.free_slot if isinstance(message, Elected) else END_SLOT
+            self._awaited_count = 0
             return NOTHING
-        if (
-            message.timer not in (HEARTBEAT, NEXT_TICK)
-            or self._executor.end_slot < self._ready_slot
-            or not self._is_due()
-        ):
+        if message.timer not in (HEARTBEAT, NEXT_TICK):
+            return NOTHING
+        if self._executor.end_slot < self._ready_slot or not self._is_due():
             return NOTHING
         again = _SOON if self._store.lifetimes.is_behind else NOTHING
         if self._executor.tick_count < self._awaited_count:
@@ -56,8 +57,10 @@ class KeyExpiry:
         return again + sending_local(Propose((Tick(self._store.revision),)))
 
     def _is_due(self) -> bool:
+        """Return whether a key's time has to start or end, or the log's clock has stood still for too long."""
         if not self._store.lifetimes.by_key or self._store.is_restoring:
             return False
-        due, executed = self._store.lifetimes.due_at(), self._executor.sessions.clock
+        due = self._store.lifetimes.due_at()
+        executed = self._executor.sessions.clock
         idle = min(max((due - executed) // _IDLE_SHARE, _LEAST_IDLE_MILLISECONDS), _MOST_IDLE_MILLISECONDS)
         return self._proposer.advance_clock() >= min(due, executed + idle)

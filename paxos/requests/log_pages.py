@@ -34,14 +34,17 @@ class LogPageHandler:
         self.group = group
         self._store_reader = store_reader
         self._settings = settings
-        # Every revision below the first is trimmed, as is that of a forgotten decree, and every one below the second is executed.
-        self._first_revision = (
-            1 + store_reader.truncated(group) if is_decree(group) else store_reader.horizon(group).first_revision
-        )
+        # Every revision below is trimmed. A forgotten decree has lost its only revision, 1.
+        if is_decree(group):
+            self._first_revision = 1 + store_reader.truncated(group)
+        else:
+            self._first_revision = store_reader.horizon(group).first_revision
+        # Every revision below is executed.
         self._end_revision = max(self._first_revision, store_reader.learned_end(group)[1])
         # Requests that wait for the next revision, by client and number. A client whose request is removed asks again.
         self._waiting_reads: dict[tuple[str, int], ReadLog] = {}
-        # The number of pages that this cycle has read, and the requests for the next ones. A client whose request is dropped asks again.
+        # The number of pages that this cycle has read, and the requests for the next ones. A client whose request is
+        # dropped asks again.
         self._page_count = 0
         self._deferred: deque[tuple[str, ReadLog | ReadSlots]] = deque()
         # Whether the timer runs that continues the reading.
@@ -59,14 +62,15 @@ class LogPageHandler:
                     self._deferred.append((source, message))
                 return NOTHING if self._is_timer_running else self._read_some()
             case Trimmed() | Forget():
-                self._first_revision = max(
-                    self._first_revision, message.horizon.first_revision if isinstance(message, Trimmed) else 2
-                )
+                first_revision = message.horizon.first_revision if isinstance(message, Trimmed) else 2
+                self._first_revision = max(self._first_revision, first_revision)
                 self._end_revision = max(self._end_revision, self._first_revision)
                 return NOTHING
             case Expired():
-                self._is_timer_running = self._is_timer_running and message.timer != CONTINUE
-                return self._read_some() if message.timer == CONTINUE else NOTHING
+                if message.timer != CONTINUE:
+                    return NOTHING
+                self._is_timer_running = False
+                return self._read_some()
             case _:
                 assert_never(message)
 
@@ -88,19 +92,17 @@ class LogPageHandler:
 
     def _answer(self, source: str, message: ReadLog | ReadSlots) -> Effects:
         if isinstance(message, ReadLog):
-            if max(message.first_revision, 1) < self._first_revision:
+            first_revision = max(message.first_revision, 1)
+            if first_revision < self._first_revision:
                 return sending(source, LogStart(message.number, self._first_revision, self._end_revision))
-            entries = entries_from(
-                self.group, max(message.first_revision, 1), self._settings.page_bytes, self._store_reader
-            )
+            entries = entries_from(self.group, first_revision, self._settings.page_bytes, self._store_reader)
             page = LogPage(message.number, entries, self._end_revision)
             return sending(source, page) if entries else self._await_next(source, message)
         found = self._store_reader.learned(self.group, message.first_slot, self._settings.page_bytes)
         slots = tuple(chosen_slot(learned, self._store_reader) for learned in found)
         truncated_slots = find_truncated_slots(found, self.group, message.first_slot, self._store_reader)
-        return sending(
-            source, SlotsPage(message.number, slots, self._store_reader.learned_end(self.group)[0], truncated_slots)
-        )
+        end_slot = self._store_reader.learned_end(self.group)[0]
+        return sending(source, SlotsPage(message.number, slots, end_slot, truncated_slots))
 
     def _await_next(self, source: str, message: ReadLog) -> Effects:
         """Let the request wait for the next revision, or answer that there is nothing yet."""
@@ -116,7 +118,8 @@ class LogPageHandler:
         self._end_revision = max(self._end_revision, message.entries[-1].revision + 1)
         if not self._waiting_reads:
             return NOTHING
-        reads, self._waiting_reads = self._waiting_reads, {}
+        reads = self._waiting_reads
+        self._waiting_reads = {}
         return Effects(send=tuple(Send(name, self._page(read, message.entries)) for (name, _), read in reads.items()))
 
     def _page(self, read: ReadLog, entries: tuple[Entry, ...]) -> LogPage:

@@ -1,7 +1,7 @@
 """The cluster's id, which tells it apart from any other cluster that has or had the same name.
 
-A leader draws the id, and a quorum decides it like a decree (paxos/replica/upgrade.py). Every store keeps it for good, and every frame
-carries it. paxos/joining/peers.py and redpaxos/rpc/connection.py refuse the frames of other histories.
+A leader draws the id, and a quorum decides it like a decree (paxos/replica/upgrade.py). Every store keeps it for good,
+and every frame carries it. paxos/joining/peers.py and redpaxos/rpc/connection.py refuse the frames of other histories.
 """
 
 import re
@@ -15,7 +15,10 @@ ID_RELEASE = 4
 """From this release on, a cluster has an id. A cluster that has an id runs as this release or a later one."""
 
 FOUNDER = "/founder"
-"""The name of the PeerStore record in a log store that was made by a node with ID_RELEASE, and so comes from no older cluster."""
+"""The name of a PeerStore record.
+
+A log store has it if a node with ID_RELEASE made the store, which so comes from no older cluster.
+"""
 
 _NAME = "/cluster-id"
 _FORM = re.compile("[0-9a-f]{16}")
@@ -43,7 +46,10 @@ def is_cluster_id(text: object) -> bool:
 
 
 def checked_cluster_id(given: object) -> str:
-    """Return the id that a user gave, which may be empty. Raise ConfigurationError if it does not have the form of an id."""
+    """Return the id that a user gave, which may be empty.
+
+    Raise ConfigurationError if it does not have the form of an id.
+    """
     text = given.strip().lower() if isinstance(given, str) else given
     if text != "" and not is_cluster_id(text):
         raise ConfigurationError(
@@ -58,20 +64,26 @@ def recorded_cluster_id(peer_stores: Mapping[str, str]) -> str:
 
 
 class ClusterId:
-    """What one actor knows of its cluster's id, and of other clusters of that name. The actor notes what it hears, and roles read that."""
+    """What one actor knows of its cluster's id, and of other clusters of that name.
+
+    The actor notes what it hears, and roles read that.
+    """
 
     __slots__ = ("_rivals", "acceptor_store_id", "given", "is_awaited", "known")
 
     def __init__(self, given: str = "", acceptor_store_id: str = "") -> None:
-        # The id in the actor's store; empty until it has heard one. Frames carry only this, because a given one may have a typo.
+        # The id in the actor's store; empty until it has heard one. Frames carry only this, because a given one may
+        # have a typo.
         self.known = ""
         # The id that the operator expects, if any.
         self.given = given
-        # The id of the acceptor store in this process, from which the log store takes the cluster's id; empty if there is none.
+        # The id of the acceptor store in this process, from which the log store takes the cluster's id; empty if there
+        # is none.
         self.acceptor_store_id = acceptor_store_id
         # Whether this node leads a new cluster, and proposes nothing to the log until the id is decided.
         self.is_awaited = False
-        # The nodes of founded clusters that are not known to be this one: each one's id, if it has one, and when it was last heard.
+        # The nodes of founded clusters that are not known to be this one: each one's id, if it has one, and when it was
+        # last heard.
         self._rivals: dict[str, tuple[str, int]] = {}
 
     @property
@@ -80,7 +92,10 @@ class ClusterId:
         return self.known or self.given
 
     def adopt(self, cluster_id: str) -> tuple[PeerStore, ...]:
-        """Take this id, unless the actor has one. Return what has to be on disk before the actor sends anything more."""
+        """Take this id, unless the actor has one.
+
+        Return what has to be on disk before the actor sends anything more.
+        """
         if self.known:
             return ()
         self.known = cluster_id

@@ -1,7 +1,7 @@
 """Releases: one number names the formats on the wire and on disk, and what commands do.
 
-A cluster runs as the release that its log names, at first 1, whatever its nodes could do (paxos/replica/upgrade.py). The numbers of all
-formats follow from the release, so a node can name the release that wrote what it cannot read:
+A cluster runs as the release that its log names, at first 1, whatever its nodes could do (paxos/replica/upgrade.py).
+The numbers of all formats follow from the release, so a node can name the release that wrote what it cannot read:
 
     release   wire version   store format (SQLite, journal)   snapshot format
     1         10             11, 12                           5
@@ -24,7 +24,10 @@ LINEAGE_RELEASE = 4
 """From this release on, stores have marks (paxos/joining/lineage.py)."""
 
 HAND_OVER_RELEASE = 4
-"""From this release on, a leader's own acceptor gets proposals and answers them in its process (actors/outgoing/outbox.py)."""
+"""From this release on, a leader's own acceptor gets proposals and answers them in its process.
+
+See actors/outgoing/outbox.py.
+"""
 
 LANE_RELEASE = 5
 """From this release on, a leader may send a lone proposal to a quorum alone, on the channel NAME/others."""
@@ -40,7 +43,7 @@ def wire_version(release: int) -> int:
 
 def store_format(release: int, *, has_journal: bool) -> int:
     """Return the number in the header of a store."""
-    return 9 + 2 * release + has_journal
+    return (10 if has_journal else 9) + 2 * release
 
 
 def release_of_store(format_number: int) -> int:
@@ -72,12 +75,10 @@ def release_of_record(record: Record) -> int:
         return recorded_release((record.store,))
     if isinstance(record, Marked):
         return LINEAGE_RELEASE
-    return (
-        2
-        if isinstance(record, Horizon | Purged | Removed)
-        or (isinstance(record, Promised) and record.ballot == FORGOTTEN)
-        else 1
-    )
+    # Release 2 brought trimming, and decrees that are forgotten.
+    trims = isinstance(record, Horizon | Purged | Removed)
+    forgets = isinstance(record, Promised) and record.ballot == FORGOTTEN
+    return 2 if trims or forgets else 1
 
 
 class Releases:

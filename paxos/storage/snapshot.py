@@ -1,8 +1,9 @@
 """Snapshots: the executor's state before one slot, in parts that are small enough to write between two cycles.
 
-A snapshot is used only if it is complete, its digest is right, and it was made beside this store and for machines that this node has.
-Otherwise the state comes from the log or, if that is truncated, from another replica. A machine that the snapshot lacks starts
-empty, unless the log already has operations for it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
+A snapshot is used only if it is complete, its digest is right, and it was made beside this store and for machines that
+this node has. Otherwise the state comes from the log or, if that is truncated, from another replica. A machine that the
+snapshot lacks starts empty, unless the log already has operations for it. Ongaro, "Consensus: Bridging Theory and
+Practice", section 5.
 """
 
 from collections.abc import Iterable, Iterator
@@ -69,12 +70,18 @@ class SnapshotReader(Protocol):
         ...
 
     def saved(self) -> Iterable[SnapshotPart]:
-        """Return the snapshot's parts, up to any damage. Each iteration reads them again. Raise StorageError if they cannot be read."""
+        """Return the snapshot's parts, up to any damage.
+
+        Each iteration reads them again. Raise StorageError if they cannot be read.
+        """
         ...
 
 
 class _Digests:
-    """The digest of a snapshot's contents in the format of each of these releases. A snapshot shows its release by which of them it has."""
+    """The digest of a snapshot's contents in the format of each of these releases.
+
+    A snapshot shows its release by which of them it has.
+    """
 
     def __init__(self, releases: Iterable[int] = KNOWN_RELEASES) -> None:
         self._digests = {release: blake2b(digest_size=16, key=snapshot_format(release)) for release in releases}
@@ -102,7 +109,8 @@ class SnapshotWriter:
         self._contents = contents
         self._origin = origin
         self._count = 0
-        self._release, self._digest = release, _Digests((release,))
+        self._release = release
+        self._digest = _Digests((release,))
 
     def next_part(self) -> SnapshotPart:
         """Return the next part; do not call it after the last one."""
@@ -117,7 +125,10 @@ class SnapshotWriter:
 
 
 class Verdict(Struct, frozen=True, gc=False):
-    """Whether a snapshot can be used: it holds everything below `slot`. If not, the slot is 0 and `problem` says why."""
+    """Whether a snapshot can be used: it holds everything below `slot`.
+
+    If not, the slot is 0 and `problem` says why.
+    """
 
     slot: int = 0
     saved_bytes: int = 0
@@ -136,7 +147,8 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
     last: SnapshotPart | None = None
     saved_bytes = 0
     for number, part in enumerate(parts):
-        if part.number != number or (last is not None and (last.digest or last.slot != part.slot)):
+        follows_last = last is None or (not last.digest and last.slot == part.slot)
+        if part.number != number or not follows_last:
             return Verdict(problem=f"part {number} of the snapshot is missing")
         digest.update(part.content)
         saved_bytes += len(part.content)
@@ -164,21 +176,24 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
 
 
 class SnapshotCopier:
-    """Turns another replica's snapshot into one of this store, part by part."""
+    """Makes a snapshot of this store from another replica's, part by part."""
 
     def __init__(self, slot: int, store_id: str) -> None:
         self.slot = slot
         self.next_number = 0
         self._store_id = store_id
         # The digests of all parts so far: as they were received, and as this store keeps them.
-        self._theirs, self._mine = _Digests(), _Digests()
+        self._theirs = _Digests()
+        self._mine = _Digests()
 
     def take(self, part: SnapshotPart) -> SnapshotPart | None:
         """Return the next part as this store keeps it, or None if the digest in the last part is wrong."""
         self._theirs.update(part.content)
-        content, release = part.content, 0
+        content = part.content
+        release = 0
         if part.digest:
-            if not (release := self._theirs.release_of(part.digest)):
+            release = self._theirs.release_of(part.digest)
+            if not release:
                 return None
             origin = msgspec.msgpack.decode(content, type=Origin)
             content = msgspec.msgpack.encode(replace(origin, store_id=self._store_id, is_unconfirmed=True))
@@ -188,7 +203,10 @@ class SnapshotCopier:
 
 
 def split_into_parts(values: Iterable[object], sizes: Iterable[int]) -> Iterator[bytes]:
-    """Encode the values in MessagePack, in lists of about a part's size; `sizes` has the approximate size of each value."""
+    """Encode the values in MessagePack, in lists of about a part's size.
+
+    `sizes` has the approximate size of each value.
+    """
     page: list[object] = []
     size = 0
     for value, value_bytes in zip(values, sizes, strict=True):
@@ -196,6 +214,7 @@ def split_into_parts(values: Iterable[object], sizes: Iterable[int]) -> Iterator
         size += value_bytes
         if size >= PART_BYTES:
             yield msgspec.msgpack.encode(page)
-            page, size = [], 0
+            page = []
+            size = 0
     if page:
         yield msgspec.msgpack.encode(page)

@@ -1,4 +1,4 @@
-"""Finds the slots that are missing from a page of the log, since the log was truncated (paxos/replica/truncation.py)."""
+"""Finds the slots that a page of the log lacks because they were truncated (paxos/replica/truncation.py)."""
 
 from collections.abc import Iterable, Sequence
 from typing import TypeVar
@@ -16,7 +16,10 @@ T = TypeVar("T")
 def find_truncated_slots(
     learned: Sequence[Learned], group: str, first_slot: int, store_reader: StoreReader
 ) -> tuple[SlotRange, ...]:
-    """Return the ranges that `learned`, a page from `first_slot` on, is missing; of an empty page, all truncated slots."""
+    """Return the ranges that `learned`, a page from `first_slot` on, lacks.
+
+    An empty page lacks all truncated slots from there on.
+    """
     if not learned:
         truncated = store_reader.truncated(group)
         return ((first_slot, truncated),) if truncated > first_slot else ()

@@ -39,7 +39,7 @@ def waiting(monkeypatch):
         dismiss(registry, watch)
         watches.discard(watch)
 
-    monkeypatch.setattr("redpaxos.paxos.requests.queries._WAIT_MILLISECONDS", 600_000)
+    monkeypatch.setattr("redpaxos.paxos.requests.watches._WAIT_MILLISECONDS", 600_000)
     monkeypatch.setattr("redpaxos.rpc.reads._WATCH_SECONDS", 600.0)
     monkeypatch.setattr(FreeWatch, "__call__", add)
     monkeypatch.setattr(SparingWatches, "dismiss", remove)

@@ -52,7 +52,8 @@ from redpaxos.paxos.messages.wire import (
     Submit,
     TransferLeadership,
 )
-from redpaxos.paxos.replica.replica import SAVE, Replica, ReplicaMessage
+from redpaxos.paxos.replica.replica import Replica, ReplicaMessage
+from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.requests.backups import DecreeSource
 from redpaxos.paxos.requests.decrees import DecreeLister
 from redpaxos.paxos.role_group import RoleGroup

@@ -1,7 +1,7 @@
 """Find the keys that no claim holds, and wake one waiting client for each key that becomes free.
 
-A claim to a key is another key: that key, CLAIM_MARK, and a revision. Clients of release 3 append such keys by themselves, and the store
-counts them like its own. So the keys say everything, and a snapshot needs nothing more.
+A claim to a key is another key: that key, CLAIM_MARK, and a revision. Clients of release 3 append such keys by
+themselves, and the store counts them like its own. So the keys say everything, and a snapshot needs nothing more.
 
 A client that waits is known only to the node that it has asked. So no key is kept back for a client that has died.
 """
@@ -29,7 +29,9 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 
 # Searches are remembered for so many ranges and revisions, each with so many free keys.
-_RANGE_COUNT, _REVISION_COUNT, _FOUND_COUNT = 1000, 5000, 32
+_RANGE_COUNT = 1000
+_REVISION_COUNT = 5000
+_FOUND_COUNT = 32
 _SUFFIX_LENGTH = len(appended_key(CLAIM_MARK, 0))
 _NO_KEY = "\ud800"
 """Stands behind the last key. No key has half a surrogate pair."""
@@ -37,7 +39,8 @@ _NO_KEY = "\ud800"
 
 def claimed_key(key: str) -> str:
     """Return the key that this one is a claim to, or the key itself if it is no claim."""
-    return key[:-_SUFFIX_LENGTH] if key[-_SUFFIX_LENGTH:].startswith(CLAIM_MARK) and len(key) >= _SUFFIX_LENGTH else key
+    is_claim = len(key) >= _SUFFIX_LENGTH and key[-_SUFFIX_LENGTH:].startswith(CLAIM_MARK)
+    return key[:-_SUFFIX_LENGTH] if is_claim else key
 
 
 class _Search(Struct):
@@ -49,13 +52,16 @@ class _Search(Struct):
 
 
 class FreeKeys:
-    """Finds the free keys of a store. A search continues the previous search of its range, so it passes each claimed key only once.
+    """Finds the free keys of a store.
+
+    A search continues the previous search of its range, so it passes each claimed key only once.
 
     What it remembers changes no result, and replicas need not agree on it. It needs every change to be in the history.
     """
 
     def __init__(self, items: Items, history: History) -> None:
-        self._items, self._history = items, history
+        self._items = items
+        self._history = history
         # By the range's first key and end. The one that was searched last comes last.
         self._searches: dict[tuple[str, str | None], _Search] = {}
 
@@ -65,9 +71,9 @@ class FreeKeys:
         size = 0
         for key in self._search(claim.free):
             item = self._items.by_key[key]
-            attachment = (
-                None if claim.attached is None else self._items.find(appended_key(claim.attached, item.created))
-            )
+            attachment = None
+            if claim.attached is not None:
+                attachment = self._items.find(appended_key(claim.attached, item.created))
             found.append((item, attachment))
             size += item_bytes(item) + len(claim.holder) + (item_bytes(attachment) if attachment else 0)
             if size >= PAGE_BYTES:
@@ -80,17 +86,21 @@ class FreeKeys:
 
     def changed(self, free: Free, first_revision: int) -> set[str]:
         """Return the keys of a range that are free, and that changed or lost a claim from this revision on."""
-        first, end = free.first, free.end
         keys = {claimed_key(change.key) for change in self._history.since(first_revision)}
-        return {
-            key for key in keys if (key.startswith(first) if end is None else first <= key < end) and self._is_free(key)
-        }
+        if free.end is None:
+            in_range = [key for key in keys if key.startswith(free.first)]
+        else:
+            in_range = [key for key in keys if free.first <= key < free.end]
+        return set(filter(self._is_free, in_range))
 
     def _search(self, free: Free) -> list[str]:
-        search = self._searches[free.first, free.end] = self._resume(free)
+        """Return the first free keys of a range, and remember how far the search came."""
+        search = self._resume(free)
+        self._searches[free.first, free.end] = search
         if len(self._searches) > _RANGE_COUNT:
             del self._searches[next(iter(self._searches))]
-        for key, following in pairwise(chain(self._items.keys.between(free.first, free.end, search.last), [_NO_KEY])):
+        unsearched = self._items.keys.between(free.first, free.end, search.last)
+        for key, following in pairwise(chain(unsearched, [_NO_KEY])):
             if len(search.found) >= free.limit:
                 break
             search.last = key
@@ -101,12 +111,11 @@ class FreeKeys:
 
     def _resume(self, free: Free) -> _Search:
         """Return the last search of a range as of now, or a new one if too much has changed since."""
-        former, revision = self._searches.pop((free.first, free.end), None), self._history.revision
-        if (
-            former is None
-            or former.last is None
-            or former.revision + 1 < max(self._history.start, revision - _REVISION_COUNT)
-        ):
+        former = self._searches.pop((free.first, free.end), None)
+        revision = self._history.revision
+        if former is None or former.last is None:
+            return _Search(revision, [], None)
+        if former.revision + 1 < max(self._history.start, revision - _REVISION_COUNT):
             return _Search(revision, [], None)
         freed = {key for key in self.changed(free, former.revision + 1) if key <= former.last}
         found = sorted(freed.union(filter(self._is_free, former.found)))[:_FOUND_COUNT]
@@ -122,9 +131,11 @@ class FreeWatch(Watch):
     """Answers a question for free keys, or returns b"" while there are none."""
 
     def __init__(self, history: History, free: Free, free_keys: Callable[[], FreeKeys]) -> None:
-        prefix = free.first if free.end is None else commonprefix([free.first, free.end])  # noqa: RUF071 - keys are no paths.
+        # Keys are no paths, so their common prefix may end anywhere.
+        prefix = free.first if free.end is None else commonprefix([free.first, free.end])  # noqa: RUF071
         super().__init__(history, Changes(prefix, 0))
-        self.free, self._free_keys = free, free_keys
+        self.free = free
+        self._free_keys = free_keys
         # Whether it will be called anyway, so that it cannot stand for one more key.
         self.is_roused = True
 

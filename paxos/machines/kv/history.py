@@ -1,6 +1,7 @@
 """The latest changes to the key-value store, in order. Watches read them, and digests are made of them.
 
-A watch is a question that waits for changes. Watches are grouped so that a change only costs the watches that it concerns.
+A watch is a question that waits for changes. Watches are grouped so that a change only costs the watches that it
+concerns.
 """
 
 from bisect import bisect_left, bisect_right
@@ -26,10 +27,13 @@ class History:
         self.changes: list[Item | Change] = []
         # Changes below this revision may have been dropped.
         self.start = 1
-        self.most_count, self.most_bytes = most_count * 5 // 4, most_bytes * 5 // 4
+        # The history may grow to these limits. Then it drops changes down to the given ones, many at a time.
+        self.most_count = most_count * 5 // 4
+        self.most_bytes = most_bytes * 5 // 4
         # The size of all changes.
         self.kept_bytes = 0
-        self._count, self._bytes = most_count, most_bytes
+        self._count = most_count
+        self._bytes = most_bytes
 
     @property
     def revision(self) -> int:
@@ -38,7 +42,8 @@ class History:
 
     def restore(self, start: int, changes: Iterable[Item | Change]) -> None:
         """Replace the history by these changes, of which the first has at least the revision `start`."""
-        self.start, self.changes = start, list(changes)
+        self.start = start
+        self.changes = list(changes)
         self.kept_bytes = sum(map(change_bytes, self.changes))
 
     def note(self, change: Item | Change) -> None:
@@ -49,7 +54,10 @@ class History:
             self.forget_oldest()
 
     def note_deletions(self, revision: int, removed: Runs) -> None:
-        """Add the deletions of these keys, with the same outcome as note() for each. Only those that stay in the history are made."""
+        """Add the deletions of these keys, with the same outcome as note() for each.
+
+        Only those that stay in the history are made.
+        """
         keys = removed.without(self.most_count, self.most_count + self._traceless_count(removed))
         lengths = list(accumulate(map(len, keys), initial=0))
         places = range(len(lengths))
@@ -57,13 +65,14 @@ class History:
         def bytes_before(place: int) -> int:
             return lengths[place] + place * CHANGE_BYTES
 
-        # The deletions of keys[first:end] count as added. Each turn goes on to the next one after which note() would drop changes.
-        first = end = 0
+        # The deletions of keys[first:end] count as added. Each pass of the loop goes on to the next deletion after
+        # which note() would drop changes.
+        first = 0
+        end = 0
         while True:
             full_by_count = first + self.most_count - len(self.changes) + 1
-            full_by_bytes = bisect_right(
-                places, bytes_before(first) + self.most_bytes - self.kept_bytes, key=bytes_before
-            )
+            limit_bytes = bytes_before(first) + self.most_bytes - self.kept_bytes
+            full_by_bytes = bisect_right(places, limit_bytes, key=bytes_before)
             end = max(end + 1, min(full_by_count, full_by_bytes))
             if end > len(keys):
                 break
@@ -78,8 +87,8 @@ class History:
     def _traceless_count(self, removed: Runs) -> int:
         """Return how many deletions after the first `most_count` can be left out without changing the outcome.
 
-        The first `most_count` push out all earlier changes, and the last `most_count` all before them. If the keys are too short to fill
-        the history by bytes, its length repeats itself in between, after every `period` deletions.
+        The first `most_count` push out all earlier changes, and the last `most_count` all before them. If the keys are
+        too short to fill the history by bytes, its length repeats itself in between, after every `period` deletions.
         """
         if (self.most_count + 1) * (removed.longest + CHANGE_BYTES) > self._bytes:
             return 0
@@ -112,7 +121,8 @@ class History:
             return Changed((), first, question.skip, lost=True)
         start = self._place(first)
         # Only changes of the first revision are skipped.
-        start += max(0, question.skip) if start < len(self.changes) and self.changes[start].revision == first else 0
+        if start < len(self.changes) and self.changes[start].revision == first:
+            start += max(0, question.skip)
         limit = max(1, min(question.limit, PAGE_COUNT))
         found: list[Change] = []
         size = 0
@@ -124,7 +134,8 @@ class History:
                     return Changed(tuple(found), change.revision, position - self._place(change.revision))
                 found.append(as_change(change))
                 size += change_bytes(change)
-        # The watch may have read a part of a revision at another replica. If this replica has not executed it yet, the position stays.
+        # The watch may have read a part of a revision at another replica. If this replica has not executed it yet, the
+        # position stays.
         return Changed(tuple(found), max(self.revision + 1, first), question.skip if first > self.revision else 0)
 
     def _place(self, revision: int) -> int:
@@ -156,7 +167,10 @@ class Watch:
         return b""
 
     def notify(self, revision: int) -> bool:
-        """Note that a change at this revision may concern it, the first since the last call. Return whether it must be called."""
+        """Note a change that may concern this watch, and return whether the watch must be called.
+
+        `revision` is that of the first such change since the last call.
+        """
         if self._is_caught_up:
             self._skip_to(revision)
         self._is_caught_up = self._is_caught_up and revision < self.question.first_revision
@@ -188,7 +202,10 @@ class Watches:
         self._revision = 0
 
     def waiter(self, question: bytes) -> Waiter:
-        """Return a new waiter for this question. If it asks for changes, roused() returns it after a change until it is dismissed."""
+        """Return a new waiter for this question.
+
+        If it asks for changes, roused() returns it after a change until it is dismissed.
+        """
         watch = self._make(question)
         if isinstance(watch, Watch):
             if not self._by_prefix:
@@ -213,13 +230,17 @@ class Watches:
 
     def roused(self) -> list[Watch]:
         """Return the watches that the changes since the last call concern."""
-        first, self._revision = self._revision + 1, self._history.revision
+        first = self._revision + 1
+        self._revision = self._history.revision
         if first < self._history.start:
-            # Some of these changes were dropped, and may have concerned any watch. Those that missed them answer that changes are lost.
+            # Some of these changes were dropped, and may have concerned any watch. Those that missed them answer that
+            # changes are lost.
             every_watch = [watch for watches in self._by_prefix.values() for watch in watches]
             return [watch for watch in every_watch if watch.notify(max(first, watch.question.first_revision))]
         found: dict[Watch, None] = {}
-        for change in self._history.since(first) if self._by_prefix else ():
+        if not self._by_prefix:
+            return []
+        for change in self._history.since(first):
             for length in self._lengths:
                 for watch in self._by_prefix.get(change.key[:length], ()):
                     if watch.notify(change.revision):
@@ -227,5 +248,8 @@ class Watches:
         return list(found)
 
     def so_far(self, waiter: Waiter) -> bytes:
-        """Return the answer that there were no changes so far, which says where to continue; b"" if there may be some."""
+        """Return the answer that there were no changes so far, which says where to continue.
+
+        Return b"" if there may be changes.
+        """
         return waiter.so_far() if isinstance(waiter, Watch) and self._revision == self._history.revision else b""

@@ -1,7 +1,8 @@
 """The items of the key-value store: by key, in order, and the ephemeral ones by the session that wrote them last.
 
-A key exists if it is among the sorted keys. Very many keys leave these quickly, but freeing their items takes seconds. So such items stay
-as leftovers, which no command, question or snapshot sees, and are freed in slices. Each replica does that at its own pace.
+A key exists if it is among the sorted keys. Very many keys leave these quickly, but freeing their items takes seconds.
+So such items stay as leftovers, which no command, question or snapshot sees, and are freed in slices. Each replica does
+that at its own pace.
 """
 
 from collections import defaultdict, deque
@@ -95,7 +96,10 @@ def item_bytes(item: Item) -> int:
 
 
 class SessionKeys:
-    """The ephemeral keys of each session. They are kept in order, since sorting a million at a session's end would take a second."""
+    """The ephemeral keys of each session.
+
+    They are kept in order, since sorting a million at a session's end would take a second.
+    """
 
     def __init__(self) -> None:
         # Only sessions that have keys.
@@ -115,7 +119,10 @@ class SessionKeys:
                 del self._keys[item.session]
 
     def remove_prefix(self, prefix: str, keys: Runs, items: Mapping[str, Item]) -> None:
-        """Note that `keys`, which are all with this prefix, are removed. It visits the keys or the sessions, whichever are fewer."""
+        """Note that `keys`, which are all with this prefix, are removed.
+
+        It visits the keys or the sessions, whichever are fewer.
+        """
         if keys.count <= len(self._keys):
             for key in keys:
                 self.remove(items[key])

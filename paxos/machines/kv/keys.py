@@ -1,7 +1,7 @@
 """The keys of the store in order. New keys are first collected, and then sorted in together.
 
-New keys are often in order already, as numbers and dates are; then many cost little more than one. At most 1024 keys wait unsorted, so a
-read in order never has to sort millions.
+New keys are often in order already, as numbers and dates are; then many cost little more than one. At most 1024 keys
+wait unsorted, so a read in order never has to sort millions.
 """
 
 import sys
@@ -17,10 +17,13 @@ _INSERT_COUNT = 16
 
 
 class Runs:
-    """Removed keys, in lists that are each in order. Joining a million keys that lie scattered in memory takes a tenth of a second."""
+    """Removed keys, in lists that are each in order.
+
+    Joining a million keys that lie scattered in memory takes a tenth of a second.
+    """
 
     def __init__(self, lists: Iterable[list[str]] = (), longest: int = 0) -> None:
-        # None is empty.
+        # No list is empty.
         self.lists = [keys for keys in lists if keys]
         self.count = sum(map(len, self.lists))
         # No key has more characters.
@@ -36,12 +39,13 @@ class Runs:
         self.longest = max(self.longest, later.longest)
 
     def without(self, begin: int, end: int) -> list[str]:
-        """Return the keys but those from place `begin` up to `end`, which it does not look at."""
+        """Return the keys without those from index `begin` up to `end`, and spend no time on the ones left out."""
         kept: list[str] = []
         for keys in self.lists:
             kept += keys[:begin]
             kept += keys[end:]
-            begin, end = max(0, begin - len(keys)), max(0, end - len(keys))
+            begin = max(0, begin - len(keys))
+            end = max(0, end - len(keys))
         return kept
 
 
@@ -106,13 +110,14 @@ class SortedKeys:
             begin = end
 
     def remove_prefix(self, prefix: str) -> Runs:
-        """Remove the keys that begin with `prefix`, and return them. Only the first and the last of their parts are looked into."""
+        """Remove the keys that begin with `prefix`, and return them.
+
+        Only the first and the last of their parts are looked into.
+        """
         self._sort()
         end = _end_of(prefix)
-        first, last = (
-            bisect_right(self._bounds, prefix),
-            len(self._bounds) if end is None else bisect_left(self._bounds, end),
-        )
+        first = bisect_right(self._bounds, prefix)
+        last = len(self._bounds) if end is None else bisect_left(self._bounds, end)
         removed = [_cut(self._parts[first], prefix, end)]
         if first < last:
             removed += [*self._parts[first + 1 : last], _cut(self._parts[last], prefix, end)]
@@ -122,15 +127,24 @@ class SortedKeys:
         return Runs(removed, self._longest)
 
     def between(self, first: str, end: str | None, after: str | None = None) -> Iterator[str]:
-        """Return the keys from `first` up to `end` in order, or those that begin with `first`. Keys up to `after` are left out."""
+        """Return the keys from `first` up to `end` in order, or those that begin with `first`.
+
+        Keys up to `after` are left out.
+        """
         self._sort()
-        start, find = (first, bisect_left) if after is None or after < first else (after, bisect_right)
+        if after is None or after < first:
+            start = first
+            find = bisect_left
+        else:
+            start = after
+            find = bisect_right
         place = bisect_right(self._bounds, start)
         part = self._parts[place]
-        for key in chain(
-            islice(part, find(part, start), None), chain.from_iterable(islice(self._parts, place + 1, None))
-        ):
-            if not key.startswith(first) if end is None else key >= end:
+        rest_of_part = islice(part, find(part, start), None)
+        later_parts = islice(self._parts, place + 1, None)
+        for key in chain(rest_of_part, chain.from_iterable(later_parts)):
+            is_in_range = key.startswith(first) if end is None else key < end
+            if not is_in_range:
                 return
             yield key
 
@@ -155,13 +169,16 @@ class SortedKeys:
         if not self._unsorted:
             return
         self._longest = max(self._longest, *map(len, self._unsorted))
-        fresh, self._unsorted = sorted(self._unsorted), {}
-        begin, count = 0, len(fresh)
+        fresh = sorted(self._unsorted)
+        self._unsorted = {}
+        begin = 0
+        count = len(fresh)
         while begin < count:
             place = bisect_right(self._bounds, fresh[begin])
-            end = begin + 1
-            if end < count and (place == len(self._bounds) or fresh[end] < self._bounds[place]):
-                end = count if place == len(self._bounds) else bisect_left(fresh, self._bounds[place], end)
+            # The keys up to `end` belong into the same part.
+            end = count if place == len(self._bounds) else begin + 1
+            if end < count and fresh[end] < self._bounds[place]:
+                end = bisect_left(fresh, self._bounds[place], end)
             self._insert(place, fresh[begin:end])
             begin = end
 

@@ -1,4 +1,7 @@
-"""The times to live of keys. A time waits for a tick of the log to start it, and a later tick ends it (paxos/requests/key_expiry.py)."""
+"""The times to live of keys.
+
+A time waits for a tick of the log to start it, and a later tick ends it (paxos/requests/key_expiry.py).
+"""
 
 from collections.abc import Iterable
 from itertools import islice
@@ -7,7 +10,8 @@ from msgspec import Struct
 
 from redpaxos.paxos.machines.kv.keys import SortedKeys
 
-# Replicas must agree on this: a tick starts so many times and ends so many, and one more of each for every write since the last tick.
+# Replicas must agree on this: a tick starts so many times and ends so many, and one more of each for every write since
+# the last tick.
 _TICK_COUNT = 1000
 _NUMBER_LENGTH = 16
 
@@ -22,12 +26,16 @@ class Lifetime(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Lifetimes:
-    """The lifetimes of a store. If keys are removed by prefix or session, theirs stay until they end or the key is written again."""
+    """The lifetimes of a store.
+
+    If keys are removed by prefix or session, theirs stay until they end or the key is written again.
+    """
 
     def __init__(self, lifetimes: Iterable[Lifetime] = (), write_count: int = 0) -> None:
         self.by_key: dict[str, Lifetime] = {}
         # The keys whose time has not started, each behind its revision, and the others, each behind its end.
-        self._waiting, self._running = SortedKeys(), SortedKeys()
+        self._waiting = SortedKeys()
+        self._running = SortedKeys()
         # Writes with a time to live since the last tick.
         self.write_count = write_count
         # Whether the last tick did as much as it may. This only sets the leader's pace, and is in no snapshot.
@@ -38,16 +46,14 @@ class Lifetimes:
     def add(self, lifetime: Lifetime) -> None:
         """Add the lifetime of a key that has none."""
         self.by_key[lifetime.key] = lifetime
-        (self._running if lifetime.ends_at else self._waiting).add(
-            _place(lifetime.ends_at or lifetime.revision, lifetime.key)
-        )
+        order = self._running if lifetime.ends_at else self._waiting
+        order.add(_place(lifetime.ends_at or lifetime.revision, lifetime.key))
 
     def remove(self, key: str) -> Lifetime:
         """Remove the lifetime of a key that has one, and return it."""
         lifetime = self.by_key.pop(key)
-        (self._running if lifetime.ends_at else self._waiting).remove(
-            _place(lifetime.ends_at or lifetime.revision, key)
-        )
+        order = self._running if lifetime.ends_at else self._waiting
+        order.remove(_place(lifetime.ends_at or lifetime.revision, key))
         return lifetime
 
     def due_at(self) -> int:
@@ -56,13 +62,14 @@ class Lifetimes:
 
     def tick(self, revision: int, clock: int) -> list[str]:
         """Start the times of writes up to this revision, and return keys whose time is over."""
-        count, self.write_count = _TICK_COUNT + self.write_count, 0
-        started, ended = _first(self._waiting, revision, count), _first(self._running, clock, count)
+        count = _TICK_COUNT + self.write_count
+        self.write_count = 0
+        started = _first(self._waiting, revision, count)
+        ended = _first(self._running, clock, count)
         for lifetime in map(self.remove, started):
             # One more, because the clock counts whole milliseconds.
-            self.add(
-                Lifetime(lifetime.key, lifetime.revision, lifetime.milliseconds, clock + lifetime.milliseconds + 1)
-            )
+            ends_at = clock + lifetime.milliseconds + 1
+            self.add(Lifetime(lifetime.key, lifetime.revision, lifetime.milliseconds, ends_at))
         for key in ended:
             self.remove(key)
         self.is_behind = count in (len(started), len(ended))
@@ -70,8 +77,10 @@ class Lifetimes:
 
 
 def _place(number: int, key: str) -> str:
+    """Return a text that sorts by the number first, and then by the key."""
     return f"{number:0{_NUMBER_LENGTH}x}{key}"
 
 
 def _first(places: SortedKeys, last_number: int, count: int) -> list[str]:
+    """Return the keys of at most `count` first places, whose numbers are at most `last_number`."""
     return [place[_NUMBER_LENGTH:] for place in islice(places.between("", _place(last_number + 1, "")), count)]

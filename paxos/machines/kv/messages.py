@@ -1,7 +1,7 @@
 """The commands, questions and results of the key-value store: MessagePack of these structs.
 
-Replicas execute commands once each, in the log's order, and answer questions from their present state. A command with unknown fields is
-refused: to skip them the decoder recurses, and replicas may differ in how deep it gets.
+Replicas execute commands once each, in the log's order, and answer questions from their present state. A command with
+unknown fields is refused: to skip them the decoder recurses, and replicas may differ in how deep it gets.
 """
 
 from enum import IntEnum
@@ -24,11 +24,14 @@ PAGE_BYTES = 256 * 1024
 OPERATION_COUNT = 128
 """A transaction has at most this many conditions, and this many operations in each of its two lists."""
 TTL_RELEASE = 2
-"""The release that brought Expiring and Restore. They have tags of their own, because release 1 would ignore a further field."""
+"""The release that brought Expiring and Restore.
+
+They have tags of their own, because release 1 would ignore a further field.
+"""
 CLAIM_RELEASE = 4
 """The release that brought Add, ClaimFree and Free."""
 CLAIM_MARK = "/claim/"
-"""A claim is appended to the key that it holds and this mark."""
+"""A claim is a key that consists of the claimed key, this text and a revision."""
 CLAIMABLE_LENGTH = _KEY_LENGTH - _NUMBER_LENGTH - len(CLAIM_MARK)
 """A longer key is never free, because its claim would be too long for a key."""
 AMOUNT_LIMIT = 2**63
@@ -37,7 +40,9 @@ LONGEST_TTL_SECONDS = 100 * 365 * 24 * 60 * 60
 
 
 class Item(Struct, frozen=True, array_like=True, gc=False):
-    """A key with its value. `created` and `revision` are the revisions of its first and its latest write, `version` counts its writes.
+    """A key with its value.
+
+    `created` and `revision` are the revisions of its first and its latest write, `version` counts its writes.
 
     `session` is the one that an ephemeral key is removed with, and 0 for any other key.
 
@@ -54,11 +59,13 @@ class Item(Struct, frozen=True, array_like=True, gc=False):
     session: int = 0
 
 
-# ---- commands -------------------------------------------------------------------------------------------------------------------
+# ---- commands --------------------------------------------------------------------------------------------------------
 
 
 class Put(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True, gc=False):
-    """Write a value. With `previous`, the result has what the key had before. An `ephemeral` key is removed when this session ends.
+    """Write a value.
+
+    With `previous`, the result has what the key had before. An `ephemeral` key is removed when this session ends.
 
     >>> cluster.kv.submit(Put("colour", b"blue")).result()
     Written(revision=1, previous=None)
@@ -71,7 +78,9 @@ class Put(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=Tru
 
 
 class Append(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=True, gc=False):
-    """Write a value under a new key, which appended_key() returns. Keys with the same prefix are in the order in which they were written.
+    """Write a value under a new key, which appended_key() returns.
+
+    Keys with the same prefix are in the order in which they were written.
 
     `ephemeral` as in Put.
 
@@ -86,7 +95,9 @@ class Append(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=
 
 
 class Delete(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=True, gc=False):
-    """Remove a key, or with `prefix` every key that begins with it. With `previous`, the result has what a single key had.
+    """Remove a key, or with `prefix` every key that begins with it.
+
+    With `previous`, the result has what a single key had.
 
     >>> cluster.kv.txn([], [Put("jobs/1", b"print"), Delete("jobs/", prefix=True)]).results[1]
     Deleted(revision=1, count=1, previous=None)
@@ -98,7 +109,9 @@ class Delete(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=
 
 
 class CompareAndSet(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_fields=True, gc=False):
-    """Write a value if the key has this revision, which is 0 for a missing key. None deletes the key. `ephemeral` as in Put.
+    """Write a value if the key has this revision, which is 0 for a missing key.
+
+    None deletes the key. `ephemeral` as in Put.
 
     >>> cluster.kv.submit(CompareAndSet("colour", 7, b"red")).result()
     Refused(current=None)
@@ -111,7 +124,9 @@ class CompareAndSet(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_
 
 
 class Expiring(Struct, frozen=True, array_like=True, tag=9, forbid_unknown_fields=True, gc=False):
-    """Carry out a write, and remove its key after `ttl` seconds unless it is written again. In a transaction it is a Put or an Append.
+    """Carry out a write, and remove its key after `ttl` seconds unless it is written again.
+
+    In a transaction it is a Put or an Append.
 
     >>> cluster.kv.txn([], [Expiring(Put("offer", b"5 %"), ttl=3600)]).succeeded
     True
@@ -133,7 +148,9 @@ Relation = Literal["=", "!=", "<", ">"]
 
 
 class Condition(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """A comparison of a key's value, revision or version with `operand`. A missing key has the value b"", revision 0 and version 0.
+    """A comparison of a key's value, revision or version with `operand`.
+
+    A missing key has the value b"", revision 0 and version 0.
 
     >>> is_new = Condition("colour", Subject.VERSION, "=", 0)
     >>> [cluster.kv.txn([is_new], [Put("colour", b"blue")]).succeeded for _ in range(2)]
@@ -157,8 +174,9 @@ class Get(Struct, frozen=True, array_like=True, tag=4, forbid_unknown_fields=Tru
 
 
 class Range(Struct, frozen=True, array_like=True, tag=5, forbid_unknown_fields=True, gc=False):
-    """Read the keys from `first` up to, not including, `end`, or without `end` those that begin with `first`; at most `limit` of them.
+    """Read at most `limit` keys from `first` up to, not including, `end`.
 
+    Without `end`, the keys that begin with `first` are read.
     With `after`, only keys after that one are read. With `descending`, the last key comes first.
 
     >>> branch = cluster.kv.txn([], [Put("a", b"1"), Put("b", b"2"), Range("a", end="b")])
@@ -191,7 +209,10 @@ class Transaction(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_fi
 
 
 class Changes(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields=True, gc=False):
-    """Read the changes to keys with this prefix, from `first_revision` on. The first `skip` changes of that revision are left out."""
+    """Read the changes to keys with this prefix, from `first_revision` on.
+
+    The first `skip` changes of that revision are left out.
+    """
 
     prefix: Key
     first_revision: int
@@ -202,7 +223,8 @@ class Changes(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields
 class Add(Struct, frozen=True, array_like=True, tag=11, forbid_unknown_fields=True, gc=False):
     """Add to the number that a key has in decimal digits, or to 0 if the key is missing, and write the sum as Put does.
 
-    The result has the new item. It is Refused unless the value is a whole number of up to 600 digits, with an optional minus sign.
+    The result has the new item. It is Refused unless the value is a whole number of up to 600 digits, with an optional
+    minus sign.
 
     >>> [cluster.kv.submit(Add("seats", amount)).result().items[0].value for amount in (10, -3)]
     [b'10', b'7']
@@ -213,7 +235,10 @@ class Add(Struct, frozen=True, array_like=True, tag=11, forbid_unknown_fields=Tr
 
 
 class Free(Struct, frozen=True, array_like=True, tag=12, forbid_unknown_fields=True, gc=False):
-    """The first `limit` free keys of a range: those that have no claim, and are no claim themselves. `first` and `end` as in Range."""
+    """The first `limit` free keys of a range: those that have no claim, and are no claim themselves.
+
+    `first` and `end` as in Range.
+    """
 
     first: Key
     end: Key | None = None
@@ -221,10 +246,12 @@ class Free(Struct, frozen=True, array_like=True, tag=12, forbid_unknown_fields=T
 
 
 class ClaimFree(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_fields=True, gc=False):
-    """Claim free keys for this session, as many as fit a page. Each claim raises the version of its key, so the version counts the claims.
+    """Claim free keys for this session, as many as fit a page.
 
-    A claim is an ephemeral key with the value `holder`, and its removal frees the key. With `attached`, the result also has the key that
-    was appended to this prefix by the command that created the claimed key.
+    Each claim raises the version of its key, so the version counts the claims.
+
+    A claim is an ephemeral key with the value `holder`, and its removal frees the key. With `attached`, the result also
+    has the key that was appended to this prefix by the command that created the claimed key.
 
     >>> _ = cluster.kv.put("jobs/print", "")
     >>> [[one.claim.key for one in cluster.kv.submit(ClaimFree(Free("jobs/"))).result().keys] for _ in range(2)]
@@ -250,7 +277,8 @@ class SavedKey(Struct, frozen=True, array_like=True, forbid_unknown_fields=True,
 class Restore(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_fields=True, gc=False):
     """Carry out a step of restoring the backup with this checksum, unless it is done already.
 
-    Step 0 needs a store without keys, and raises it to `revision`. Until the last step, the store refuses other commands, and no key ends.
+    Step 0 needs a store without keys, and raises it to `revision`. Until the last step, the store refuses other
+    commands, and no key ends.
     """
 
     backup: Key
@@ -274,18 +302,23 @@ KeyValueCommand = (
 )
 KeyValueQuestion = Get | Range | Changes | Free
 
-# ---- results --------------------------------------------------------------------------------------------------------------------
+# ---- results ---------------------------------------------------------------------------------------------------------
 
 
 class Written(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """The revision of the write, and what the key had before if the command asked for that. A transaction never has `previous`."""
+    """The revision of the write, and what the key had before if the command asked for that.
+
+    A transaction never has `previous`.
+    """
 
     revision: int
     previous: Item | None = None
 
 
 class Deleted(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """How many keys were removed, and what a single one had if the command asked for that. If `count` is 0, nothing changed.
+    """How many keys were removed, and what a single one had if the command asked for that.
+
+    If `count` is 0, nothing changed.
 
     A transaction never has `previous`.
     """
@@ -296,7 +329,10 @@ class Deleted(Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class Refused(Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """The key does not have the expected revision, or no number to add to. `current` is its item, or None if it is missing."""
+    """The key does not have the expected revision, or no number to add to.
+
+    `current` is its item, or None if it is missing.
+    """
 
     current: Item | None
 
@@ -331,7 +367,9 @@ class Change(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Changed(Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """Changes in order. The next page begins at `next_revision`, without the first `next_skip` changes of that revision.
+    """Changes in order.
+
+    The next page begins at `next_revision`, without the first `next_skip` changes of that revision.
 
     `lost` is true, and the page is empty, if the store no longer keeps the changes that were asked for.
     """
@@ -382,7 +420,10 @@ def decode_result(result: bytes) -> KeyValueResult:
 
 
 def written_bytes(body: bytes) -> int:
-    """Return the size of the values that an encoded command writes, without their keys. Bytes that are no command write nothing."""
+    """Return the size of the values that an encoded command writes, without their keys.
+
+    Bytes that are no command write nothing.
+    """
     try:
         return _written_bytes(command_decoder.decode(body))
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

@@ -1,6 +1,7 @@
 """The key-value store as of one moment: as a snapshot, or as the keys of a backup.
 
-A snapshot has the items and the history that the store keeps, in parts. A backup has only keys, and is loaded into a new store in steps.
+A snapshot has the items and the history that the store keeps, in parts. A backup has only keys, and is loaded into a
+new store in steps.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -51,10 +52,8 @@ _changes_decoder = msgspec.msgpack.Decoder(list[Change])
 
 def to_parts(state: StoreState) -> Iterator[bytes]:
     """Return the snapshot in parts, each made when it is asked for."""
-    head, more = (
-        (state.revision, state.history_start, len(state.items)),
-        (len(state.lifetimes), state.write_count, state.restoration),
-    )
+    head = (state.revision, state.history_start, len(state.items))
+    more = (len(state.lifetimes), state.write_count, state.restoration)
     yield encode(_Head(*head, *more) if any(more) else head)
     yield from split_into_parts(state.items, (len(item.key) + len(item.value) + _ITEM_BYTES for item in state.items))
     yield from split_into_parts(state.lifetimes, (len(lifetime.key) + _ITEM_BYTES for lifetime in state.lifetimes))
@@ -100,16 +99,8 @@ class FrozenKeys(Struct, frozen=True):
                 break
             position += 1
             if not item.session:
-                keys.append(
-                    SavedKey(
-                        item.key,
-                        item.value,
-                        item.revision,
-                        item.created,
-                        item.version,
-                        self._milliseconds_left(item.key),
-                    )
-                )
+                left = self._milliseconds_left(item.key)
+                keys.append(SavedKey(item.key, item.value, item.revision, item.created, item.version, left))
                 size += len(item.key) + len(item.value)
         return tuple(keys), position
 
@@ -120,7 +111,10 @@ class FrozenKeys(Struct, frozen=True):
 
 
 def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> None:
-    """Add keys with their revisions to a store without leftovers. For a key that is there, the value is its next piece."""
+    """Add keys with their revisions to a store without leftovers.
+
+    For a key that is there, the value is its next piece.
+    """
     for key in keys:
         if (item := items.by_key.get(key.key)) is not None:
             items.by_key[key.key] = replace(item, value=item.value + key.value)

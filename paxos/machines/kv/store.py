@@ -1,8 +1,9 @@
-"""The key-value store: put, get, delete, range, compare-and-set, transactions, sums, claims, and the history of changes.
+"""The key-value store: put, get, delete, range, compare-and-set, transactions, sums, claims, and changes.
 
 - Keys are text in code point order. Values are bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 … A key has the revision of its latest write.
-- An ephemeral key is removed when the session ends that wrote it last, and a key with a time to live at a tick after that time.
+- An ephemeral key is removed when the session ends that wrote it last, and a key with a time to live at a tick after
+  that time.
 - A transaction checks its conditions, and then carries out one of two lists of operations as a whole.
 - Results are bounded. A result that would be larger is cut, and says so.
 """
@@ -71,7 +72,8 @@ _HISTORY_COUNT = 100_000
 _HISTORY_BYTES = 64 * 1024 * 1024
 # A transaction's results have at most about this many bytes of items.
 _BRANCH_BYTES = 2 * 1024 * 1024
-# A digest covers this many of the latest changes. That takes no noticeable time, and in most clusters fewer come between two digests.
+# A digest covers this many of the latest changes. That takes no noticeable time, and in most clusters fewer come
+# between two digests.
 _DIGESTED_COUNT = 4000
 _DIGESTED_BYTES = 4 * 1024 * 1024
 # These are encoded as a Change is, and cost far less to make.
@@ -136,7 +138,10 @@ class KeyValue:
         return self._carry_out(_decoded(command))
 
     def execute_some(self, commands: Sequence[bytes]) -> list[bytes]:
-        """Execute commands in order and return their results. Plain puts, which are the most frequent, are executed together."""
+        """Execute commands in order and return their results.
+
+        Plain puts, which are the most frequent, are executed together.
+        """
         if len(commands) == 1:
             return [self._carry_out(_decoded(commands[0]))]
         results: list[bytes] = []
@@ -171,8 +176,12 @@ class KeyValue:
         self._revision = self._latest_revision
 
     def tick(self, revision: int, clock: int) -> None:
-        """Start the times to live of writes up to this revision. Remove keys whose time is over by the log's clock, at one revision."""
-        for key in () if self.is_restoring else self.lifetimes.tick(revision, clock):
+        """Start the times to live of writes up to this revision.
+
+        Remove keys whose time is over by the log's clock, at one revision.
+        """
+        ended = () if self.is_restoring else self.lifetimes.tick(revision, clock)
+        for key in ended:
             self._delete(Delete(key))
         self._revision = self._latest_revision
 
@@ -206,7 +215,10 @@ class KeyValue:
                 assert_never(decoded)
 
     def waiter(self, question: bytes) -> Waiter:
-        """Return a function that answers the question. One for changes or free keys returns b"" while there are none."""
+        """Return a function that answers the question.
+
+        One for changes or free keys returns b"" while there are none.
+        """
         try:
             asked = question_decoder.decode(question)
         except _DECODING_ERRORS:
@@ -220,43 +232,53 @@ class KeyValue:
         return SparingWatches(self._history, self.waiter)
 
     def digest(self) -> int:
-        """Return a checksum of the latest changes and of the store's size. Earlier digests covered the earlier changes."""
+        """Return a checksum of the latest changes and of the store's size.
+
+        Earlier digests covered the earlier changes.
+        """
         latest = self._history.changes[-_DIGESTED_COUNT:]
         if self._history.kept_bytes > _DIGESTED_BYTES:
             sizes = list(accumulate(map(change_bytes, reversed(latest))))
             latest = latest[-max(1, bisect_right(sizes, _DIGESTED_BYTES)) :]
         ends = (len(self.lifetimes.by_key), self.lifetimes.due_at()) if self.lifetimes.by_key else ()
-        return crc32(
-            encode(
-                (self._revision, self._history.start, len(self._items.keys), list(map(_change_fields, latest)), *ends)
-            )
-        )
+        changes = list(map(_change_fields, latest))
+        return crc32(encode((self._revision, self._history.start, len(self._items.keys), changes, *ends)))
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the whole store in parts. It includes the history, so a watch can continue after a restart of its node."""
-        more = list(self.lifetimes.by_key.values()), self.lifetimes.write_count, self.restoration
-        return to_parts(
-            StoreState(self._revision, self._history.start, self._items.snapshot(), self._history.changes.copy(), *more)
+        """Return the whole store in parts.
+
+        It includes the history, so a watch can continue after a restart of its node.
+        """
+        state = StoreState(
+            revision=self._revision,
+            history_start=self._history.start,
+            items=self._items.snapshot(),
+            changes=self._history.changes.copy(),
+            lifetimes=list(self.lifetimes.by_key.values()),
+            write_count=self.lifetimes.write_count,
+            restoration=self.restoration,
         )
+        return to_parts(state)
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load the store from the parts of a snapshot."""
         state = from_parts(parts)
-        self._revision = self._latest_revision = state.revision
+        self._revision = state.revision
+        self._latest_revision = state.revision
         self._history.restore(state.history_start, state.changes)
         self._items = Items(state.items)
         self._free_keys = FreeKeys(self._items, self._history)
         self.lifetimes = Lifetimes(state.lifetimes, state.write_count)
-        self.restoration, self.is_restoring = (
-            state.restoration,
-            state.restoration is not None and not state.restoration.is_done,
-        )
+        self.restoration = state.restoration
+        self.is_restoring = state.restoration is not None and not state.restoration.is_done
         for item in state.items:
             self._session_keys.add(item)
 
     def _carry_out(self, command: KeyValueCommand | None) -> bytes:
+        """Execute one decoded command, at one revision, and return its encoded result."""
         kinds = map(type, command.then + command.otherwise) if type(command) is Transaction else (type(command),)
-        if command is None or (self._later_kinds and not self._later_kinds.isdisjoint(kinds)):
+        is_too_new = self._later_kinds and not self._later_kinds.isdisjoint(kinds)
+        if command is None or is_too_new:
             # Not the decoder's own message, which may differ between replicas.
             return encode(Malformed(_NO_COMMAND))
         result = encode(self._execute(command))
@@ -278,9 +300,8 @@ class KeyValue:
             case CompareAndSet():
                 return self._compare_and_set(command)
             case Transaction(_, then, otherwise):
-                return (
-                    Malformed(why) if (why := _problem_of(then) or _problem_of(otherwise)) else self._transact(command)
-                )
+                problem = _problem_of(then) or _problem_of(otherwise)
+                return Malformed(problem) if problem else self._transact(command)
             case Expiring(write):
                 return Malformed(_NO_WRITE) if write.value is None else self._write_expiring(command)
             case Add():
@@ -307,7 +328,8 @@ class KeyValue:
                 assert_never(operation)
 
     def _write_expiring(self, command: Expiring) -> KeyValueResult:
-        result = self._execute(write := command.write)
+        write = command.write
+        result = self._execute(write)
         if isinstance(result, Written):
             key = appended_key(write.prefix, result.revision) if isinstance(write, Append) else write.key
             self.lifetimes.add(Lifetime(key, result.revision, ceil(command.ttl * 1000)))
@@ -315,23 +337,23 @@ class KeyValue:
         return result
 
     def _load(self, command: Restore) -> Written | Malformed:
-        if self.restoration is None and command.step == 0 and not self._items.keys:
-            self._items, self.lifetimes, self.restoration = Items(), Lifetimes(), Restoration(command.backup)
+        """Carry out the next step of restoring a backup. A step that is repeated changes nothing."""
+        is_blank = self.restoration is None and not self._items.keys
+        if is_blank and command.step == 0:
+            self._items = Items()
+            self.lifetimes = Lifetimes()
+            self.restoration = Restoration(command.backup)
             self._latest_revision = max(self._revision, command.revision)
             self._history.restore(self._latest_revision + 1, ())
-        if (
-            self.restoration is None
-            or self.restoration.backup != command.backup
-            or command.step > self.restoration.step_count
-        ):
+        if self.restoration is None or self.restoration.backup != command.backup:
+            return Malformed(_OTHER_DATA)
+        if command.step > self.restoration.step_count:
             return Malformed(_OTHER_DATA)
         if command.step == self.restoration.step_count and not self.restoration.is_done:
             load_keys(command.keys, self._items, self.lifetimes)
             self._free_keys = FreeKeys(self._items, self._history)  # These keys are not in the history.
-            self.restoration, self.is_restoring = (
-                Restoration(command.backup, command.step + 1, command.is_last),
-                not command.is_last,
-            )
+            self.restoration = Restoration(command.backup, command.step + 1, command.is_last)
+            self.is_restoring = not command.is_last
         return Written(self._latest_revision)
 
     def _transact(self, command: Transaction) -> Branch:
@@ -364,7 +386,8 @@ class KeyValue:
         current = self._items.find(command.key)
         if current is not None and not _NUMBER.fullmatch(current.value):
             return Refused(current)
-        written = self._put(Put(command.key, b"%d" % ((int(current.value) if current else 0) + command.amount)))
+        former = int(current.value) if current else 0
+        written = self._put(Put(command.key, b"%d" % (former + command.amount)))
         return self._items.read(Get(command.key), written.revision)
 
     def _claim(self, command: ClaimFree) -> Claimed:
@@ -380,14 +403,23 @@ class KeyValue:
         return Claimed(tuple(claimed), self._latest_revision)
 
     def _put_all(self, puts: Sequence[Put]) -> list[bytes]:
-        """Execute puts that are one command each. Every replica runs this for every put, so the loop calls as little as possible."""
+        """Execute puts that are one command each.
+
+        Every replica runs this for every put, so the loop calls as little as possible.
+        """
         if self._items.leftover_count or self.is_restoring:
             return list(map(self._carry_out, puts))
-        items, keys, history, revision = self._items.by_key, self._items.keys, self._history, self._revision
-        changes, kept_bytes, expiring = history.changes, history.kept_bytes, self.lifetimes.by_key
+        items = self._items.by_key
+        keys = self._items.keys
+        history = self._history
+        revision = self._revision
+        changes = history.changes
+        kept_bytes = history.kept_bytes
+        expiring = self.lifetimes.by_key
         for put in puts:
             revision += 1
-            key, value = put.key, put.value
+            key = put.key
+            value = put.value
             if key in expiring:
                 self.lifetimes.remove(key)
             previous = items.get(key)
@@ -405,12 +437,15 @@ class KeyValue:
                 history.kept_bytes = kept_bytes
                 history.forget_oldest()
                 kept_bytes = history.kept_bytes
-        first, self._revision = self._revision + 1, revision
-        self._latest_revision, history.kept_bytes = revision, kept_bytes
+        first = self._revision + 1
+        self._revision = revision
+        self._latest_revision = revision
+        history.kept_bytes = kept_bytes
         return list(map(encode, map(Written, range(first, revision + 1))))
 
     def _put(self, command: Put) -> Written:
-        previous, revision = self._items.find(command.key), self._revision + 1
+        previous = self._items.find(command.key)
+        revision = self._revision + 1
         if previous is not None and previous.session:
             self._session_keys.remove(previous)
         if command.key in self.lifetimes.by_key:
@@ -440,10 +475,14 @@ class KeyValue:
         removed = self._items.keys.remove_prefix(prefix)
         self._session_keys.remove_prefix(prefix, removed, self._items.by_key)
         self._discard(removed)
-        return Deleted(self._revision + bool(removed.count), removed.count)
+        revision = self._revision + 1 if removed.count else self._revision
+        return Deleted(revision, removed.count)
 
     def _discard(self, removed: Runs) -> None:
-        """Complete the removal of keys that have left the sorted keys. There may be millions, so nothing here looks at each."""
+        """Complete the removal of keys that have left the sorted keys.
+
+        There may be millions, so nothing here looks at each.
+        """
         if removed.count:
             self._latest_revision = self._revision + 1
             self._unnoted.extend(removed)
@@ -483,7 +522,10 @@ def _problem_of(operations: Sequence[Operation]) -> str:
 
 
 def holds(condition: Condition, item: Item | None) -> bool:
-    """Return whether the condition holds for its key's item, which is None for a missing key. It never does if the types differ."""
+    """Return whether the condition holds for its key's item, which is None for a missing key.
+
+    It never does if the types differ.
+    """
     found: int | bytes
     match condition.subject:
         case Subject.VALUE:

@@ -12,7 +12,8 @@ from redpaxos.paxos.errors import InvariantViolation, RestoreFailedError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Begin, Chosen, Executed, Expired, NeedsSnapshot, ReplicaStarted, SlotsSkipped, Stopping
-from redpaxos.paxos.replica.replica import SAVE, Replica
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Truncated
 from redpaxos.paxos.storage.snapshot import SnapshotPart
@@ -164,7 +165,7 @@ def test_a_snapshot_starts_when_enough_was_executed_and_is_saved_part_by_part() 
     assert node.execute(3, 4, 5, 6).save == (), "one at a time"
     assert node.replica.handle("n", Expired("catch-up")) == NOTHING, "only its own timer saves the next part"
     node.finish_saving()
-    assert node.replica.saved_slot == 3
+    assert node.replica.snapshots.saved_slot == 3
     assert node.replica.handle("n", Expired("catch-up")) == node.replica.handle("n", Expired(SAVE)) == NOTHING
 
 
@@ -186,7 +187,7 @@ def test_a_refused_snapshot_is_followed_by_another_one(monkeypatch: pytest.Monke
     for slot in range(9):
         node.execute(slot)
         node.finish_saving()
-    assert (node.replica.saved_slot, node.replica.durable_slot) == (9, 0)
+    assert (node.replica.snapshots.saved_slot, node.replica.snapshots.durable_slot) == (9, 0)
 
 
 def test_a_restarted_replica_executes_only_the_slots_after_the_snapshot() -> None:
@@ -219,19 +220,22 @@ def test_log_positions_survive_a_restart() -> None:
     node.execute(0, 1, 2)
     node.finish_saving()
     node.execute(3)
-    assert [place.slot for place in node.replica.log_positions] == [0, 1, 2, 3, 4]
+    assert [place.slot for place in node.replica.snapshots.log_positions] == [0, 1, 2, 3, 4]
     again = Node(node.store_reader, settings)
-    assert (again.replica.log_positions, again.replica.executed_bytes) == (node.replica.log_positions, node.replica.executed_bytes)
+    assert (again.replica.snapshots.log_positions, again.replica.snapshots.executed_bytes) == (
+        node.replica.snapshots.log_positions,
+        node.replica.snapshots.executed_bytes,
+    )
 
 
 def test_the_next_snapshot_waits_until_as_much_was_executed_as_the_last_one_took() -> None:
     node = Node(empty_store(), Settings(snapshot_bytes=1))
     node.execute(0)
     node.finish_saving()
-    assert node.replica.saved_slot == 1
+    assert node.replica.snapshots.saved_slot == 1
     assert node.execute(1).save != (), "the last one was smaller than one operation"
     node.finish_saving()
-    assert node.replica.saved_slot == 2
+    assert node.replica.snapshots.saved_slot == 2
 
 
 def test_an_unfinished_snapshot_is_ignored() -> None:
@@ -279,7 +283,9 @@ def test_an_added_machine_starts_empty_beside_those_of_the_snapshot() -> None:
     operation = Operations(1, 3, 0, "added", (b"",))
     end_cycle(node.store_reader, replica, replica.handle("n", Chosen(3, FIRST, encode_batch(FIRST, (operation,)))))
     assert added.count == 1
-    assert not Replica(LOG, node.store_reader, {"added": Count()}, SAVES).saved_slot, "without one of its machines the snapshot is not used"
+    assert not Replica(LOG, node.store_reader, {"added": Count()}, SAVES).snapshots.saved_slot, (
+        "without one of its machines the snapshot is not used"
+    )
 
 
 def test_a_machine_with_operations_from_before_it_was_added_needs_the_whole_log() -> None:
@@ -289,7 +295,7 @@ def test_a_machine_with_operations_from_before_it_was_added_needs_the_whole_log(
     node.end_cycle(node.replica.handle("n", Chosen(1, FIRST, encode_batch(FIRST, (operation,)))))
     node.execute(2)
     node.finish_saving()
-    assert Node(node.store_reader).replica.saved_slot == 3
+    assert Node(node.store_reader).replica.snapshots.saved_slot == 3
     with pytest.raises(RestoreFailedError, match="the log has operations for state machine 'late' from before this node had it"):
         Replica(LOG, node.store_reader, {"count": Count(), "late": Count()}, SAVES)
     late = Count()
@@ -314,7 +320,7 @@ def test_a_node_that_restarts_in_its_process_keeps_the_replicas_state() -> None:
     node.execute(3)
     assert node.replica.resume_with(node.store_reader)
     assert node.replica.handle("n", Begin()) == NOTHING, "no snapshot was read"
-    assert (node.replica.durable_slot, node.machine.count) == (3, 3)
+    assert (node.replica.snapshots.durable_slot, node.machine.count) == (3, 3)
     again = Node(node.store_reader)
     assert node.execute(4).send_local == again.execute(4).send_local
 
@@ -355,7 +361,7 @@ def test_a_replica_saves_a_snapshot_when_it_stops() -> None:
     node.execute(0, 1)
     assert node.end_cycle(node.replica.handle("n", Stopping())).save != ()
     node.finish_saving()
-    assert Node(node.store_reader).replica.saved_slot == 2
+    assert Node(node.store_reader).replica.snapshots.saved_slot == 2
     assert node.replica.handle("n", Stopping()) == NOTHING
 
 
@@ -364,7 +370,7 @@ def test_a_replica_that_stops_finishes_its_snapshot() -> None:
     node.execute(0, 1, 2, 3)
     node.end_cycle(node.replica.handle("n", Stopping()))
     node.finish_saving()
-    assert node.replica.saved_slot == 3
+    assert node.replica.snapshots.saved_slot == 3
 
 
 def test_a_replica_without_machines_saves_nothing() -> None:
@@ -394,7 +400,7 @@ def test_an_executed_slot_is_reported_with_the_logs_clock_and_the_requested_dige
 
 
 def test_a_log_of_several_pages_is_executed_completely(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.replica.replica._REPLAY_BYTES", 1)
+    monkeypatch.setattr("redpaxos.paxos.replica.snapshots._REPLAY_BYTES", 1)
     store_reader = empty_store()
     replica = Replica(LOG, store_reader, {"count": Count()})
     actions: list[Action] = [OpenSession("c", 1, 1000), *(Operations(1, number, 0, "count", (b"",)) for number in range(1, 6))]

@@ -20,8 +20,9 @@ from redpaxos.paxos.messages.local import Begin, Chosen, Expired, MissingState, 
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Prepare, Probe, ProbeReply, WireMessage
-from redpaxos.paxos.replica.replica import SAVE, Replica
+from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import ASK, SnapshotSource, SnapshotTransfer
+from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
@@ -165,7 +166,7 @@ def test_a_replica_without_state_copies_another_ones_and_continues(store_reader:
     assert last.send_local == (Restored(6, "a2"),)
     assert str(last.send_local[0]) == "received the state before slot 6 from a2"
     again = replica_of(assemble_learner(context("a1", settings=SETTINGS), LOG, store_reader))
-    assert (again.is_without_state, again.saved_slot, again.executor.end_slot) == (False, 6, 6)
+    assert (again.is_without_state, again.snapshots.saved_slot, again.executor.end_slot) == (False, 6, 6)
     assert again.executor.digest == replica_of(other.role_group).executor.digest
     assert again.executor.machines[KEY_VALUE].digest() == replica_of(other.role_group).executor.machines[KEY_VALUE].digest()
 

@@ -21,9 +21,8 @@ class Node:
     """A replica that executes slots of one size, and its truncation."""
 
     def __init__(self, *, begins_at: int = 0, kept_slots: int = 0, members: int = 3) -> None:
-        self.state = SimpleNamespace(
-            group=LOG, durable_slot=begins_at, next_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)]
-        )
+        self.snapshots = SimpleNamespace(durable_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)])
+        self.state = SimpleNamespace(group=LOG, next_slot=begins_at, snapshots=self.snapshots)
         self.stride_bytes = kept_slots * SLOT_BYTES // 32
         settings = Settings(kept_log_bytes=max(1, kept_slots * SLOT_BYTES))
         names = tuple(f"a{number}" for number in range(1, members + 1))
@@ -39,11 +38,11 @@ class Node:
         """The effects of the truncation after each of the next slots; with `saves`, all slots before it are in a snapshot."""
         effects = []
         for _ in range(count):
-            self.state.durable_slot = self.state.next_slot if saves else self.state.durable_slot
+            self.snapshots.durable_slot = self.state.next_slot if saves else self.snapshots.durable_slot
             self.state.next_slot += 1
-            self.state.executed_bytes += SLOT_BYTES
-            if self.state.executed_bytes >= self.state.log_positions[-1].executed_bytes + self.stride_bytes:
-                self.state.log_positions.append(LogPosition(self.state.next_slot, self.state.executed_bytes))
+            self.snapshots.executed_bytes += SLOT_BYTES
+            if self.snapshots.executed_bytes >= self.snapshots.log_positions[-1].executed_bytes + self.stride_bytes:
+                self.snapshots.log_positions.append(LogPosition(self.state.next_slot, self.snapshots.executed_bytes))
             effects.append(self.truncation.handle("a1", Executed(self.state.next_slot - 1, FIRST, ())))
         return effects
 
@@ -95,7 +94,7 @@ def test_some_of_the_log_is_kept_behind_the_snapshot() -> None:
 
 def test_at_least_a_snapshots_size_of_the_log_is_kept() -> None:
     node = Node()
-    node.state.saved_bytes = 2 * SLOT_BYTES
+    node.snapshots.saved_bytes = 2 * SLOT_BYTES
     node.report("a2", 99)
     assert node.execute(5) == [NOTHING, reports(1, 0), truncates(2, 1), truncates(3, 2), truncates(4, 3)]
 
@@ -121,7 +120,7 @@ def test_truncation_continues_after_a_restart() -> None:
 def test_the_last_log_position_is_kept_after_a_restart() -> None:
     node = Node()
     node.report("a2", 99)
-    node.state.durable_slot, node.state.next_slot, node.state.executed_bytes = 8, 9, 100 * SLOT_BYTES
-    node.state.log_positions[:] = [LogPosition(7, SLOT_BYTES)]
+    node.snapshots.durable_slot, node.state.next_slot, node.snapshots.executed_bytes = 8, 9, 100 * SLOT_BYTES
+    node.snapshots.log_positions[:] = [LogPosition(7, SLOT_BYTES)]
     node.truncation.handle("a1", Executed(8, FIRST, ()))
-    assert node.state.log_positions == [LogPosition(7, SLOT_BYTES)]
+    assert node.snapshots.log_positions == [LogPosition(7, SLOT_BYTES)]

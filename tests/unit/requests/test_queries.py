@@ -17,7 +17,8 @@ from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, F
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import Promise, Result, ResultKind, Results
 from redpaxos.paxos.replica.executor import Executor
-from redpaxos.paxos.requests.queries import CONFIRM, CONTINUE, DEMAND, QueryHandler, Watchers
+from redpaxos.paxos.requests.queries import CONFIRM, CONTINUE, DEMAND, QueryHandler
+from redpaxos.paxos.requests.watches import Watchers
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Batch, Command, Operations
 from tests.unit.node_context import FIRST, Unsaved, context, empty_store
@@ -490,7 +491,7 @@ def test_a_pause_of_the_node_does_not_count_as_waiting_time_of_queries() -> None
 
 
 def test_long_answers_are_sent_over_several_cycles(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.requests.queries._CYCLE_BYTES", 4 * 1024 * 1024)
+    monkeypatch.setattr("redpaxos.paxos.requests.answers._CYCLE_BYTES", 4 * 1024 * 1024)
     stage = Stage()
     continuing = Effects(timers=(StartTimer(CONTINUE, 0.0),))
     body = b"0" * 1_500_000
@@ -505,7 +506,7 @@ def test_long_answers_are_sent_over_several_cycles(monkeypatch: pytest.MonkeyPat
 
 
 def test_reads_that_wait_for_the_next_cycle_count_towards_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.requests.queries._CYCLE_BYTES", 4 * 1024 * 1024)
+    monkeypatch.setattr("redpaxos.paxos.requests.answers._CYCLE_BYTES", 4 * 1024 * 1024)
     stage = Stage(waiting_bytes=3_000_000)
     question = b"?" * 1_400_000
     for number in range(3):
@@ -518,7 +519,7 @@ def test_reads_that_wait_for_the_next_cycle_count_towards_the_limit(monkeypatch:
 
 
 def test_a_repeated_read_is_answered_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.requests.queries._CYCLE_BYTES", 1)
+    monkeypatch.setattr("redpaxos.paxos.requests.answers._CYCLE_BYTES", 1)
     stage = Stage()
     assert len(stage.handler.handle("c", Read(0, "counter", b"?", linearizable=False)).send) == 1
     for number in (1, 1, 2, 1):
@@ -565,7 +566,7 @@ def watching(number: int, question: bytes = b"?") -> Read:
 
 
 def test_the_oldest_watch_makes_room_and_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.requests.queries._WATCHER_COUNT", 3)
+    monkeypatch.setattr("redpaxos.paxos.requests.watches._WATCHER_COUNT", 3)
     stage = Stage()
     for number in range(3):
         assert stage.ask(watching(number)) == NOTHING
@@ -611,7 +612,7 @@ def test_a_restarted_node_keeps_its_machines_but_not_their_watches() -> None:
 
 
 def test_old_watches_are_answered_in_several_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.requests.queries._LATE_COUNT", 2)
+    monkeypatch.setattr("redpaxos.paxos.requests.watches._LATE_COUNT", 2)
     stage = Stage()
     stage.lead()
     for number in range(3):
@@ -621,7 +622,7 @@ def test_old_watches_are_answered_in_several_parts(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_change_that_concerns_many_watches_is_reported_over_several_cycles(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.requests.queries._CYCLE_BYTES", 4 * 1024 * 1024)
+    monkeypatch.setattr("redpaxos.paxos.requests.answers._CYCLE_BYTES", 4 * 1024 * 1024)
     stage = Stage()
     continuing = Effects(timers=(StartTimer(CONTINUE, 0.0),))
     body = b"1" * 1_500_000

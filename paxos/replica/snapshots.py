@@ -1,0 +1,187 @@
+"""Saves snapshots of a replica's state, and restores the state after a restart.
+
+The machines live in memory. From time to time the replica saves a snapshot of them, part by part while it goes on
+executing. So a restart executes only the log after the snapshot, and the log before it can be truncated.
+"""
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.effects import NOTHING, Effects, StartTimer
+from redpaxos.paxos.errors import InvariantViolation, RestoreFailedError
+from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Horizon
+from redpaxos.paxos.storage.snapshot import LogPosition, Origin, SnapshotWriter, Verdict, check_snapshot, origin_of
+
+SAVE = "save"
+# A leftover is removed state that a machine has not freed yet. A snapshot frees all leftovers at once, so none begins
+# while there are more than this.
+_SNAPSHOT_LEFTOVER_COUNT = 20_000
+_REPLAY_BYTES = 1024 * 1024
+_SLOT_BYTES = 64
+"""About what a slot takes in the log besides its value."""
+_POSITION_COUNT = 32
+"""The log that is kept behind a snapshot has this many positions at which it may be truncated."""
+
+
+class Restart(Struct, frozen=True):
+    """The outcome of restoring a replica's state."""
+
+    has_state: bool
+    # Why the snapshot was not used; empty if it was, or if none was needed.
+    problem: str
+
+
+class Snapshots:
+    """The snapshots of one replica, and how much the replica has executed since the last one."""
+
+    def __init__(self, group: str, store_reader: StoreReader, settings: Settings) -> None:
+        self._group = group
+        self._store_reader = store_reader
+        self._settings = settings
+        # The last snapshot has everything below `saved_slot`, in `saved_bytes`. About `_unsaved_bytes` were executed
+        # since.
+        self.saved_slot = 0
+        self.saved_bytes = 0
+        self._unsaved_bytes = 0
+        # About how many bytes of the log are in the state, executed here or restored, and positions in the log at
+        # regular distances.
+        self.executed_bytes = 0
+        self.log_positions = [LogPosition()]
+        self._position_bytes = self._settings.kept_log_bytes // _POSITION_COUNT
+        # Whether the snapshot that this replica started from was copied from another replica.
+        self._was_copied = False
+        # The snapshot that is being saved.
+        self._snapshot_writer: SnapshotWriter | None = None
+        # Whether the last part was returned in this cycle and is not written yet. The replica resets this at the end.
+        self.has_just_saved = False
+        # The slot of the snapshot that this replica started from.
+        self._restored_slot = 0
+
+    @property
+    def durable_slot(self) -> int:
+        """Everything below this slot is in a snapshot that is synced to disk."""
+        return max(self._restored_slot, self._store_reader.snapshot_file.durable_slot)
+
+    def is_unconfirmed(self, executor: Executor) -> bool:
+        """Return whether another replica provided the state, and no majority digest has confirmed it since."""
+        return self._was_copied and not executor.is_confirmed
+
+    # ---- saving ------------------------------------------------------------------------------------------------------
+
+    def count_executed(self, end_slot: int, value: bytes) -> bool:
+        """Count the value of the slot before `end_slot`, and return whether the next snapshot is due."""
+        self._unsaved_bytes += len(value) + _SLOT_BYTES
+        self.executed_bytes += len(value) + _SLOT_BYTES
+        if self.executed_bytes >= self.log_positions[-1].executed_bytes + self._position_bytes:
+            self.log_positions.append(LogPosition(end_slot, self.executed_bytes))
+        # A large state is saved less often, so that saving costs about as much as writing the log, at most.
+        return self._unsaved_bytes >= self._settings.snapshot_bytes and self._unsaved_bytes >= self.saved_bytes
+
+    def begin_saving(self, executor: Executor, end_slot: int) -> Effects:
+        """Start to save the state before `end_slot`, unless a snapshot is under way or a machine has many leftovers.
+
+        A snapshot that failed its test does not prevent the next one: there may only have been too little memory for
+        the test.
+        """
+        is_being_written = self._snapshot_writer is not None or self.has_just_saved
+        if is_being_written or self._store_reader.snapshot_file.is_syncing:
+            return NOTHING
+        if any(machine.leftover_count() > _SNAPSHOT_LEFTOVER_COUNT for machine in executor.leftover_machines):
+            return NOTHING
+        origin = replace(
+            self._origin(executor),
+            log_positions=tuple(self.log_positions),
+            executed_bytes=self.executed_bytes,
+            is_unconfirmed=self.is_unconfirmed(executor),
+        )
+        contents = executor.snapshot(end_slot - 1)
+        self._snapshot_writer = SnapshotWriter(end_slot, contents, origin, executor.release)
+        self._unsaved_bytes = 0
+        return self.save_more()
+
+    def save_more(self) -> Effects:
+        """Return the next part of the snapshot that is being saved, if there is one."""
+        writer = self._snapshot_writer
+        if writer is None:
+            return NOTHING
+        part = writer.next_part()
+        if not writer.is_done:
+            return Effects(save=(part,), timers=(StartTimer(SAVE, self._settings.snapshot_pause_seconds),))
+        self._snapshot_writer = None
+        self.has_just_saved = True
+        self.saved_slot = writer.slot
+        self.saved_bytes = writer.saved_bytes
+        return Effects(save=(part,))
+
+    def save_before_stop(self, executor: Executor, end_slot: int) -> Effects:
+        """Go on with the snapshot that is being saved, or begin one if anything was executed since the last."""
+        if self._snapshot_writer is None and self._unsaved_bytes:
+            return self.begin_saving(executor, end_slot)
+        return self.save_more()
+
+    def abandon(self) -> None:
+        """Drop the unfinished snapshot, and with it the state that it refers to."""
+        self._snapshot_writer = None
+
+    # ---- restarting --------------------------------------------------------------------------------------------------
+
+    def restore(self, executor: Executor, end_slot: int, horizon: Horizon, restore_error: str) -> Restart:
+        """Bring a new executor to the state before `end_slot`, from the snapshot and the log after it.
+
+        With a `restore_error` from an earlier try, the snapshot is not used. Raise RestoreFailedError if this node's
+        machines cannot load the snapshot.
+        """
+        truncated = self._store_reader.truncated(self._group)
+        parts = self._store_reader.snapshot_file.saved()
+        if restore_error:
+            verdict = Verdict(problem=restore_error)
+        else:
+            verdict = check_snapshot(parts, end_slot, self._origin(executor))
+        has_gap = verdict.slot < truncated
+        # A horizon ahead of the log came from another node. This node lacks ids that count in the slots up to it.
+        lacks_ids = end_slot < horizon.end_slot
+        if has_gap or lacks_ids:
+            if restore_error or verdict.lacks_machines:
+                # Another replica's snapshot would fail in the same way.
+                raise RestoreFailedError(f"{verdict.problem}, and the log is truncated below slot {truncated}")
+            too_old = f"its snapshot is of slot {verdict.slot}" if verdict.slot else "it has no snapshot"
+            return Restart(has_state=False, problem=verdict.problem or too_old)
+        self._restored_slot = verdict.slot
+        self.saved_slot = verdict.slot
+        self.saved_bytes = verdict.saved_bytes
+        if verdict.origin is not None:
+            self.log_positions = list(verdict.origin.log_positions)
+            self.executed_bytes = verdict.origin.executed_bytes
+            self._was_copied = verdict.origin.is_unconfirmed
+            executor.restore(part.content for part in parts if not part.digest)
+        self._replay(executor, end_slot)
+        return Restart(has_state=True, problem=verdict.problem)
+
+    def _replay(self, executor: Executor, end_slot: int) -> None:
+        """Execute the stored slots from the snapshot up to `end_slot` again."""
+        slot = self.saved_slot
+        while slot < end_slot:
+            for learned in self._store_reader.learned(self._group, slot, _REPLAY_BYTES):
+                if learned.slot != slot:
+                    raise InvariantViolation(
+                        f"{self._group}: slot {slot} is missing in the store, which has slot {learned.slot}"
+                    )
+                executor.execute(learned.slot, decode_batch(learned.value), is_replay=True)
+                slot = learned.slot + 1
+                self.count_executed(slot, learned.value)
+
+    def move_to(self, store_reader: StoreReader) -> None:
+        """Go on with the reopened store, after the node has restarted in its process."""
+        self._restored_slot = self.durable_slot
+        self._store_reader = store_reader
+        if self._snapshot_writer is not None:
+            # The unfinished snapshot was deleted with the former store, so the next one starts soon.
+            self._snapshot_writer = None
+            self._unsaved_bytes = max(self._settings.snapshot_bytes, self.saved_bytes)
+
+    def _origin(self, executor: Executor) -> Origin:
+        return origin_of(self._store_reader.identity.store_id, executor.machines)

@@ -1,0 +1,66 @@
+"""Makes the answers to queries and watches, and limits how many bytes of them one cycle of the actor sends."""
+
+from collections.abc import Callable
+
+from redpaxos.paxos.effects import NOTHING, Effects, Send
+from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.messages.codec import FRAME_BYTES
+from redpaxos.paxos.messages.reads import Answer, Read
+from redpaxos.paxos.replica.executor import Executor
+
+_BODY_BYTES = FRAME_BYTES - 1024
+"""A larger answer does not fit into a frame."""
+_CYCLE_BYTES = 512 * 1024  # Of answers in one cycle; with more, heartbeats would be late.
+QUERY_BYTES = 256
+"""The approximate size of a query without its text, and of an answer without its body."""
+
+Asker = tuple[str, int]
+"""A client, and the number of its query."""
+
+
+class Answers:
+    """Asks the machines of one replica, and counts the answers of the current cycle."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        # The size of this cycle's answers. The query handler resets it at the end of the cycle.
+        self.sent_bytes = 0
+
+    @property
+    def has_room(self) -> bool:
+        """Whether this cycle may send more answers."""
+        return self.sent_bytes < _CYCLE_BYTES
+
+    def send(self, client: str, answer: Answer) -> Send:
+        """Count an answer, and return the effect that sends it."""
+        self.sent_bytes += QUERY_BYTES + len(answer.body)
+        return Send(client, answer)
+
+    def ask_machine(self, number: int, ask: Callable[[], bytes]) -> Answer:
+        """Return a machine's answer, or its error; a query changes nothing, so an error concerns only its client."""
+        try:
+            body: object = ask()
+            if not isinstance(body, bytes) or len(body) > _BODY_BYTES:
+                raise ValueError(f"an answer of at most {_BODY_BYTES} bytes was expected")
+        except BaseException as error:
+            return failed(number, error)
+        return Answer(number, True, body, self._executor.end_slot)
+
+
+def failed(number: int, error: BaseException) -> Answer:
+    """Return the answer for a query that no replica's machine can answer."""
+    if isinstance(error, KeyboardInterrupt):
+        raise error
+    return Answer(number, False, f"the state machine cannot answer: {Raised.of(error)}".encode())
+
+
+def cannot_answer(askers: list[Asker]) -> Effects:
+    """Tell the clients that this node cannot answer, but another one may."""
+    if not askers:
+        return NOTHING
+    return Effects(send=tuple(Send(source, Answer(number, False, b"")) for source, number in askers))
+
+
+def no_such_machine(read: Read) -> Answer:
+    """Return the answer for a query to an unknown machine: no other node has it either."""
+    return Answer(read.number, False, f"no state machine is called {read.machine!r}".encode())

@@ -1,0 +1,89 @@
+"""The commands for the log that wait on one node for their outcome, and how much memory they take."""
+
+from msgspec import Struct
+
+from redpaxos.paxos.values import Command
+
+_REQUEST_BYTES = 256
+"""The approximate size of a request without its value."""
+_ATTEMPT_BYTES = 100
+"""The approximate size of each attempt after the first."""
+
+Key = str | tuple[int]
+"""A command's id. A command without id has a number of its own in a tuple, which equals no id."""
+
+
+class WaitingCommand(Struct):
+    """A command that waits for its outcome."""
+
+    key: Key
+    command: Command
+    # Clients to answer, each with the number of its attempt; empty for a proposal from the JSON channel.
+    clients: list[tuple[str, int]]
+    # The number of sweeps since it arrived.
+    age: int = 0
+    # The proposer has it, so it may be in an Accept.
+    is_proposed: bool = False
+    # It may be in an Accept of an earlier term of leadership, and so may still be chosen.
+    may_be_chosen: bool = False
+
+
+class WaitingCommands:
+    """All commands that wait, up to a limit in bytes."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        self._limit_bytes = limit_bytes
+        # In order of arrival.
+        self.by_key: dict[Key, WaitingCommand] = {}
+        # Requests without id, by value and in order of arrival.
+        self._without_id: dict[bytes, dict[Key, WaitingCommand]] = {}
+        # Requests that the proposer does not have, in the order in which it will get them.
+        self.unproposed: dict[Key, WaitingCommand] = {}
+        self._waiting_bytes = 0
+
+    def has_room(self, command: Command) -> bool:
+        """Return whether this command may wait too."""
+        return self._waiting_bytes + _size_bytes(command) <= self._limit_bytes
+
+    def add(self, request: WaitingCommand) -> None:
+        """Add a command that the proposer does not have yet."""
+        self.by_key[request.key] = request
+        if not request.command.id:
+            self._without_id.setdefault(request.command.value, {})[request.key] = request
+        self.unproposed[request.key] = request
+        self._waiting_bytes += _size_bytes(request.command)
+
+    def add_attempt(self, request: WaitingCommand, asker: tuple[str, int]) -> bool:
+        """Let a client's attempt wait for a command that waits already. Return False if there is no room."""
+        if self._waiting_bytes + _ATTEMPT_BYTES > self._limit_bytes:
+            return False
+        if request.clients:
+            self._waiting_bytes += _ATTEMPT_BYTES
+        request.clients.append(asker)
+        return True
+
+    def drop(self, key: Key) -> None:
+        """Remove a command that waits."""
+        request = self.by_key.pop(key)
+        if not request.command.id:
+            alike = self._without_id[request.command.value]
+            del alike[key]
+            if not alike:
+                del self._without_id[request.command.value]
+        # No client waits for it any more, so it is not proposed either.
+        self.unproposed.pop(key, None)
+        self._waiting_bytes -= _size_bytes(request.command) + _ATTEMPT_BYTES * max(0, len(request.clients) - 1)
+
+    def find(self, command: Command) -> WaitingCommand | None:
+        """Return the request for this command.
+
+        A command without id is found by its value, and requests that the proposer has come first.
+        """
+        if command.id:
+            return self.by_key.get(command.id)
+        alike = self._without_id.get(command.value, {}).values()
+        return next((request for request in alike if request.is_proposed), next(iter(alike), None))
+
+
+def _size_bytes(command: Command) -> int:
+    return len(command.value) + _REQUEST_BYTES

@@ -1,0 +1,172 @@
+"""Answers watches: queries that wait until a state machine has a change to report.
+
+After a change only the watches that it concerns are checked, if the machine can tell. A watch that has waited for more
+than a second is answered with how far the machine is, and the client asks again. So watches of dead clients go away,
+and clients notice a dead node. The watches are limited in number and in bytes; the oldest one makes room.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterator, Mapping
+from itertools import islice
+
+from msgspec import Struct
+
+from redpaxos.paxos.context import CycleTime, NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, Send, sending
+from redpaxos.paxos.machines.port import Machine, Waiter, WatchRegistry, watched
+from redpaxos.paxos.messages.reads import Answer, Read
+from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.requests.answers import Answers, Asker, cannot_answer, failed, no_such_machine
+
+_WATCHER_COUNT = 10_000
+_WAIT_MILLISECONDS = 1500
+"""Less than the time that clients wait for an answer."""
+_LATE_COUNT = 100
+"""At most this many old watches are answered at a time.
+
+Their clients ask again in as many parts, and delay no other messages.
+"""
+
+
+class Watcher(Struct):
+    """A client's watch on one machine."""
+
+    machine: WatchRegistry
+    # Answers the query, or returns nothing while there is no change.
+    waiter: Waiter
+    size_bytes: int
+    # By this node's clock, in milliseconds.
+    asked_at: float
+
+
+class Watchers:
+    """All watches that wait on one node."""
+
+    def __init__(self, machines: Mapping[str, Machine], limit_bytes: int, time: CycleTime) -> None:
+        self._machines = {name: watched(machine) for name, machine in machines.items()}
+        self._limit_bytes = limit_bytes
+        # The oldest first.
+        self._watchers: OrderedDict[Asker, Watcher] = OrderedDict()
+        self._askers: dict[Waiter, Asker] = {}
+        # 0 only if there are no watches.
+        self.size_bytes = 0
+        # The clients whose watches a change may concern.
+        self._affected: dict[Asker, None] = {}
+        self._time = time
+
+    def add(self, asker: Asker, machine: str, question: bytes, size_bytes: int) -> list[Asker]:
+        """Add a watch, or replace the one of the same number.
+
+        Return the watches that had to make room. An exception of the machine passes through.
+        """
+        self.remove(asker)
+        registry = self._machines[machine]
+        waiter = registry.waiter(question)
+        self._watchers[asker] = Watcher(registry, waiter, size_bytes, self._time.milliseconds)
+        self._askers[waiter] = asker
+        self._affected[asker] = None
+        self.size_bytes += size_bytes
+        evicted: list[Asker] = []
+        while len(self._watchers) > _WATCHER_COUNT or self.size_bytes > self._limit_bytes:
+            evicted.append(next(iter(self._watchers)))
+            self.remove(evicted[-1])
+        return evicted
+
+    def remove(self, asker: Asker) -> None:
+        """Remove a watch, if it is there."""
+        if (watcher := self._watchers.pop(asker, None)) is not None:
+            self.size_bytes -= watcher.size_bytes
+            self._affected.pop(asker, None)
+            del self._askers[watcher.waiter]
+            watcher.machine.dismiss(watcher.waiter)
+
+    def find_affected(self) -> None:
+        """Find the watches that changes of the machines may concern."""
+        if not self._watchers:
+            return
+        for machine in self._machines.values():
+            for waiter in machine.roused():
+                self._affected[self._askers[waiter]] = None
+
+    def next_affected(self) -> tuple[Asker, Waiter] | None:
+        """Return the next watch that a change may concern; it stays until it is removed."""
+        if not self._affected:
+            return None
+        asker = next(iter(self._affected))
+        del self._affected[asker]
+        return asker, self._watchers[asker].waiter
+
+    def late(self) -> Iterator[tuple[Asker, bytes]]:
+        """Yield and remove some of the watches that have waited long enough, each with the machine's answer so far."""
+        for asker, watcher in list(islice(self._watchers.items(), _LATE_COUNT)):
+            if watcher.asked_at > self._time.milliseconds - _WAIT_MILLISECONDS:
+                return
+            yield asker, watcher.machine.so_far(watcher.waiter)
+            self.remove(asker)
+
+
+class WatchHandler:
+    """Takes watches for the query handler, and answers them after a change or after their time."""
+
+    def __init__(self, context: NodeContext, executor: Executor, answers: Answers) -> None:
+        self._executor = executor
+        self._answers = answers
+        # A client whose watch is removed asks again.
+        self.watchers = Watchers(executor.machines, context.settings.waiting_bytes, context.time)
+        # Whether a machine may have changed since the watches were last checked, or some of them are still to be
+        # answered.
+        self.needs_check = False
+        self._change_count = executor.change_count
+
+    def note_executed(self) -> None:
+        """Note whether the slots that were just executed may have changed a machine."""
+        if self._change_count != self._executor.change_count:
+            self.needs_check = True
+        self._change_count = self._executor.change_count
+
+    def add(self, source: str, message: Read, size_bytes: int) -> Effects:
+        """Take a client's watch, and answer it at once if the machine has something to report."""
+        if message.machine not in self._executor.machines:
+            return sending(source, no_such_machine(message))
+        try:
+            evicted = self.watchers.add((source, message.number), message.machine, message.question, size_bytes)
+        except BaseException as error:
+            return sending(source, failed(message.number, error))
+        # If this cycle has sent enough answers, the next one goes on.
+        return self._answer_affected() + cannot_answer(evicted)
+
+    def answer_changed(self) -> Effects:
+        """Answer the watches that a change concerns, as many as one cycle may."""
+        if not self.needs_check:
+            return NOTHING
+        self.needs_check = False
+        self.watchers.find_affected()
+        return self._answer_affected()
+
+    def _answer_affected(self) -> Effects:
+        sends: list[Send] = []
+        while self._answers.has_room:
+            affected = self.watchers.next_affected()
+            if affected is None:
+                break
+            (source, number), waiter = affected
+            answer = self._answers.ask_machine(number, waiter)
+            if answer.body:
+                self.watchers.remove((source, number))
+                sends.append(self._answers.send(source, answer))
+        if not self._answers.has_room:
+            self.needs_check = True
+        return Effects(send=tuple(sends)) if sends else NOTHING
+
+    def answer_late(self, *, has_leader: bool) -> Effects:
+        """Tell clients whose watches are old that there is no change yet, and up to which slot; they ask again.
+
+        Without a leader this replica may miss changes, so the clients are told to ask another node.
+        """
+        late = list(self.watchers.late())
+        if not has_leader:
+            return cannot_answer([asker for asker, _ in late])
+        answers = [(source, Answer(number, True, body, self._executor.end_slot)) for (source, number), body in late]
+        return (
+            Effects(send=tuple(self._answers.send(source, answer) for source, answer in answers)) if late else NOTHING
+        )
