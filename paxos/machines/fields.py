@@ -213,7 +213,8 @@ def _shape(value: Any, seen: set[int], depth: int = 0) -> bytes:
         # A field of floats may hold 1, which comes back as 1.0.
         return encode(int(value) if value.is_integer() and abs(value) < 2**63 else value)
     is_mutable = kind.__hash__ in (None, object.__hash__)
-    if depth > _DEPTH or (is_mutable and id(value) in seen):
+    is_shared = is_mutable and id(value) in seen
+    if is_shared or depth > _DEPTH:
         return b"again"
     if is_mutable:
         seen.add(id(value))

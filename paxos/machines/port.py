@@ -266,6 +266,7 @@ def batch_executor(machine: Executes, release: int) -> Callable[[Sequence[bytes]
 
 
 def _one_by_one(execute: Callable[[bytes], bytes | Raised], commands: Sequence[bytes]) -> list[bytes | Raised]:
+    """Execute the first commands, until their results are large, and return the results."""
     results: list[bytes | Raised] = []
     size = 0
     for command in commands:
@@ -284,6 +285,7 @@ def _result(machine: Executes, command: bytes) -> bytes:
 
 
 def _result_or_raised(machine: Executes, command: bytes) -> bytes | Raised:
+    """Return a command's result, or its exception if every replica would raise that."""
     try:
         return _result(machine, command)
     except BaseException as error:

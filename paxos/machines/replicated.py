@@ -168,6 +168,7 @@ class ReplicatedClass:
         self._fields.load(msgspec.msgpack.decode(b"".join(parts), type=dict[str, bytes | None]))
 
     def _answer(self, body: bytes, run: Callable[[Method, Callable[[], object]], Answer]) -> bytes:
+        """Decode a call, have `run` make it, and return the encoded answer."""
         try:
             call = msgspec.msgpack.decode(body, type=_Call)
             method = self._methods[call.method]
@@ -178,6 +179,7 @@ class ReplicatedClass:
         return encode(run(method, partial(getattr(self._instance, method.name), *arguments.args, **arguments.kwargs)))
 
     def _change(self, method: Method, call: Callable[[], object]) -> Answer:
+        """Make a call that may change the fields, and return its encoded result."""
         self._forget()
         try:
             return method.result.encode(call())
@@ -189,6 +191,7 @@ class ReplicatedClass:
             raise type(type(error).__name__, (Exception,), {})(str(error)) from error
 
     def _read(self, method: Method, call: Callable[[], object]) -> Answer:
+        """Make a call of a read, and undo what it has changed. For any other method, only answer that it exists."""
         if not method.is_read:
             return b""
         before = self._saved()
@@ -205,5 +208,6 @@ class ReplicatedClass:
         return answer
 
     def _forget(self) -> None:
+        """Drop the cached digest and encoding, because the fields may change."""
         self._digest.cache_clear()
         self._saved.cache_clear()

@@ -84,7 +84,7 @@ class ConsistencyCheck:
         self._digests: dict[str, int] = {}
         # The digests of replicas that were restored from another one's snapshot, and are not confirmed yet.
         self._unconfirmed_digests: dict[str, int] = {}
-        # The replicas that answered the check before. They still count: silence must not turn a minority into a
+        # The replicas that answered the check before. They still count: silence must not make a minority the
         # majority.
         self._reported_before: frozenset[str] = frozenset()
         # Checks in a row in which replicas differed and no digest had a majority.
@@ -226,6 +226,7 @@ class ConsistencyCheck:
         return self._announce(reported[self._node], is_urgent=is_urgent) if is_unanimous else NOTHING
 
     def _note_no_majority(self, confirmed: dict[str, int]) -> Effects:
+        """Count a check in which replicas differ without a majority. Stop the node after several in a row."""
         self._undecided_count += 1
         if self._undecided_count < _MAX_UNDECIDED:
             return NOTHING

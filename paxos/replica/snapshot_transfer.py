@@ -106,10 +106,12 @@ class SnapshotSource:
     def _part(self, source: str, message: AskSnapshot) -> SnapshotPart | None:
         """Return the requested part, or the first part of a newer snapshot; None if there is no such part."""
         snapshot = self._open_snapshots.get(source)
-        if snapshot is not None and (snapshot.part.slot != message.slot or snapshot.part.number > message.number):
-            # The file is read forwards only, so another snapshot or an earlier part needs a new start.
-            snapshot = None
-        snapshot = snapshot or self._open(source)
+        # The file is read forwards only, so another snapshot or an earlier part needs a new start.
+        can_go_on = (
+            snapshot is not None and snapshot.part.slot == message.slot and snapshot.part.number <= message.number
+        )
+        if not can_go_on:
+            snapshot = self._open(source)
         if snapshot is None:
             return None
         while snapshot.part.slot == message.slot and snapshot.part.number < message.number:

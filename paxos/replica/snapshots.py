@@ -132,8 +132,8 @@ class Snapshots:
     def restore(self, executor: Executor, end_slot: int, horizon: Horizon, restore_error: str) -> Restart:
         """Bring a new executor to the state before `end_slot`, from the snapshot and the log after it.
 
-        With a `restore_error` from an earlier try, the snapshot is not used. Raise RestoreFailedError if this node's
-        machines cannot load the snapshot.
+        `horizon` says how far the log's entries are trimmed. With a `restore_error` from an earlier try, the snapshot
+        is not used. Raise RestoreFailedError if this node's machines cannot load the snapshot.
         """
         truncated = self._store_reader.truncated(self._group)
         parts = self._store_reader.snapshot_file.saved()

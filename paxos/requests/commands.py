@@ -111,6 +111,7 @@ class CommandHandler:
     # ---- requests ----------------------------------------------------------------------------------------------------
 
     def _submit(self, source: str, message: Submit) -> Effects:
+        """Queue a client's commands, and answer those whose outcome is known at once."""
         if message.incarnation != self._incarnation:
             return NOTHING
         asker = (source, message.attempt)
@@ -196,6 +197,7 @@ class CommandHandler:
         return entry
 
     def _find_leader(self, source: str) -> Effects:
+        """Tell a client who leads. If no leader is known, remember the client, to tell it later."""
         if not self.leader:
             self._waiting_for_leader[source] = None
             if len(self._waiting_for_leader) > _WAITING_FOR_LEADER_COUNT:
@@ -214,6 +216,7 @@ class CommandHandler:
     # ---- proposing ---------------------------------------------------------------------------------------------------
 
     def _leadership_changed(self, message: Elected | Deposed | Following) -> Effects:
+        """Propose the waiting commands if this node leads now. Otherwise answer or redirect their clients."""
         match message:
             case Elected():
                 self._leads = True

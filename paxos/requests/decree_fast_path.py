@@ -78,7 +78,8 @@ class DecreeFastPath(RoleGroup):
             if isinstance(message, Submit) and self._is_plain(message):
                 return self._take(source, message)
             is_in_flight = self._value and not self._is_decided
-            if is_in_flight and isinstance(message, Expired) and message.timer == RETRY:
+            is_retry = isinstance(message, Expired) and message.timer == RETRY
+            if is_retry and is_in_flight:
                 return self._repeat()
         return self._all_roles().handle(source, message)
 

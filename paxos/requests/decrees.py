@@ -130,6 +130,7 @@ class DecreeHandler:
         return effects
 
     def _propose(self, request: WaitingRequest, command: Command) -> Effects:
+        """Answer a proposal at once if its outcome is known. Otherwise let it wait, and propose its command once."""
         if self._is_forgotten:
             return self._refuse([request], OutcomeKind.REJECTED, FORGOTTEN_REASON)
         if (entry := self._winner()) is not None:
@@ -148,6 +149,7 @@ class DecreeHandler:
         return (NOTHING if known else sending_local(Propose((command,)))) + self._start_timer()
 
     def _query(self, request: WaitingRequest) -> Effects:
+        """Answer a query with the decision, or let it wait until the proposer has asked a quorum."""
         if self._is_forgotten:
             return self._refuse([request], OutcomeKind.REJECTED, FORGOTTEN_REASON)
         if (entry := self._winner()) is not None:
@@ -212,6 +214,7 @@ class DecreeHandler:
         return self._decided or entry_at(self.group, 1, self._store_reader)
 
     def _answer_all(self, entry: Entry) -> Effects:
+        """Give the decision to every request that waits, and stop the timers."""
         self._decided = entry
         waiting = self.requests
         self.requests = []
@@ -236,11 +239,13 @@ class DecreeHandler:
         return Effects(send=(Send(request.client, outcome),))
 
     def _undecided(self) -> Effects:
+        """Answer the queries for which the proposer has found no decision, and have it ask again for later ones."""
         answered = self._being_answered
         self._being_answered = []
         return self._end(answered, OutcomeKind.UNDECIDED, "nothing was proposed") + self._find_decision()
 
     def _expired(self, message: Expired) -> Effects:
+        """Propose the deferred commands, or end the requests that have waited too long for a quorum."""
         if message.timer == DEFERRED:
             deferred = self._deferred
             self._deferred = []
@@ -265,12 +270,14 @@ class DecreeHandler:
         return self._end(unproposed, OutcomeKind.NOT_DONE, NO_QUORUM)
 
     def _end(self, requests: list[WaitingRequest], kind: OutcomeKind, reason: str) -> Effects:
+        """Remove these requests from those that wait, and refuse them."""
         left_bytes = self._waiting_bytes - sum(_size_bytes(request) for request in self.requests if request in requests)
         self.requests = [request for request in self.requests if request not in requests]
         self._set_waiting_bytes(left_bytes)
         return self._refuse(requests, kind, reason)
 
     def _refuse(self, requests: list[WaitingRequest], kind: OutcomeKind, reason: str) -> Effects:
+        """Tell the senders of these requests an outcome that has no decision."""
         effects = NOTHING
         for request in requests:
             if request.client == JSON_CHANNEL:

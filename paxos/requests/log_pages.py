@@ -91,6 +91,10 @@ class LogPageHandler:
         return merge_effects(answers)
 
     def _answer(self, source: str, message: ReadLog | ReadSlots) -> Effects:
+        """Read the page of entries or slots that a client asks for.
+
+        If the entries are trimmed, say where the log begins.
+        """
         if isinstance(message, ReadLog):
             first_revision = max(message.first_revision, 1)
             if first_revision < self._first_revision:

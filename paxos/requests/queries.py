@@ -365,11 +365,13 @@ class QueryHandler:
     # ---- as a follower -----------------------------------------------------------------------------------------------
 
     def _forward(self, reads: list[PendingRead]) -> Effects:
+        """Ask the leader which slots these reads must wait for."""
         self._forwarded_count += 1
         self._forwarded[self._forwarded_count] = PendingQueries(reads, self._end_slot)
         return sending(self._leader, ReadIndex(self._forwarded_count))
 
     def _read_index_reply(self, message: ReadIndexReply) -> Effects:
+        """Answer the forwarded reads once the slots that the leader names are executed here."""
         if (reads := self._forwarded.pop(message.number, None)) is None:
             # The reply came too late, so the next ones may take longer.
             self._sweeps.most_age = min(2 * self._sweeps.most_age, _MAX_SWEEPS)
@@ -429,7 +431,8 @@ class Demand:
             self._leader = "" if message.leader == self._node else message.leader
             self._next_report_at = 0
             return NOTHING
-        if isinstance(message, Read) and message.linearizable and not message.waits:
+        needs_leader = isinstance(message, Read) and message.linearizable and not message.waits
+        if needs_leader:
             # The query handler asks the leader for this one, which counts as a report.
             return NOTHING
         if not self._leader or self._time.milliseconds < self._next_report_at:

@@ -144,6 +144,7 @@ class WatchHandler:
         return self._answer_affected()
 
     def _answer_affected(self) -> Effects:
+        """Ask the machines for each watch that a change may concern, while this cycle has room for answers."""
         sends: list[Send] = []
         while self._answers.has_room:
             affected = self.watchers.next_affected()
@@ -166,7 +167,6 @@ class WatchHandler:
         late = list(self.watchers.late())
         if not has_leader:
             return cannot_answer([asker for asker, _ in late])
-        answers = [(source, Answer(number, True, body, self._executor.end_slot)) for (source, number), body in late]
-        return (
-            Effects(send=tuple(self._answers.send(source, answer) for source, answer in answers)) if late else NOTHING
-        )
+        end_slot = self._executor.end_slot
+        sends = [self._answers.send(source, Answer(number, True, body, end_slot)) for (source, number), body in late]
+        return Effects(send=tuple(sends)) if sends else NOTHING

@@ -156,7 +156,8 @@ class SortedKeys:
         part = self._parts[place]
         begin = part if end is None else part[: bisect_left(part, end)]
         for key in chain(reversed(begin), chain.from_iterable(map(reversed, reversed(self._parts[:place])))):
-            if key < first or (after is not None and key <= after):
+            is_left_out = after is not None and key <= after
+            if key < first or is_left_out:
                 return
             yield key
 

@@ -149,7 +149,7 @@ class KeyValue:
         size = 0
         for command in commands:
             decoded = _decoded(command)
-            if type(decoded) is Put and not decoded.previous and not decoded.ephemeral:
+            if type(decoded) is Put and not (decoded.previous or decoded.ephemeral):
                 puts.append(decoded)
                 continue
             if puts:
@@ -288,6 +288,7 @@ class KeyValue:
         return result
 
     def _execute(self, command: KeyValueCommand) -> KeyValueResult:
+        """Carry out any command. While a backup is being restored, refuse all but the steps of that."""
         match command:
             case Restore():
                 return self._load(command)
@@ -312,6 +313,7 @@ class KeyValue:
                 assert_never(command)
 
     def _operate(self, operation: Operation) -> Written | Deleted | Found:
+        """Carry out one operation, alone or as part of a transaction."""
         match operation:
             case Put():
                 return self._put(operation)
@@ -328,6 +330,7 @@ class KeyValue:
                 assert_never(operation)
 
     def _write_expiring(self, command: Expiring) -> KeyValueResult:
+        """Carry out a write and, if it succeeds, give its key the time to live."""
         write = command.write
         result = self._execute(write)
         if isinstance(result, Written):
@@ -357,6 +360,7 @@ class KeyValue:
         return Written(self._latest_revision)
 
     def _transact(self, command: Transaction) -> Branch:
+        """Carry out the operations that the conditions choose. Reads beyond the size limit return no items."""
         succeeded = all(holds(condition, self._items.find(condition.key)) for condition in command.conditions)
         budget = _BRANCH_BYTES
         results: list[Written | Deleted | Found] = []
@@ -391,6 +395,7 @@ class KeyValue:
         return self._items.read(Get(command.key), written.revision)
 
     def _claim(self, command: ClaimFree) -> Claimed:
+        """Write a claim for each free key that the command asks for."""
         claimed: list[ClaimedKey] = []
         for free, attachment in self._free_keys.find(command):
             # Not a put, since the key keeps its session and its time to live.
@@ -444,6 +449,7 @@ class KeyValue:
         return list(map(encode, map(Written, range(first, revision + 1))))
 
     def _put(self, command: Put) -> Written:
+        """Write a key. The write ends the key's former time to live, and its tie to a former session."""
         previous = self._items.find(command.key)
         revision = self._revision + 1
         if previous is not None and previous.session:
@@ -459,6 +465,7 @@ class KeyValue:
         return Written(revision, previous if command.previous else None)
 
     def _delete(self, command: Delete) -> Deleted:
+        """Remove one key, or all with a prefix. Removing nothing takes no revision."""
         if command.prefix:
             return self._delete_prefix(command.key)
         item = self._items.find(command.key)
