@@ -82,8 +82,6 @@ class Watchers:
 
     def find_affected(self) -> None:
         """Find the watches that changes of the machines may concern."""
-        if not self._watchers:
-            return
         for machine in self._machines.values():
             for waiter in machine.roused():
                 self._affected[self._askers[waiter]] = None

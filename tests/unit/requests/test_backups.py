@@ -1,10 +1,11 @@
 """A node hands out the pages of a backup, and the leader loads its log."""
 
 from redpaxos.paxos.batch import trimmed_value
-from redpaxos.paxos.machines.kv.messages import Put, Restore, encode
+from redpaxos.paxos.machines.kv.messages import Delete, Put, Restore, encode
 from redpaxos.paxos.messages.backups import LoadLog, ReadBackup, ReadDecrees, SavedDecree, Section
 from redpaxos.paxos.messages.local import Expired, Propose
 from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, DecreeSource
+from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Promised, Truncated, Voted
 from redpaxos.paxos.values import Command, Trim
 from tests.unit.node_context import BLUE, FIRST, GREEN, batch, context, empty_store
@@ -51,3 +52,22 @@ def test_decrees_come_in_pages():
     first, last = (DecreeSource(context(), store).handle("c", ReadDecrees(7, after)).send[0].message for after in ("", "099"))
     assert (len(first.decrees), first.after) == (100, "099")
     assert (last.decrees, last.after) == ((SavedDecree("100", BLUE), SavedDecree("gone", None)), "")
+
+
+def test_a_page_of_decrees_ends_when_it_is_full():
+    store = empty_store()
+    store.write([Voted(f"decree:{name}", 0, FIRST, batch(BLUE)) for name in "ab"], sync=True)
+    source = DecreeSource(context(settings=Settings(page_bytes=1)), store)
+    page = source.handle("c", ReadDecrees(7, "")).send[0].message
+    assert (page.decrees, page.after) == ((SavedDecree("a", BLUE),), "a")
+
+
+def test_no_backup_begins_while_the_store_has_many_leftovers(monkeypatch):
+    monkeypatch.setattr("redpaxos.paxos.requests.backups._LEFTOVER_COUNT", 10)
+    node = leading()
+    store = node.replica.executor.key_value
+    store.execute_some([encode(Put(f"key{number}", b"")) for number in range(100)])
+    store.execute(encode(Delete("key", prefix=True)))
+    assert node.hear(ReadBackup(7, 0, Section.MOMENT), "c") == []
+    store.free_leftovers(100)
+    assert read(node, Section.MOMENT).moment is not None

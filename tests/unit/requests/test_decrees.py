@@ -18,7 +18,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import NO_QUORUM
 from redpaxos.paxos.requests.decrees import DEFERRED, PATIENCE, DecreeBudget, DecreeHandler, answered_at_once, learned_at_once
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.records import Record
+from redpaxos.paxos.storage.records import Record, Truncated
 from redpaxos.paxos.values import Command, Entry, OpenSession
 from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, context, empty_store, end_cycle, started
 
@@ -401,3 +401,9 @@ def test_a_decided_decree_answers_without_its_roles_as_they_would(message):
     end_cycle(store_reader, replica, replica.handle("p1", Chosen(0, FIRST, batch(BLUE))))
     assert answered_at_once(GROUP, "c1", message, store_reader) == new_handler(store_reader).handle("c1", message)
     assert answered_at_once(GROUP, "c1", message, empty_store()) is None
+
+
+def test_a_forgotten_decree_is_left_to_its_roles():
+    store_reader = empty_store()
+    store_reader.write([Truncated(GROUP, 1)], sync=True)
+    assert answered_at_once(GROUP, "c1", Submit((BLUE,), 1, 1), store_reader) is None

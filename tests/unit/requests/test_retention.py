@@ -7,11 +7,12 @@ from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.batch import encode_batch, trimmed_value
 from redpaxos.paxos.consensus.proposer import Proposer
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Expired, Propose, StartCampaign, StepDown
+from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Chosen, Expired, Propose, StartCampaign, StepDown
 from redpaxos.paxos.messages.log import LogStart, TrimLog
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskChosen, ChosenPage, Decided, Echo, Outcome, Promise, ReadLog, Submit, Vote
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Command, Trim, Upgrade
@@ -188,3 +189,12 @@ def test_the_bytes_from_before_a_restart_count_too():
     leader.propose(command("e"))
     leader.wait()
     assert leader.read(1) == LogStart(7, 3, 6)
+
+
+def test_an_entry_that_is_not_in_the_store_yet_counts_as_young():
+    leader = leading(kept_entry_days=1)
+    leader.replica.handle("p1", Chosen(leader.replica.next_slot, FIRST, encode_batch(FIRST, (command("a"),))))
+    leader.context.time.milliseconds += 2 * DAY
+    retention = leader.roles.role(Retention)
+    assert leader.replica.next_revision == 2
+    assert not any(retention.handle("p1", Expired(HEARTBEAT)).send_local for _ in range(10))
