@@ -88,20 +88,32 @@ def entries_from(group: str, revision: int, limit_bytes: int, store_reader: Stor
     """Return the entries from this revision on, as far as one page of slots has them."""
     at = store_reader.learned_at_revision(group, revision)
     slots = store_reader.learned(group, at.slot, limit_bytes) if at is not None else []
-    return tuple(entry for slot in slots if slot.command_count for entry in entries_of(slot, store_reader) if entry.revision >= revision)
+    return tuple(
+        entry
+        for slot in slots
+        if slot.command_count
+        for entry in entries_of(slot, store_reader)
+        if entry.revision >= revision
+    )
 
 
 def numbered_entries(slot: int, batch: Batch, revisions: Iterable[int]) -> tuple[Entry, ...]:
     """Return the entries of the batch's commands that have a revision."""
     numbered = zip(_commands(batch), revisions, strict=False)
-    return tuple(Entry(revision, slot, batch.ballot, command.id, command.value) for command, revision in numbered if revision)
+    return tuple(
+        Entry(revision, slot, batch.ballot, command.id, command.value) for command, revision in numbered if revision
+    )
 
 
 def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
     """Return a learned slot for clients, with the revisions of its commands. It has only actions that clients of every release know."""
     batch = decode_batch(learned.value)
     actions = tuple(action for action in batch.actions if not isinstance(action, Upgrade | Trim | Tick))
-    return ChosenSlot(learned.ballot, encode_batch(batch.ballot, actions, batch.timestamp), tuple(_revisions(learned, batch, store_reader)))
+    return ChosenSlot(
+        learned.ballot,
+        encode_batch(batch.ballot, actions, batch.timestamp),
+        tuple(_revisions(learned, batch, store_reader)),
+    )
 
 
 def _commands(batch: Batch) -> list[Command]:
@@ -121,7 +133,9 @@ def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> lis
     first_places = {command.id: place for place, command in backwards}
     revisions = [0] * len(commands)
     for place, command in backwards:
-        is_new = not command.id or (place == first_places[command.id] and store_reader.revision_of(learned.group, command.id) == revision)
+        is_new = not command.id or (
+            place == first_places[command.id] and store_reader.revision_of(learned.group, command.id) == revision
+        )
         if is_new and revision >= learned.first_revision:
             revisions[place], revision = revision, revision - 1
     return revisions
@@ -130,7 +144,12 @@ def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> lis
 def numbering_of(learned: Learned, first_revision: int, store_reader: StoreReader) -> Numbering:
     """Return the revisions of a slot in a log that is trimmed below `first_revision`."""
     revisions = tuple(_revisions(learned, decode_batch(learned.value), store_reader)) if learned.command_count else ()
-    return Numbering(learned.first_revision, learned.command_count, revisions, bool(revisions) and learned.first_revision < first_revision)
+    return Numbering(
+        learned.first_revision,
+        learned.command_count,
+        revisions,
+        bool(revisions) and learned.first_revision < first_revision,
+    )
 
 
 def trimmed_value(value: bytes) -> bytes:
@@ -143,12 +162,16 @@ def without_values(learned: Learned, first_revision: int, store_reader: StoreRea
     batch = decode_batch(learned.value)
     revisions = iter(_revisions(learned, batch, store_reader))
     actions = [
-        Command(action.id, trimmed_value(action.value)) if isinstance(action, Command) and next(revisions) < first_revision else action
+        Command(action.id, trimmed_value(action.value))
+        if isinstance(action, Command) and next(revisions) < first_revision
+        else action
         for action in batch.actions
         if not isinstance(action, Trim)
     ]
     return encode_batch(
-        batch.ballot, (*actions, Trim(min(first_revision, learned.first_revision + learned.command_count), 1)), batch.timestamp
+        batch.ballot,
+        (*actions, Trim(min(first_revision, learned.first_revision + learned.command_count), 1)),
+        batch.timestamp,
     )
 
 

@@ -63,7 +63,9 @@ class NodeContext(Struct, frozen=True):
     @property
     def rivals(self) -> dict[str, str]:
         """Return the nodes of other clusters of this name that were heard lately, each with its cluster's id if it has one."""
-        return self.cluster_id.rivals(self.time.milliseconds - round(RIVAL_TIMEOUTS * 1000 * self.settings.election_timeout_seconds))
+        return self.cluster_id.rivals(
+            self.time.milliseconds - round(RIVAL_TIMEOUTS * 1000 * self.settings.election_timeout_seconds)
+        )
 
     def asked(self, number: int) -> bool:
         """Return whether this incarnation may have sent a request with this number."""

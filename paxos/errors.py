@@ -14,7 +14,9 @@ PaxosError
 
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
 NEW_CLUSTER_ADVICE = "if a majority of the members is lost, only a new cluster helps (docs/backup.md)"
-REPLACE_ADVICE = f"start a node on an empty directory with --replaces, under this name or a new one; {NEW_CLUSTER_ADVICE}"
+REPLACE_ADVICE = (
+    f"start a node on an empty directory with --replaces, under this name or a new one; {NEW_CLUSTER_ADVICE}"
+)
 """What to do about a node whose store may have forgotten promises."""
 
 

@@ -74,7 +74,9 @@ _encoder = msgspec.json.Encoder()
 def check_size(payload: bytes, value_bytes: int) -> None:
     """Raise MalformedError if the proposal is too long for any value. To decode it would delay every node by a second."""
     if len(payload) > value_bytes + _AROUND_BYTES:
-        raise MalformedError("value", f"the proposal has {len(payload)} bytes, at most {value_bytes} are allowed for a value")
+        raise MalformedError(
+            "value", f"the proposal has {len(payload)} bytes, at most {value_bytes} are allowed for a value"
+        )
 
 
 def parse_proposal(payload: bytes) -> tuple[str, Command | None]:
@@ -220,7 +222,11 @@ def overload(payloads: Sequence[bytes], more_count: int = 0) -> tuple[Announceme
         else:
             announcements.append(rejection(group, command or Command("", b""), reason))
     if more_count:
-        announcements.append(Announcement(REJECTED, _encoder.encode(_RejectedText(f"{reason}; {more_count} more proposals found no room"))))
+        announcements.append(
+            Announcement(
+                REJECTED, _encoder.encode(_RejectedText(f"{reason}; {more_count} more proposals found no room"))
+            )
+        )
     return tuple(announcements)
 
 
@@ -232,7 +238,16 @@ def malformed(payload: bytes, reason: str) -> Announcement:
 
 def chosen_text(group: str, entry: Entry, *, repeated: bool = False) -> bytes:
     """Return the JSON text of an entry, which is the same on every node."""
-    text = _ChosenText(group, entry.slot, entry.revision, entry.id or None, Raw(entry.value), entry.ballot, decree_name(group), repeated)
+    text = _ChosenText(
+        group,
+        entry.slot,
+        entry.revision,
+        entry.id or None,
+        Raw(entry.value),
+        entry.ballot,
+        decree_name(group),
+        repeated,
+    )
     return _encoder.encode(text)
 
 

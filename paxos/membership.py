@@ -73,7 +73,11 @@ class Membership(Struct, frozen=True, gc=False):
         for name in self.returned - {node}:
             present = {store: store_id for store, store_id in present.items() if not store.startswith(f"{name}/")}
             seat = self.seat_of(name)
-            present |= {name + store.removeprefix(seat): store_id for store, store_id in recorded.items() if store.startswith(f"{seat}/")}
+            present |= {
+                name + store.removeprefix(seat): store_id
+                for store, store_id in recorded.items()
+                if store.startswith(f"{seat}/")
+            }
             present[f"{name}/acceptor"] = self.store_of(name)
         return present
 
@@ -87,7 +91,9 @@ class Membership(Struct, frozen=True, gc=False):
         lost = "".join(self.former[len(earlier.former) :][:1])
         try:
             return self == (
-                earlier.without(lost, self.number) if self.has_shrunk else earlier.joined(name, store_id, self.number, lost=lost)
+                earlier.without(lost, self.number)
+                if self.has_shrunk
+                else earlier.joined(name, store_id, self.number, lost=lost)
             )
         except ConfigurationError:
             return False
@@ -95,9 +101,13 @@ class Membership(Struct, frozen=True, gc=False):
     def joined(self, name: str, store_id: str, number: int, *, lost: str = "") -> "Membership":
         """Return the members after `name` replaced `lost`, or joined if none is lost. Raise ConfigurationError if it may not."""
         if name in self.members and name != lost:
-            raise ConfigurationError(f"{name} is a member, with another store. If its disk is lost, start it with --replaces {name}")
+            raise ConfigurationError(
+                f"{name} is a member, with another store. If its disk is lost, start it with --replaces {name}"
+            )
         rest = self._leaving(lost, "replaced") if lost else self
-        return Membership(number, tuple(sorted((*rest.members, name))), (*rest.newcomers, (name, store_id)), rest.former)
+        return Membership(
+            number, tuple(sorted((*rest.members, name))), (*rest.newcomers, (name, store_id)), rest.former
+        )
 
     def without(self, name: str, number: int) -> "Membership":
         """Return the members after `name` was removed. Raise ConfigurationError if it may not be."""
@@ -109,7 +119,9 @@ class Membership(Struct, frozen=True, gc=False):
         if name not in self.members:
             raise ConfigurationError(f"{name} is no member, so it cannot be {how}. The members are {self.shown}")
         members = tuple(member for member in self.members if member != name)
-        return Membership(self.number, members, tuple(pair for pair in self.newcomers if pair[0] != name), (*self.former, name))
+        return Membership(
+            self.number, members, tuple(pair for pair in self.newcomers if pair[0] != name), (*self.former, name)
+        )
 
     @property
     def shown(self) -> str:

@@ -24,7 +24,9 @@ class Quorum(Struct, frozen=True):
     @property
     def fingerprint(self) -> str:
         """Return a digest of members and sizes. Nodes that differ in it may count quorums that do not intersect."""
-        text = f"{sorted(self.members)} {self.prepare_count} {self.accept_count}" + (f" {self.number}" if self.number else "")
+        text = f"{sorted(self.members)} {self.prepare_count} {self.accept_count}" + (
+            f" {self.number}" if self.number else ""
+        )
         return hashlib.sha256(text.encode()).hexdigest()[:16]
 
     @property
@@ -74,5 +76,7 @@ def flexible(members: Iterable[str], prepare_count: int, accept_count: int, numb
     if not (0 < prepare_count <= len(names) and 0 < accept_count <= len(names)):
         raise ConfigurationError(f"quorum sizes {prepare_count} and {accept_count} do not fit {len(names)} members")
     if prepare_count + accept_count <= len(names):
-        raise ConfigurationError(f"quorums of {prepare_count} and {accept_count} among {len(names)} members need not intersect")
+        raise ConfigurationError(
+            f"quorums of {prepare_count} and {accept_count} among {len(names)} members need not intersect"
+        )
     return Quorum(names, prepare_count, accept_count, number)

@@ -138,7 +138,9 @@ class Candidate:
         self._allowed_timeouts = self._timeouts_left = 1
         # How many time-outs it took until a quorum had answered a pre-vote.
         self._probe_timeouts = 0
-        self._heartbeats_per_check = max(2, round(context.settings.election_timeout_seconds / context.settings.heartbeat_seconds))
+        self._heartbeats_per_check = max(
+            2, round(context.settings.election_timeout_seconds / context.settings.heartbeat_seconds)
+        )
 
     def handle(self, source: str, message: CandidateMessage) -> Effects:
         """Follow a leader, or act on the lack of one."""
@@ -178,7 +180,9 @@ class Candidate:
         """Return the node that should lead if this leader stops now, or an empty string. It must have echoed lately and be able to lead."""
         if not isinstance(self.phase, InOffice):
             return ""
-        able = [(self._priorities.get(name, 0), name) for name in self.phase.heard | self.phase.echoed if name != self._node]
+        able = [
+            (self._priorities.get(name, 0), name) for name in self.phase.heard | self.phase.echoed if name != self._node
+        ]
         priority, transferee = max(able, default=(0, ""))
         return transferee if priority > 0 else ""
 
@@ -235,7 +239,9 @@ class Candidate:
         # A node that never campaigns asks as well, because the answers say which slots are chosen.
         self.phase = Waiting(ZERO) if self._never_campaigns else PreVoting(set())
         messages = (StepDown(),) if resign else (Following(""),) if lost else ()
-        return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),), send_local=messages)
+        return Effects(
+            send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),), send_local=messages
+        )
 
     def _keep_waiting(self) -> Effects:
         """Wait for another time-out. Answers may take long, and a pre-vote may be lost, so it is sent again."""
@@ -284,18 +290,24 @@ class Candidate:
         # Allow echoes the time that promises took. The time-outs of the campaign may have been twice as long.
         passed = self._allowed_timeouts - self._timeouts_left
         self.phase = InOffice(message.ballot, set(), 0, allowed_timeouts=(1 + 2 * passed) * (1 + self._probe_timeouts))
-        return Effects(timers=(CancelTimer(ELECTION),), send_local=(Following(self._node),)) + self._send_heartbeat(self.phase)
+        return Effects(timers=(CancelTimer(ELECTION),), send_local=(Following(self._node),)) + self._send_heartbeat(
+            self.phase
+        )
 
     def _deposed(self, message: Deposed) -> Effects:
         self.highest = max(self.highest, message.by)
         if not isinstance(self.phase, Campaigning | InOffice):
             return NOTHING
         self.phase, self._next_leader = Waiting(self._next_leader), ZERO
-        return Effects(timers=(CancelTimer(HEARTBEAT), self._election_timer()), send_local=(Following(self.phase.leader.node),))
+        return Effects(
+            timers=(CancelTimer(HEARTBEAT), self._election_timer()), send_local=(Following(self.phase.leader.node),)
+        )
 
     def _resigned(self, source: str, message: Resigned) -> Effects:
         """Start an election early, because the leader resigned. The transferee begins at once, and the others a moment later."""
-        followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot and message.ballot.node == source
+        followed = (
+            isinstance(self.phase, Waiting) and self.phase.leader == message.ballot and message.ballot.node == source
+        )
         if not followed:
             return NOTHING
         self.phase = Waiting(ZERO)
@@ -307,7 +319,11 @@ class Candidate:
     def _take_leadership(self, message: TakeLeadership) -> Effects:
         """Campaign without a pre-vote, because the leader asks for it. A quorum must have told this incarnation what it has promised."""
         self.highest = max(self.highest, message.ballot)
-        if self._never_campaigns or message.ballot < self._highest_leader or isinstance(self.phase, Campaigning | InOffice):
+        if (
+            self._never_campaigns
+            or message.ballot < self._highest_leader
+            or isinstance(self.phase, Campaigning | InOffice)
+        ):
             return NOTHING
         if not self._quorum.prepared(self._acceptors_heard):
             return NOTHING
@@ -329,7 +345,9 @@ class Candidate:
             phase.heard, phase.echoed, phase.heartbeat_count, phase.heard_at = phase.echoed, set(), 0, 0
         phase.heartbeat_count += 1
         heartbeat = Heartbeat(phase.ballot, self._next_slot, self._priority)
-        return Effects(send=(Send(EVERYONE, heartbeat),), timers=(StartTimer(HEARTBEAT, self._settings.heartbeat_seconds),))
+        return Effects(
+            send=(Send(EVERYONE, heartbeat),), timers=(StartTimer(HEARTBEAT, self._settings.heartbeat_seconds),)
+        )
 
     def _echo(self, source: str, message: Echo | Accepted) -> Effects:
         if isinstance(self.phase, InOffice) and message.ballot == self.phase.ballot and source in self._quorum.members:

@@ -17,7 +17,17 @@ from msgspec import Struct
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.proposer import Proposer
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import EVERYONE, NOTHING, PROPOSERS, CancelTimer, Effects, Send, StartTimer, sending, sending_local
+from redpaxos.paxos.effects import (
+    EVERYONE,
+    NOTHING,
+    PROPOSERS,
+    CancelTimer,
+    Effects,
+    Send,
+    StartTimer,
+    sending,
+    sending_local,
+)
 from redpaxos.paxos.messages.leadership import AskReady, Ready, Resigned, TakeOver
 from redpaxos.paxos.messages.local import (
     Deposed,
@@ -34,7 +44,9 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import OVERLOADED, LeadershipTransferred, OutcomeKind, TransferLeadership
 
-LeadershipTransferMessage = TransferLeadership | PrepareToStop | Ready | NothingInFlight | Elected | Deposed | Following | Expired
+LeadershipTransferMessage = (
+    TransferLeadership | PrepareToStop | Ready | NothingInFlight | Elected | Deposed | Following | Expired
+)
 
 LEADERSHIP_TRANSFER = "hand over"
 _TICKS_PER_HEARTBEAT = 2
@@ -130,11 +142,17 @@ class LeadershipTransfer:
             kind = OutcomeKind.REDIRECT if self._leader else OutcomeKind.NOT_DONE
             return self._answer(request, kind, "another node leads" if self._leader else "nobody leads")
         if isinstance(self.phase, AwaitingReady | ProposingPaused) and self.phase.transferee != message.transferee:
-            return self._answer(request, OutcomeKind.NOT_DONE, f"leadership is passing to {self.phase.transferee or 'another node'}")
+            return self._answer(
+                request, OutcomeKind.NOT_DONE, f"leadership is passing to {self.phase.transferee or 'another node'}"
+            )
         if len(self._open_requests) >= _ANSWER_COUNT:
             return self._answer(request, OutcomeKind.NOT_DONE, OVERLOADED)
         self._open_requests[request] = message.transferee
-        return self._ask_ready(message.transferee, self._ready_ticks) if isinstance(self.phase, NotTransferring) else NOTHING
+        return (
+            self._ask_ready(message.transferee, self._ready_ticks)
+            if isinstance(self.phase, NotTransferring)
+            else NOTHING
+        )
 
     def _prepare_to_stop(self) -> Effects:
         """Let the first node that is ready take over. Try no longer than the others would take to notice that this node is dead."""
@@ -159,7 +177,9 @@ class LeadershipTransfer:
         if message.priority == 0:
             return self._end(OutcomeKind.REJECTED, f"{source} has priority 0, so it never leads")
         self.phase = ProposingPaused(source, self._take_over_ticks)
-        return Effects(timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot), PauseProposing(source)))
+        return Effects(
+            timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot), PauseProposing(source))
+        )
 
     def _is_acceptable(self, source: str, priority: int) -> bool:
         """Return whether `source` is the wanted transferee, or offers to lead because it has a higher priority than this node."""
@@ -221,7 +241,11 @@ class LeadershipTransfer:
 
     def _failure_kind(self) -> OutcomeKind:
         """Return the outcome of a failed transfer. It is unknown if the transferee was told to take over, because it may still lead."""
-        return OutcomeKind.UNKNOWN if isinstance(self.phase, ProposingPaused) and self.phase.is_told else OutcomeKind.NOT_DONE
+        return (
+            OutcomeKind.UNKNOWN
+            if isinstance(self.phase, ProposingPaused) and self.phase.is_told
+            else OutcomeKind.NOT_DONE
+        )
 
     def _end(self, failure_kind: OutcomeKind, reason: str) -> Effects:
         """End the transfer: answer all clients, and go on proposing if this node still leads. If it is about to stop, resign instead."""

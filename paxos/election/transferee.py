@@ -73,7 +73,11 @@ class Transferee:
                 self._next_slot = message.slot + 1
                 return NOTHING if self._requested_by == ZERO else self._answer()
             case TakeOver():
-                return sending_local(TakeLeadership(message.ballot)) if self._may_take_over(source, message.ballot) else NOTHING
+                return (
+                    sending_local(TakeLeadership(message.ballot))
+                    if self._may_take_over(source, message.ballot)
+                    else NOTHING
+                )
             case Heartbeat():
                 return self._heartbeat(source, message)
             case PrepareToStop():
@@ -96,7 +100,10 @@ class Transferee:
         if source == self._node:
             self._own_heartbeat_count += 1
             if self._own_heartbeat_count >= self._needed_heartbeats:
-                self._own_heartbeat_count, self._needed_heartbeats = 0, max(_MIN_HEARTBEATS, self._needed_heartbeats // 2)
+                self._own_heartbeat_count, self._needed_heartbeats = (
+                    0,
+                    max(_MIN_HEARTBEATS, self._needed_heartbeats // 2),
+                )
             return NOTHING
         self._own_heartbeat_count = 0
         if message.priority >= self._priority or not self._may_take_over(source, message.ballot):
@@ -120,7 +127,11 @@ class Transferee:
         return sending(ACCEPTORS, Probe(self._probe_number))
 
     def _answer(self) -> Effects:
-        if self._requested_by == ZERO or self._next_slot < self._end_slot or not self._quorum.prepared(self._answered_by):
+        if (
+            self._requested_by == ZERO
+            or self._next_slot < self._end_slot
+            or not self._quorum.prepared(self._answered_by)
+        ):
             return NOTHING
         leader, self._requested_by = self._requested_by, ZERO
         return sending(leader.node, Ready(leader, self._priority))

@@ -16,7 +16,17 @@ from collections.abc import Iterable
 from typing import assert_never, get_args
 
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, merge_effects, sending, sending_local
+from redpaxos.paxos.effects import (
+    ACCEPTORS,
+    NOTHING,
+    CancelTimer,
+    Effects,
+    Send,
+    StartTimer,
+    merge_effects,
+    sending,
+    sending_local,
+)
 from redpaxos.paxos.groups import members_number
 from redpaxos.paxos.joining.facts import StoreFacts
 from redpaxos.paxos.joining.state_transfer import Refresh, StateTransfer
@@ -37,7 +47,16 @@ ACCEPTOR_STORE = "acceptor"
 _LISTEN_HEARTBEATS, _LONGEST_LISTEN_SECONDS = 1.2, 1.0
 _MAX_PROBES = 100
 # An acceptor that is not admitted yet sends only these messages, and a StoreRegistered without `is_founded`.
-_UNADMITTED = (RegisterStore, StoreMismatch, AskReport, Report, Members, AskState, AskSnapshot, *get_args(LineageMessage))
+_UNADMITTED = (
+    RegisterStore,
+    StoreMismatch,
+    AskReport,
+    Report,
+    Members,
+    AskState,
+    AskSnapshot,
+    *get_args(LineageMessage),
+)
 # What a proposer's store sends only after a quorum has promised it a ballot.
 _LEADING = (Decided, Heartbeat)
 # What it sends to get promises and votes.
@@ -52,7 +71,8 @@ def should_remember_store(store: str, messages: Iterable[Message], receiver: str
     """
     if store == ACCEPTOR_STORE:
         return any(
-            message.is_founded if isinstance(message, StoreRegistered) else not isinstance(message, _UNADMITTED) for message in messages
+            message.is_founded if isinstance(message, StoreRegistered) else not isinstance(message, _UNADMITTED)
+            for message in messages
         )
     return any(isinstance(message, _CAMPAIGNING if receiver == ACCEPTOR_STORE else _LEADING) for message in messages)
 
@@ -62,7 +82,9 @@ class Admission:
 
     handles = get_args(AdmissionMessage)
 
-    def __init__(self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False) -> None:
+    def __init__(
+        self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
+    ) -> None:
         self._context = context
         self._node = context.node
         self._quorum = context.quorum
@@ -111,7 +133,9 @@ class Admission:
             case StoreRegistered():
                 return self._registered(source, message)
             case Begin():
-                listen = StartTimer(LISTEN, min(_LISTEN_HEARTBEATS * self._settings.heartbeat_seconds, _LONGEST_LISTEN_SECONDS))
+                listen = StartTimer(
+                    LISTEN, min(_LISTEN_HEARTBEATS * self._settings.heartbeat_seconds, _LONGEST_LISTEN_SECONDS)
+                )
                 return self._ask_registration() + Effects(timers=(listen,))
             case Expired() if message.timer == LISTEN:
                 self._has_listened = True
@@ -162,11 +186,17 @@ class Admission:
         return admitted + sending_local(Admitted(tuple(sorted(self.answered_by))))
 
 
-def admission_of(context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False) -> Admission | StateTransfer:
+def admission_of(
+    context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
+) -> Admission | StateTransfer:
     """Return what has to happen before the store may vote. A member that came later first learns the state of the others."""
     admission = Admission(context, store_reader, store_id, has_replica=has_replica)
     is_founder = context.quorum.number == 0
-    return admission if is_founder or admission.is_admitted else StateTransfer(context, store_reader, store_id, has_replica=has_replica)
+    return (
+        admission
+        if is_founder or admission.is_admitted
+        else StateTransfer(context, store_reader, store_id, has_replica=has_replica)
+    )
 
 
 class GuardedRoleGroup(RoleGroup):

@@ -59,7 +59,11 @@ class IdProof:
         if now < self._asks_at:
             return None
         self._asks_at = now + round(1000 * self._context.settings.ask_seconds)
-        return Send(ACCEPTORS, RegisterStore(self._store_id)) if self._store == ACCEPTOR_STORE else Send(self._context.node, AskReport())
+        return (
+            Send(ACCEPTORS, RegisterStore(self._store_id))
+            if self._store == ACCEPTOR_STORE
+            else Send(self._context.node, AskReport())
+        )
 
     def _is_newcomer(self) -> bool:
         """Return whether this is an acceptor that cannot found a cluster. It will vote only with the votes of the cluster's members."""
@@ -68,5 +72,9 @@ class IdProof:
         return self._store == ACCEPTOR_STORE and not may_found and not StoreFacts(self._store_reader).is_admitted
 
     def _has_voted_for(self, cluster_id: str) -> bool:
-        actions = (action for vote in self._store_reader.votes(FOUNDING, 0, 0, 1) for action in decode_batch(vote.value).actions)
+        actions = (
+            action
+            for vote in self._store_reader.votes(FOUNDING, 0, 0, 1)
+            for action in decode_batch(vote.value).actions
+        )
         return any(isinstance(action, Command) and action.id == cluster_id for action in actions)

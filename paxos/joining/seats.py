@@ -37,7 +37,12 @@ def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreRead
 
 def _is_used(store: StoreReader) -> bool:
     """Return whether the store has anything on which other nodes may rely: a promise, a vote, a round, a chosen value or a later member."""
-    return bool(store.next_group("") or store.round_used(LOG) or store.learned_end(LOG)[0] or StoreFacts(store).later_members.number)
+    return bool(
+        store.next_group("")
+        or store.round_used(LOG)
+        or store.learned_end(LOG)[0]
+        or StoreFacts(store).later_members.number
+    )
 
 
 def objection_to_seat(node: str, acceptor: StoreFacts, latest: Membership) -> str:

@@ -65,7 +65,9 @@ class StateSource:
             size += _RECORD_BYTES
             state = self._store_reader.acceptor_state(group)
             abstains = group in abstentions
-            groups.append(GroupState(group, state.promised, state.chosen_through, self._store_reader.truncated(group), abstains))
+            groups.append(
+                GroupState(group, state.promised, state.chosen_through, self._store_reader.truncated(group), abstains)
+            )
             found = self._store_reader.votes(group, slot, END_SLOT, _PAGE_BYTES - size)
             votes += (GroupVote(group, vote.slot, vote.ballot, vote.value) for vote in found)
             size += sum(len(vote.value) + _RECORD_BYTES for vote in found)
@@ -86,7 +88,9 @@ class StateTransfer:
     handles = get_args(StateTransferMessage)
     is_admitted = False
 
-    def __init__(self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False) -> None:
+    def __init__(
+        self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
+    ) -> None:
         """`has_replica` says whether a replica runs on this node."""
         self._node = context.node
         self._has_replica = has_replica
@@ -139,7 +143,10 @@ class StateTransfer:
         source, self._is_asking = self._sources[0], True
         self._doubted.discard(source)
         patience = StartTimer(STATE_LOST, self._settings.retry_seconds * _PATIENCE_FACTOR)
-        return Effects(send=(Send(EVERYONE, Members(self._membership)), Send(source, self._next_requests[source])), timers=(patience,))
+        return Effects(
+            send=(Send(EVERYONE, Members(self._membership)), Send(source, self._next_requests[source])),
+            timers=(patience,),
+        )
 
     def _expired(self, message: Expired) -> Effects:
         if message.timer == STATE_LOST:
@@ -155,7 +162,9 @@ class StateTransfer:
             return NOTHING
         self._is_asking = False
         self._check_stores(source, page)
-        self._truncated_slot = max([self._truncated_slot, *(state.truncated_end for state in page.groups if state.group == LOG)])
+        self._truncated_slot = max(
+            [self._truncated_slot, *(state.truncated_end for state in page.groups if state.group == LOG)]
+        )
         effects = Effects(persist=tuple(self._new_records(page)), timers=(CancelTimer(STATE_LOST),))
         if page.next != _START:
             self._next_requests[source] = page.next
@@ -209,8 +218,12 @@ class StateTransfer:
         """Raise ConflictingStoresError if members know different stores of one of them. One may belong to another cluster."""
         for name, store_id in page.stores:
             if (known := self._stores.setdefault(name, store_id)) != store_id:
-                found = f"{source} remembers the acceptor store {store_id} of {name}, but other members remember {known}"
-                raise ConflictingStoresError(f"{found}. One of them has the directory of another cluster, or lost its disk")
+                found = (
+                    f"{source} remembers the acceptor store {store_id} of {name}, but other members remember {known}"
+                )
+                raise ConflictingStoresError(
+                    f"{found}. One of them has the directory of another cluster, or lost its disk"
+                )
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
         """Return the records for what is new or higher than known. A promise is at least as high as every vote."""
@@ -236,7 +249,9 @@ class StateTransfer:
     def _new_votes(self, group: str, received: list[GroupVote]) -> Iterable[Record]:
         if not received:
             return
-        known = {vote.slot: vote for vote in self._store_reader.votes(group, received[0].slot, received[-1].slot, END_SLOT)}
+        known = {
+            vote.slot: vote for vote in self._store_reader.votes(group, received[0].slot, received[-1].slot, END_SLOT)
+        }
         for vote in received:
             own = known.get(vote.slot)
             if own is None or own.ballot < vote.ballot:
@@ -262,7 +277,9 @@ class Refresh(StateTransfer):
     its acceptors again from the store. So no promise or vote ever falls.
     """
 
-    def __init__(self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False) -> None:
+    def __init__(
+        self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
+    ) -> None:
         super().__init__(context, store_reader, store_id, has_replica=has_replica)
         # This store is one of the quorum.
         self.answered_by.add(context.node)
@@ -289,7 +306,11 @@ class Refresh(StateTransfer):
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
         """Keep the log's votes for now. They may go only when this node's replica has a snapshot of their slots."""
-        return [record for record in super()._new_records(page) if not (isinstance(record, Truncated) and record.group == LOG)]
+        return [
+            record
+            for record in super()._new_records(page)
+            if not (isinstance(record, Truncated) and record.group == LOG)
+        ]
 
     def _finish(self) -> Effects:
         truncated = (Truncated(LOG, self._truncated_slot),) if self._truncated_slot else ()

@@ -34,7 +34,9 @@ class TwinSearch:
 
     def ask(self) -> Effects:
         """Ask everyone, and again after a pause."""
-        return Effects(send=(Send(EVERYONE, LookForTwin(self._number)),), timers=(StartTimer(LOOK, self._pause_seconds),))
+        return Effects(
+            send=(Send(EVERYONE, LookForTwin(self._number)),), timers=(StartTimer(LOOK, self._pause_seconds),)
+        )
 
     def hear(self, incarnation: int, message: LookForTwin) -> None:
         """Count the actor's own question, or prolong the search after a twin's. A lower incarnation may be a late frame, and is ignored."""

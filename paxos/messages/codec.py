@@ -79,7 +79,9 @@ class Codec:
         keys = secret if isinstance(secret, tuple) else (secret, b"")
         # The line end that editors add to a file is no part of its secret, whoever reads the file.
         self._secret, self._second_secret = (key.rstrip(b"\r\n") or key for key in keys)
-        self._headers = {release: _MAGIC + bytes((wire_version(release), 1 if self._secret else 0)) for release in KNOWN_RELEASES}
+        self._headers = {
+            release: _MAGIC + bytes((wire_version(release), 1 if self._secret else 0)) for release in KNOWN_RELEASES
+        }
         self._releases = {header: release for release, header in self._headers.items()}
 
     def encode(self, envelope: Envelope, channel: str = "") -> bytes:
@@ -100,7 +102,9 @@ class Codec:
         if envelope.cluster != self._cluster:
             raise MalformedError("other cluster", f"{envelope.cluster!r}, expected {self._cluster!r}")
         if envelope.release != release:
-            raise MalformedError("undecodable", f"an envelope of release {envelope.release} in a frame of wire version {frame[2]}")
+            raise MalformedError(
+                "undecodable", f"an envelope of release {envelope.release} in a frame of wire version {frame[2]}"
+            )
         return envelope
 
     def _rejection(self, frame: bytes) -> MalformedError:
@@ -110,8 +114,12 @@ class Codec:
         if frame[:2] != _MAGIC or len(frame) < _HEADER_BYTES:
             return MalformedError("not a frame", f"{len(frame)} bytes without a frame's header")
         if not WIRE_VERSION <= frame[2] <= LATEST_WIRE_VERSION:
-            return MalformedError("wire version", f"{frame[2]}, expected {WIRE_VERSION} to {LATEST_WIRE_VERSION}: upgrade the older side")
-        return MalformedError("signature", f"expected {'a signed' if self._secret else 'an unsigned'} frame; check the secret")
+            return MalformedError(
+                "wire version", f"{frame[2]}, expected {WIRE_VERSION} to {LATEST_WIRE_VERSION}: upgrade the older side"
+            )
+        return MalformedError(
+            "signature", f"expected {'a signed' if self._secret else 'an unsigned'} frame; check the secret"
+        )
 
     def _verified(self, frame: bytes, channel: str) -> bytes:
         """Return the body of a signed frame; MalformedError if its tag fits neither secret."""

@@ -336,9 +336,33 @@ _Requests = _Proposals | _Log | DecreesMessage | BackupMessage | _Sessions | _Re
 _Transfers = TransferLeadership | LeadershipTransferred | LeadershipMessage
 _Stores = StoreMessage | LineageMessage
 
-WireMessage = _Phases | _Election | _CatchUp | _Requests | _Transfers | SnapshotMessage | CheckMessage | AskReport | Report | _Stores
+WireMessage = (
+    _Phases
+    | _Election
+    | _CatchUp
+    | _Requests
+    | _Transfers
+    | SnapshotMessage
+    | CheckMessage
+    | AskReport
+    | Report
+    | _Stores
+)
 
 CLIENT_MESSAGES = frozenset(
-    (FindLeader, Submit, Query, ReadLog, ReadSlots, Call, Read, TransferLeadership, AskReport, TrimLog, ListDecrees, ForgetDecrees)
+    (
+        FindLeader,
+        Submit,
+        Query,
+        ReadLog,
+        ReadSlots,
+        Call,
+        Read,
+        TransferLeadership,
+        AskReport,
+        TrimLog,
+        ListDecrees,
+        ForgetDecrees,
+    )
 ) | {ReadBackup, ReadDecrees, LoadLog}
 """The messages that clients may send. Nodes take all others only from senders that own a store."""

@@ -33,12 +33,12 @@ class NodeConfig(Struct, frozen=True):
     cluster: str
     members: tuple[str, ...]  # The nodes whose acceptors vote, at first or by now; the same on every node.
     roles: tuple[str, ...] = ROLES
-    secret: Secret = (
-        b""  # Signs every frame, unless it is empty; the same on every node and client. Of a pair, the second is only accepted.
-    )
+    secret: Secret = b""  # Signs every frame, unless it is empty; the same on every node and client. Of a pair, the second is only accepted.
     storage: str = "journal"  # A key of STORAGES. A store of the other kind is converted when it is opened.
     settings: Settings = Settings()
-    priority: int = 1  # Of the nodes that could lead, the one with the highest priority does. With 0 this one never leads.
+    priority: int = (
+        1  # Of the nodes that could lead, the one with the highest priority does. With 0 this one never leads.
+    )
     is_newcomer: bool = False  # Whether the node may have become a member later, and is missing in `members`.
     # What the node does if its disk has no seat among the members; see the options of `redpaxos node run`.
     replaces: str = ""
@@ -46,7 +46,9 @@ class NodeConfig(Struct, frozen=True):
     waits: bool = False
     rejoins: bool = False
     http: str = ""  # HOST:PORT for the page, the metrics and the probes; empty for none.
-    cluster_id: str = ""  # The id that `status` shows. With it, the node takes part in no other cluster, and founds none.
+    cluster_id: str = (
+        ""  # The id that `status` shows. With it, the node takes part in no other cluster, and founds none.
+    )
 
     @property
     def seeks_seat(self) -> bool:
@@ -55,7 +57,11 @@ class NodeConfig(Struct, frozen=True):
 
     def checked(self) -> "NodeConfig":
         """Return this configuration. Raises ConfigurationError, with a message of one line, if it is invalid."""
-        for kind, name in (("cluster", self.cluster), ("node", self.name), *(("member", member) for member in self.members)):
+        for kind, name in (
+            ("cluster", self.cluster),
+            ("node", self.name),
+            *(("member", member) for member in self.members),
+        ):
             check_name(kind, name)
         if len(set(self.members)) < len(self.members):
             raise ConfigurationError(f"members {','.join(self.members)} name a node twice")
@@ -63,11 +69,15 @@ class NodeConfig(Struct, frozen=True):
         if not self.roles or set(self.roles) - set(ROLES):
             raise ConfigurationError(f"roles {','.join(self.roles) or '(none)'}: choose among {','.join(ROLES)}")
         if self.replaces and self.joins:
-            raise ConfigurationError("use either --replaces or --joins: a new node takes the place of a member, or is an additional one")
+            raise ConfigurationError(
+                "use either --replaces or --joins: a new node takes the place of a member, or is an additional one"
+            )
         is_newcomer = self.is_newcomer or self.seeks_seat
         if "acceptor" in self.roles and self.name not in self.members and not is_newcomer:
             reason = f"node {self.name} is not among the members {','.join(self.members)}, so it cannot be an acceptor"
-            raise ConfigurationError(f"{reason}: at a first start, correct its name or --members; to join a cluster, add --waits")
+            raise ConfigurationError(
+                f"{reason}: at a first start, correct its name or --members; to join a cluster, add --waits"
+            )
         if "acceptor" not in self.roles and is_newcomer:
             raise ConfigurationError(f"node {self.name} would be a member without an acceptor, so it could not vote")
         if self.storage not in STORAGES:
@@ -76,7 +86,9 @@ class NodeConfig(Struct, frozen=True):
             raise ConfigurationError(f"priority {self.priority}: choose 0 to {_PRIORITY_END - 1}")
         host, _, port = self.http.rpartition(":")
         if self.http and not (host and port.isdecimal() and int(port) < _PORT_END):
-            raise ConfigurationError(f"--http: cannot listen on {self.http!r}, which is not HOST:PORT, such as 127.0.0.1:9400")
+            raise ConfigurationError(
+                f"--http: cannot listen on {self.http!r}, which is not HOST:PORT, such as 127.0.0.1:9400"
+            )
         self.settings.checked()
         cluster_id = checked_cluster_id(self.cluster_id)
         return self if cluster_id == self.cluster_id else replace(self, cluster_id=cluster_id)

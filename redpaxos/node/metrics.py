@@ -26,17 +26,28 @@ class NodeMetrics(Collector):
         yield from PROCESS_COLLECTOR.collect()
         yield _family("ready", "Whether /ready holds.", {"": not self._monitor.why_not_ready(health)})
         if health.reports:
-            yield from (_family(name, text, {"": value}) for name, value, text in _plain(health, report) if value is not None)
+            yield from (
+                _family(name, text, {"": value}) for name, value, text in _plain(health, report) if value is not None
+            )
         yield _syncs(report)
         yield _family("refused_total", "Messages that this node refused.", report.refused, "reason")
         reached = {server.address: not server.problem for server in report.servers}
         yield _family("redis_up", "Whether this node reaches the server.", reached, "server")
         carrying = {server.address: server.state == "carries" for server in report.servers}
         yield _family("redis_carrying", "Whether the server carries its messages.", carrying, "server")
-        trips = {server.address: server.round_trip_seconds for server in report.servers if server.round_trip_seconds is not None}
+        trips = {
+            server.address: server.round_trip_seconds
+            for server in report.servers
+            if server.round_trip_seconds is not None
+        }
         yield _family("redis_round_trip_seconds", "The shortest round trip of the last heartbeats.", trips, "server")
         kinds = {trouble.kind for trouble in self._monitor.troubles(health)}
-        yield _family("warning", "Whether the node has this early warning.", {kind: kind in kinds for kind in TROUBLE_KINDS}, "kind")
+        yield _family(
+            "warning",
+            "Whether the node has this early warning.",
+            {kind: kind in kinds for kind in TROUBLE_KINDS},
+            "kind",
+        )
 
 
 def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, str]]:
@@ -65,7 +76,9 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, st
 
 def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> Metric:
     """Return a metric with a value for each value of its label, if it has one. A name that ends in _total is a counter."""
-    family = (CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily)(f"redpaxos_{name}", text, labels=label)
+    family = (CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily)(
+        f"redpaxos_{name}", text, labels=label
+    )
     for key, value in sorted(values.items()):
         family.add_metric([key] if label else [], value)
     return family
@@ -74,5 +87,9 @@ def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> M
 def _syncs(report: Report) -> Metric:
     family = HistogramMetricFamily("redpaxos_sync_seconds", "How long a synced write takes.", labels=["actor"])
     for kind, syncs in report.syncs.items():
-        family.add_metric([kind], list(zip((*map(str, SYNC_BUCKETS), "+Inf"), accumulate(syncs.counts), strict=True)), syncs.sum_seconds)
+        family.add_metric(
+            [kind],
+            list(zip((*map(str, SYNC_BUCKETS), "+Inf"), accumulate(syncs.counts), strict=True)),
+            syncs.sum_seconds,
+        )
     return family

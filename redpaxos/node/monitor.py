@@ -39,7 +39,9 @@ class Watched(Protocol):
 class Monitor:
     """The monitor of one node. Any thread may use it."""
 
-    def __init__(self, name: str, cluster: str, connect: Callable[[], Client], borrow: Callable[[], Client | None] = lambda: None) -> None:
+    def __init__(
+        self, name: str, cluster: str, connect: Callable[[], Client], borrow: Callable[[], Client | None] = lambda: None
+    ) -> None:
         """The monitor asks other nodes through the client that `borrow` returns, if there is one, since that needs no connection."""
         self.name = name
         self.node: Watched | None = None
@@ -109,7 +111,9 @@ class Monitor:
         """Compare the clocks, and log the members that run without an acceptor: a first start would wait for them for ever."""
         with self._lock:
             health = Health((self._borrow() or self._connected()).reports())
-        self._clock_troubles = [trouble for trouble in health.troubles() if (trouble.node, trouble.kind) == (self.name, "clock_apart")]
+        self._clock_troubles = [
+            trouble for trouble in health.troubles() if (trouble.node, trouble.kind) == (self.name, "clock_apart")
+        ]
         if (found := health.without_acceptor()) and found != self._without_acceptor:
             _log.warning("node %s: %s", self.name, found, extra={"event": "no_acceptor"})
         self._without_acceptor = found

@@ -93,7 +93,9 @@ class Node:
         self._has_looked = False  # Whether an incarnation has searched for a twin while this process had the directory.
         self._standby_reason = ""
         self._standby_seconds = _STANDBY_SECONDS
-        self._open_transport = partial(open_own, transport) if callable(transport) else SharedTransport(completed(transport))
+        self._open_transport = (
+            partial(open_own, transport) if callable(transport) else SharedTransport(completed(transport))
+        )
         self._make_storage = make_storage
         self._make_incarnation = partial(Incarnation, random=random, machines=with_standard_machines(machines))
         self._membership = membership
@@ -168,7 +170,9 @@ class Node:
     def wait(self, timeout_seconds: float | None = None) -> bool:
         """Wait until the node has stopped. Returns False if the time is over, and raises NodeFailedError if the node has failed."""
         if self._is_forked:
-            raise NodeFailedError(f"node {self.config.name} belongs to process {self._process}, and does not run in a forked child")
+            raise NodeFailedError(
+                f"node {self.config.name} belongs to process {self._process}, and does not run in a forked child"
+            )
         if not self._ended.wait(timeout_seconds):
             return False
         if isinstance(self.failure, NodeFailedError):
@@ -275,7 +279,14 @@ class Node:
         else:
             return False
         if self._standby_reason != reason:
-            _log.log(level, "node %s stands by in process %d: %s", self.config.name, self._process, reason, extra={"event": "standing_by"})
+            _log.log(
+                level,
+                "node %s stands by in process %d: %s",
+                self.config.name,
+                self._process,
+                reason,
+                extra={"event": "standing_by"},
+            )
         self._standby_reason = reason
         return True
 
@@ -309,7 +320,9 @@ class Node:
         held.callback(server.stop)
         NOT_INHERITED.add(server.fileno())
         held.callback(NOT_INHERITED.discard, server.fileno())
-        _log.info("node %s serves http://%s:%d/", self.config.name, host, server.server_address[1], extra={"event": "serving"})
+        _log.info(
+            "node %s serves http://%s:%d/", self.config.name, host, server.server_address[1], extra={"event": "serving"}
+        )
 
     def _open_store(self, name: str) -> Storage:
         """Open a store, which ends a standby."""
@@ -322,7 +335,12 @@ class Node:
                 return
             former, self.replica = self.replica, None
             started = self._make_incarnation(
-                self.config, self._open_transport(), self._open_store, membership=membership, former=former, has_looked=self._has_looked
+                self.config,
+                self._open_transport(),
+                self._open_store,
+                membership=membership,
+                former=former,
+                has_looked=self._has_looked,
             )
             started.start()
             self._incarnation = started

@@ -94,9 +94,13 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
             raise ConfigurationError(f"the node has no {key}: set REDPAXOS_{key.upper()}, or pass {key}=")
     fields = {key: parsed_option(key, options[key]) for key in NodeConfig.__struct_fields__ if key in options}
     try:
-        config = msgspec.convert(fields | {"cluster": target.cluster, "secret": target.secret}, NodeConfig, strict=False)
+        config = msgspec.convert(
+            fields | {"cluster": target.cluster, "secret": target.secret}, NodeConfig, strict=False
+        )
     except msgspec.ValidationError as error:
-        raise ConfigurationError(f"an option of the node is invalid: {why_invalid('', fields, NodeConfig, strict=False)}") from error
+        raise ConfigurationError(
+            f"an option of the node is invalid: {why_invalid('', fields, NodeConfig, strict=False)}"
+        ) from error
     if not (given := expand_home(options.get("data_dir", f"redpaxos-data/{config.name}"))).strip():
         raise ConfigurationError("--data-dir: must not be empty; leave it out to use redpaxos-data/NAME")
     directory = Path(given).absolute()  # An application may change its working directory.
@@ -105,7 +109,14 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
         is_newcomer = (directory / "acceptor.sqlite3").exists() and "acceptor" in config.roles
     config = msgspec.structs.replace(config, is_newcomer=is_newcomer)
     machines = load_machines(options.get("machines", ()))
-    return Node(config, transport, disk_stores(directory, config), machines=machines, stands_by=stands_by, timeout=target.timeout)
+    return Node(
+        config,
+        transport,
+        disk_stores(directory, config),
+        machines=machines,
+        stands_by=stands_by,
+        timeout=target.timeout,
+    )
 
 
 def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTransport:
@@ -153,7 +164,9 @@ def _imported(part: str) -> tuple[str, Any]:
 def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
     """Return the arguments of serve() with what the environment and the file add."""
     if unknown := sorted(arguments.keys() - NodeOptions.__annotations__.keys()):
-        raise TypeError(f"serve() has no option {unknown[0]!r}; its options are {', '.join(NodeOptions.__annotations__)}")
+        raise TypeError(
+            f"serve() has no option {unknown[0]!r}; its options are {', '.join(NodeOptions.__annotations__)}"
+        )
     given = {key: value for key, value in {**arguments, "name": name}.items() if value is not None}
     if given.keys() >= {"redis", "transport"}:
         raise ConfigurationError("give either redis or transport")

@@ -34,14 +34,22 @@ class SeatFinder:
     """Gets one node a seat, as its configuration wishes."""
 
     def __init__(
-        self, config: NodeConfig, open_store: MakeStorage, connect: Callable[[], Client], open_transport: Callable[[], Transport]
+        self,
+        config: NodeConfig,
+        open_store: MakeStorage,
+        connect: Callable[[], Client],
+        open_transport: Callable[[], Transport],
     ) -> None:
         self._config = config
         self._open_store = open_store
         self._connect = connect
         self._open_transport = open_transport
-        self._asks_itself = bool(config.replaces) or config.joins  # It asks for a seat at once, and is never a first member.
-        self._may_wait = config.seeks_seat and (config.waits or config.rejoins)  # It waits where it would otherwise be refused.
+        self._asks_itself = (
+            bool(config.replaces) or config.joins
+        )  # It asks for a seat at once, and is never a first member.
+        self._may_wait = config.seeks_seat and (
+            config.waits or config.rejoins
+        )  # It waits where it would otherwise be refused.
         self.was_refused = False  # Once it was, the node never starts as a first member.
         self._client: Client | None = None
         self._stopped = threading.Event()
@@ -53,7 +61,11 @@ class SeatFinder:
         if not self._config.seeks_seat:
             return None
         with closing(self._open_store(ACCEPTOR_STORE)) as acceptor:
-            store, seat, is_admitted = acceptor.identity, joined_membership(name, acceptor), StoreFacts(acceptor).is_admitted
+            store, seat, is_admitted = (
+                acceptor.identity,
+                joined_membership(name, acceptor),
+                StoreFacts(acceptor).is_admitted,
+            )
         if is_admitted and seat is None and self._asks_itself and self._config.replaces != name:
             raise RejectedError(f"{name} was a member on this directory: only an empty one can take a new place")
         if is_admitted or (seat is not None and not self.was_refused):
@@ -83,7 +95,9 @@ class SeatFinder:
         if isinstance(cause, FormerSeatError):
             # The copy is older than this name's last replacement. If the later disk is in use, this node is a twin.
             return not self._is_name_in_use()
-        return isinstance(cause, StoreBehindError | BannedStoreError) or (isinstance(cause, OldCopyError) and self._is_admitted())
+        return isinstance(cause, StoreBehindError | BannedStoreError) or (
+            isinstance(cause, OldCopyError) and self._is_admitted()
+        )
 
     def note_refusal(self, error: Exception) -> None:
         """Let find() wait from now on. Raises the error if the store, which has to be closed, has voted."""
@@ -155,7 +169,11 @@ class SeatFinder:
         # All members restart at a change of members, and are silent for a moment.
         reports = reports or read_reports(client.status(timeout=_RESTART_SECONDS))
         members = reported_members(reports)
-        if is_asked and members.store_of(name) != store_id and any(report.release < SEATS_RELEASE for report in reports):
+        if (
+            is_asked
+            and members.store_of(name) != store_id
+            and any(report.release < SEATS_RELEASE for report in reports)
+        ):
             # Nodes of earlier releases count new members only when they hear from one.
             members = decided_members(client, reports, time.monotonic() + _QUERY_SECONDS)
         if members.store_of(name) == store_id:
@@ -165,7 +183,9 @@ class SeatFinder:
                 f"it is not among the members {members.shown}; admit it with member add {name}, or member replace OLD {name}"
             )
         if not self._config.rejoins:
-            raise NotDoneError(f"the members know another disk under its name; if that is gone for good, run member replace {name}")
+            raise NotDoneError(
+                f"the members know another disk under its name; if that is gone for good, run member replace {name}"
+            )
         return join(client, name, store_id, lost=name)
 
 

@@ -115,7 +115,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         status, kind, content = self.server.answer(self.path.partition("?")[0])
         self.send_response(status)
-        for name, value in (_HEADERS | {"Content-Type": f"{kind}; charset=utf-8", "Content-Length": str(len(content))}).items():
+        for name, value in (
+            _HEADERS | {"Content-Type": f"{kind}; charset=utf-8", "Content-Length": str(len(content))}
+        ).items():
             self.send_header(name, value)
         self.end_headers()
         if self.command == "GET":

@@ -40,7 +40,9 @@ class DiskStores:
         """Open a store. One that is opened again is not read as a whole."""
         config, before = self._config, self._former[name].checked if name in self._former else None
         path = self._directory / f"{name}.sqlite3"
-        self._former[name] = STORAGES[config.storage].open(path, cluster=config.cluster, node=config.name, before=before)
+        self._former[name] = STORAGES[config.storage].open(
+            path, cluster=config.cluster, node=config.name, before=before
+        )
         return self._former[name]
 
     @property
@@ -82,7 +84,9 @@ class DiskStores:
                 self.set_aside()
             config = self._config
             line = "node %s of cluster %s has the roles %s and keeps its data in %s"
-            _log.info(line, config.name, config.cluster, ",".join(config.roles), self._directory, extra={"event": "starting"})
+            _log.info(
+                line, config.name, config.cluster, ",".join(config.roles), self._directory, extra={"event": "starting"}
+            )
             yield
         finally:
             unlock(descriptor)

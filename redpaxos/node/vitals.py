@@ -34,7 +34,11 @@ class Vitals:
         if stats is not None and stats.reconnects > self._reconnect_count:
             self._reconnect_count, self._reconnected_at = stats.reconnects, time.monotonic()
         is_recent = time.monotonic() - self._reconnected_at < _RECENT_SECONDS
-        found: dict[str, Any] = {"time": time.time(), "reconnects": self._reconnect_count, "reconnected_lately": is_recent}
+        found: dict[str, Any] = {
+            "time": time.time(),
+            "reconnects": self._reconnect_count,
+            "reconnected_lately": is_recent,
+        }
         found |= {"up_seconds": time.monotonic() - self._began, "servers": to_builtins(stats.servers if stats else ())}
         found["machine"] = self._machine
         if stats is not None and is_recent:
@@ -46,7 +50,9 @@ class Vitals:
             with contextlib.suppress(OSError):
                 usage = shutil.disk_usage(path)
                 found |= {"disk_bytes": usage.used + usage.free, "disk_free_bytes": usage.free}
-                sizes = {file.name.removeprefix(path.name): file.stat().st_size for file in path.parent.glob(f"{path.name}*")}
+                sizes = {
+                    file.name.removeprefix(path.name): file.stat().st_size for file in path.parent.glob(f"{path.name}*")
+                }
                 found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}
         return found
 
