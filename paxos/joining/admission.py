@@ -1,15 +1,18 @@
 """Admission: a new acceptor store may vote once enough other members have registered it.
 
-An emptied disk looks like a first start, but it may have forgotten promises that others count on. So a new store asks all acceptors to
-register it. Each acceptor registers the first store of every member, and never another one. `Quorum.admits` asks for so many acceptors
-that two stores of one member are never both admitted (docs/design.md#lost-disks; ladder 8 in docs/protocol.md). An admitted store stays
-admitted, so a restart waits for no answers. A restart before the admission keeps the answers that came.
+An emptied disk looks like a first start, but it may have forgotten promises that others count on. So a new store asks
+all acceptors to register it. Each acceptor registers the first store of every member, and never another one.
+`Quorum.admits` asks for so many acceptors that two stores of one member are never both admitted
+(docs/design.md#lost-disks; ladder 8 in docs/protocol.md). An admitted store stays admitted, so a restart waits for no
+answers. A restart before the admission keeps the answers that came.
 
-Nodes remember from which store a member's votes and promises came, and ignore any other. They do not remember a store for what it says
-before its admission. So an emptied disk that was started by mistake does not shut out the admitted one.
+Nodes remember from which store a member's votes and promises came, and ignore any other store of that member. Messages
+from before a store's admission do not make nodes remember the store. So an emptied disk that was started by mistake
+does not shut out the admitted store.
 
-A new store joins a founded cluster if an admitted member of that cluster has registered it. Otherwise it founds a cluster, but listens
-first. It founds none while it hears a founded cluster of its name, and none if it has an id or was given one.
+A cluster is *founded* once it has decided its id. A new store joins a founded cluster if an admitted member of that
+cluster has registered the store. Otherwise the store helps to found a cluster, but listens first. The store founds none
+while it hears a *rival*, which is a founded cluster of the same name, and none if the store has an id or was given one.
 """
 
 from collections.abc import Iterable
@@ -44,7 +47,8 @@ AdmissionMessage = Begin | Expired | RegisterStore | StoreRegistered
 REGISTER_STORE = "introduce"
 LISTEN = "listen"
 ACCEPTOR_STORE = "acceptor"
-_LISTEN_HEARTBEATS, _LONGEST_LISTEN_SECONDS = 1.2, 1.0
+_LISTEN_HEARTBEATS = 1.2
+_LONGEST_LISTEN_SECONDS = 1.0
 _MAX_PROBES = 100
 # An acceptor that is not admitted yet sends only these messages, and a StoreRegistered without `is_founded`.
 _UNADMITTED = (
@@ -59,26 +63,35 @@ _UNADMITTED = (
 )
 # What a proposer's store sends only after a quorum has promised it a ballot.
 _LEADING = (Decided, Heartbeat)
-# What it sends to get promises and votes.
+# What a proposer's store sends to get promises and votes.
 _CAMPAIGNING = (Prepare, Accept, Heartbeat)
 
 
 def should_remember_store(store: str, messages: Iterable[Message], receiver: str) -> bool:
     """Return whether the actor with the store `receiver` has to remember the sender's store as the one of its node.
 
-    An acceptor's store is remembered once a message shows that it is admitted. A proposer's store is remembered by an acceptor before
-    that promises anything, and by all others once it leads. So an empty disk that was started by mistake is not taken for the real one.
+    An acceptor's store is remembered once a message shows that it is admitted. A proposer's store is remembered by an
+    acceptor before that promises anything, and by all others once it leads. So an empty disk that was started by
+    mistake is not taken for the real one.
     """
     if store == ACCEPTOR_STORE:
-        return any(
-            message.is_founded if isinstance(message, StoreRegistered) else not isinstance(message, _UNADMITTED)
-            for message in messages
-        )
-    return any(isinstance(message, _CAMPAIGNING if receiver == ACCEPTOR_STORE else _LEADING) for message in messages)
+        return any(map(_shows_admission, messages))
+    proofs = _CAMPAIGNING if receiver == ACCEPTOR_STORE else _LEADING
+    return any(isinstance(message, proofs) for message in messages)
+
+
+def _shows_admission(message: Message) -> bool:
+    """Return whether only an admitted acceptor sends this message."""
+    if isinstance(message, StoreRegistered):
+        return message.is_founded
+    return not isinstance(message, _UNADMITTED)
 
 
 class Admission:
-    """The admission of one acceptor's store, which all its groups share. It also registers the stores of other members."""
+    """The admission of one acceptor's store, which all its groups share.
+
+    It also registers the stores of other members.
+    """
 
     handles = get_args(AdmissionMessage)
 
@@ -96,29 +109,38 @@ class Admission:
         self._known = context.membership.present_stores(context.node, store_reader.peer_stores())
         # Whether this store may promise and vote. Once true, it stays true.
         self.is_admitted = self._facts.is_admitted
-        # Groups in which this store never promises or votes. It got votes there for two values at one ballot when it replaced a lost
-        # member.
+        # Groups in which this store never promises or votes.
+        # It got votes there for two values at one ballot when it replaced a lost member.
         self.abstains = self._facts.abstentions
         # The other members that have registered this store.
         self.answered_by = {other for other in self._quorum.members if self._facts.is_registered_by(other)}
-        # Whether one of them is admitted and has a cluster id, and whether this store has listened long enough to hear another cluster.
-        self._is_invited = self._has_listened = False
+        # Whether one of those members is admitted and has a cluster id.
+        self._is_invited = False
+        # Whether this store has listened long enough to hear a rival.
+        self._has_listened = False
         self.needed_count = context.quorum.admit_count
         self._pause_seconds = context.settings.ask_seconds
-        # After a member was removed, the store has to copy the votes of a quorum (state_transfer.py). `refresh` is None once it has.
+        # After a member was removed, the store has to copy the votes of a quorum (state_transfer.py).
+        # `refresh` is None once it has.
         is_stale = context.membership.has_shrunk and not self._facts.is_refreshed(context.membership)
         self.refresh = Refresh(context, store_reader, store_id, has_replica=has_replica) if is_stale else None
 
     def keeps_out_of(self, group: str) -> bool:
-        """Return whether the store takes no part in this group: it abstains, or has to refresh before it decides on the next members."""
-        return group in self.abstains or (self.refresh is not None and members_number(group) > self._quorum.number)
+        """Return whether the store takes no part in this group.
+
+        Either the store abstains there, or the group decides the next members and the store has to refresh first.
+        """
+        if group in self.abstains:
+            return True
+        return self.refresh is not None and members_number(group) > self._quorum.number
 
     def reload(self, store_reader: StoreReader) -> None:
         """Take note of what the refresh has written."""
         self.abstains = StoreFacts(store_reader).abstentions
         if self.refresh is not None:
             self.refresh.has_written = False
-            self.refresh = None if self.refresh.is_over else self.refresh
+            if self.refresh.is_over:
+                self.refresh = None
 
     def handle(self, source: str, message: AdmissionMessage) -> Effects:
         """Ask to be registered, or register another store."""
@@ -126,17 +148,16 @@ class Admission:
             case RegisterStore():
                 return self._register(source, message)
             case Begin() if self.is_admitted:
-                # A member that knows another store of this node refuses. Then this may be the directory of another cluster.
+                # A member that knows another store of this node refuses.
+                # Then this may be the directory of another cluster.
                 return Effects(send=(Send(ACCEPTORS, RegisterStore(self._store_id)),))
             case _ if self.is_admitted:
                 return NOTHING
             case StoreRegistered():
                 return self._registered(source, message)
             case Begin():
-                listen = StartTimer(
-                    LISTEN, min(_LISTEN_HEARTBEATS * self._settings.heartbeat_seconds, _LONGEST_LISTEN_SECONDS)
-                )
-                return self._ask_registration() + Effects(timers=(listen,))
+                seconds = min(_LISTEN_HEARTBEATS * self._settings.heartbeat_seconds, _LONGEST_LISTEN_SECONDS)
+                return self._ask_registration() + Effects(timers=(StartTimer(LISTEN, seconds),))
             case Expired() if message.timer == LISTEN:
                 self._has_listened = True
                 return self._admit() if self._is_admissible() else NOTHING
@@ -146,11 +167,16 @@ class Admission:
                 assert_never(message)
 
     def _is_admissible(self) -> bool:
-        may_found = self._has_listened and not self._context.cluster_id.expected and not self._context.rivals
+        """Return whether enough members have registered this store, and the store may join or found a cluster."""
+        has_id = bool(self._context.cluster_id.expected)
+        may_found = self._has_listened and not has_id and not self._context.rivals
         return self._quorum.admits(self.answered_by) and (self._is_invited or may_found)
 
     def _ask_registration(self) -> Effects:
-        """Ask all acceptors to register this store, and repeat that after a pause. Their answers also reveal a founded cluster."""
+        """Ask all acceptors to register this store, and repeat that after a pause.
+
+        Their answers also reveal a founded cluster.
+        """
         if self._is_admissible():
             return self._admit()
         pause = StartTimer(REGISTER_STORE, self._pause_seconds, self._pause_seconds)
@@ -167,12 +193,15 @@ class Admission:
         name = f"{self._membership.seat_of(source)}/introduced"
         is_founded = self.is_admitted and bool(self._context.cluster_id.known)
         effects = Effects(persist=(PeerStore(name, known),), send=(Send(source, StoreRegistered(known, is_founded)),))
-        # The sender has just started, and may have missed this store's request.
-        missed = not self.is_admitted and source not in self.answered_by
-        return effects + sending(source, RegisterStore(self._store_id)) if missed else effects
+        if not self.is_admitted and source not in self.answered_by:
+            # The sender has just started, and may have missed this store's request.
+            effects += sending(source, RegisterStore(self._store_id))
+        return effects
 
     def _registered(self, source: str, message: StoreRegistered) -> Effects:
-        if message.store_id != self._store_id or source == self._node or source not in self._quorum.members:
+        """Count a member that has registered this store, and admit the store if that was the last one needed."""
+        is_other_member = source != self._node and source in self._quorum.members
+        if message.store_id != self._store_id or not is_other_member:
             return NOTHING
         self._is_invited |= message.is_founded
         # A member that has answered need not be there again if this node restarts before its admission.
@@ -189,24 +218,29 @@ class Admission:
 def admission_of(
     context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
 ) -> Admission | StateTransfer:
-    """Return what has to happen before the store may vote. A member that came later first learns the state of the others."""
+    """Return what has to happen before the store may vote.
+
+    A member that came later first learns the state of the others.
+    """
     admission = Admission(context, store_reader, store_id, has_replica=has_replica)
-    is_founder = context.quorum.number == 0
-    return (
-        admission
-        if is_founder or admission.is_admitted
-        else StateTransfer(context, store_reader, store_id, has_replica=has_replica)
-    )
+    has_first_members = context.quorum.number == 0
+    if has_first_members or admission.is_admitted:
+        return admission
+    return StateTransfer(context, store_reader, store_id, has_replica=has_replica)
 
 
 class GuardedRoleGroup(RoleGroup):
-    """A role group that handles only the admission's messages until the store is admitted. Where the store abstains, it handles none."""
+    """A role group that handles only the admission's messages until the store is admitted.
+
+    Where the store abstains, it handles none.
+    """
 
     def __init__(self, node: str, group: str, roles: tuple[Role, ...], admission: Admission | StateTransfer) -> None:
         super().__init__(node, roles)
         self._admission = admission
         self._abstains = isinstance(admission, Admission) and admission.keeps_out_of(group)
-        # The last pre-vote of each candidate, which is answered after the admission. So an election that is under way need not ask again.
+        # The last pre-vote of each candidate, which is answered after the admission.
+        # So an election that is under way need not ask again.
         self._probes: dict[str, Probe] = {}
 
     def handle(self, source: str, message: Message) -> Effects:
@@ -227,5 +261,6 @@ class GuardedRoleGroup(RoleGroup):
         """Answer the pre-votes that waited, if the store may vote now."""
         if not self._admission.is_admitted:
             return NOTHING
-        probes, self._probes = self._probes, {}
+        probes = self._probes
+        self._probes = {}
         return merge_effects([RoleGroup.handle(self, source, probe) for source, probe in probes.items()])

@@ -1,7 +1,11 @@
 """Changes of the members, as a node's log store sees them: which change may be proposed, and which were decided.
 
-Only a node that counts the latest members proposes the next ones. So the memberships form one chain, and the members of each decide the
-next. A node that learns of a decision restarts with it, and the others hear of it from that node.
+Only a node that counts the latest members proposes the next ones. So the memberships form one chain, and the members of
+each decide the next. A node that learns of a decision restarts with the new members, and the other nodes hear of the
+decision from that node.
+
+Each change is a decree with a number. A *seat* is a node's place among the members; a name that returns on a new disk
+gets a new seat.
 """
 
 from redpaxos.paxos.batch import decode_batch
@@ -27,7 +31,10 @@ class DecisionWatch:
 
 
 class FoundingWatch:
-    """Takes the cluster's id when the node has learned its decree. The acceptors that voted for it take it from this node's frames."""
+    """Takes the cluster's id when the node has learned its decree.
+
+    The acceptors that voted for it take it from this node's frames.
+    """
 
     handles = (Executed,)
 
@@ -36,34 +43,45 @@ class FoundingWatch:
 
     def handle(self, source: str, message: Executed) -> Effects:
         """Keep the id, and the release that was decided with it."""
-        entry, context = message.entries[0], self._context
+        entry = message.entries[0]
+        context = self._context
         release = founded_release(entry.value)
         require_known(release)
         return Effects(persist=context.cluster_id.adopt(entry.id) + context.releases.turn_to(release))
 
 
 def learned_members(node: str, members: Membership, store_reader: StoreReader) -> Membership:
-    """Return the latest members whose decrees the store has, or `members` if the node has lost its seat by them.
+    """Return the latest members whose decrees the store has, or `members` if the node has lost its seat in the change.
 
-    A member that leaves goes on until another node counts the new members. The others may need its vote to learn the decision.
+    A member that leaves goes on until another node counts the new members, because the other nodes may need its vote to
+    learn the decision.
     """
     latest, _ = _follow(members, store_reader)
-    is_seated = node in latest.members and latest.seat_of(node) == members.seat_of(node)
-    return latest if is_seated or node not in members.members else members
+    keeps_seat = node in latest.members and latest.seat_of(node) == members.seat_of(node)
+    is_leaving = node in members.members and not keeps_seat
+    return members if is_leaving else latest
 
 
 def objection(group: str, command: Command, context: NodeContext, store_reader: StoreReader) -> str:
     """Return why this node must not propose these members now, or an empty string."""
-    number, members, wanted = members_number(group), context.membership, decode_members(command.value)
+    number = members_number(group)
+    members = context.membership
+    wanted = decode_members(command.value)
     if group == FOUNDING:
         return "only a leader draws the cluster's id"
-    if wanted is None or wanted.number != number or number <= members.number:
-        # The value changes no members, or the decree is decided.
+    if wanted is None or wanted.number != number:
+        # Such a value changes no members, so it does no harm.
         return ""
-    if _follow(members, store_reader) != (members, number) or not wanted.succeeds(members):
+    if number <= members.number:
+        # The decree is decided already.
+        return ""
+    latest, next_number = _follow(members, store_reader)
+    is_next_decree = latest == members and next_number == number
+    if not is_next_decree or not wanted.succeeds(members):
         return f"members number {number} do not follow those that {context.node} counts, {members.shown}"
-    if wanted.needed_release > context.releases.cluster:
-        return f"this change needs release {wanted.needed_release}, and {context.node} runs as release {context.releases.cluster}"
+    release = context.releases.cluster
+    if wanted.needed_release > release:
+        return f"this change needs release {wanted.needed_release}, and {context.node} runs as release {release}"
     return ""
 
 
@@ -72,6 +90,7 @@ def _follow(members: Membership, store_reader: StoreReader) -> tuple[Membership,
     number = members.number + 1
     while learned := store_reader.learned(members_group(number), 0, 1):
         values = [action.value for action in decode_batch(learned[0].value).actions if isinstance(action, Command)]
-        members = successor(members, number, b"".join(values[:1])) or members
+        decided = values[0] if values else b""
+        members = successor(members, number, decided) or members
         number += 1
     return members, number

@@ -1,19 +1,22 @@
-"""The facts that a store keeps about itself, as PeerStore records. Their names begin with a slash, which no node's name does.
+"""The facts that a store keeps about itself, as PeerStore records.
 
-name                     value      meaning
-/admitted                own id     the store may vote
-/acquainted/[N/]NODE     own id     NODE has registered the store, after N corrections of the first members
-/abstains/GROUP          own id     the acceptor takes no part in this group
-/refreshed/NUMBER        own id     the acceptor has refreshed its votes among the members of this number
-/seat/SEAT               own id     the store took this seat under a former member's name, before it had voted
-/copied                  own id     the store is behind a copy that has taken part, and may never take part again
-/life/INCARNATION        N:HEX      a former life made N synced writes, of which the last had these stamps
-/members                 names      the first members
-/members-corrected/N     names      the first members, as they were corrected before the store took part
-/members/NUMBER          JSON       the members after a change
-/cluster-id              the id     the cluster's id; paxos/storage/cluster_id.py writes it
-/founder                 empty      a node of release 4 or later has made this log store; paxos/replica/upgrade.py writes it
-/release/NUMBER          empty      the cluster has turned to this release; paxos/storage/releases.py writes it, as stores read it too
+Their names begin with a slash, which no node's name does. A *seat* is a node's place among the members; a name that
+returns on a new disk gets a new one. A *life* is one run of a store (marks.py).
+
+name                  value    meaning
+/admitted             own id   the store may vote
+/acquainted/[N/]NODE  own id   NODE has registered the store, after N corrections of the first members
+/abstains/GROUP       own id   the acceptor takes no part in this group
+/refreshed/NUMBER     own id   the acceptor has refreshed its votes among the members of this number
+/seat/SEAT            own id   the store took this seat under a former member's name, before it had voted
+/copied               own id   the store is behind a copy that has taken part, and may never take part again
+/life/INCARNATION     N:HEX    a former life made N synced writes, of which the last had these stamps
+/members              names    the first members
+/members-corrected/N  names    the first members, as they were corrected before the store took part
+/members/NUMBER       JSON     the members after a change
+/cluster-id           the id   the cluster's id (paxos/storage/cluster_id.py)
+/founder              empty    a node of release 4 or later has made this log store (paxos/replica/upgrade.py)
+/release/NUMBER       empty    the cluster has turned to this release (paxos/storage/releases.py)
 """
 
 from redpaxos.paxos.membership import Membership, decode_members, encode_members
@@ -33,13 +36,17 @@ _LATER = "/members/"
 
 
 class StoreFacts:
-    """The facts of one store when this object was made. Each `note_` method returns the record that the caller has to write."""
+    """The facts of one store when this object was made.
+
+    Each `note_` method returns the record that the caller has to write.
+    """
 
     def __init__(self, store_reader: StoreReader, store_id: str = "") -> None:
         self.store_id = store_id or store_reader.identity.store_id
         self._known = store_reader.peer_stores()
         self._correction_count = len(self._under(CORRECTED))
-        # An answer counts only among the members for which it was given. So each correction of them begins other records.
+        # An answer counts only among the members for which it was given.
+        # So each correction of them begins other records.
         self._registered_by = f"{_REGISTERED_BY}{self._correction_count}/" if self._correction_count else _REGISTERED_BY
         # Whether the store may vote, or once was allowed to.
         self.is_admitted = self._known.get(ADMITTED) == self.store_id
@@ -47,6 +54,7 @@ class StoreFacts:
         self.abstentions = frozenset(self._under(ABSTAINS))
 
     def _under(self, prefix: str) -> dict[str, str]:
+        """Return the facts whose names begin with the prefix, by the rest of their names."""
         return {name.removeprefix(prefix): value for name, value in self._known.items() if name.startswith(prefix)}
 
     def is_registered_by(self, member: str) -> bool:
@@ -61,7 +69,8 @@ class StoreFacts:
     @property
     def first_members(self) -> str:
         """Return the names of the first members, as they were last corrected; empty for a new store."""
-        return self._known.get(f"{CORRECTED}{self._correction_count}" if self._correction_count else _FIRST, "")
+        name = f"{CORRECTED}{self._correction_count}" if self._correction_count else _FIRST
+        return self._known.get(name, "")
 
     @property
     def later_members(self) -> Membership:
@@ -97,7 +106,9 @@ class StoreFacts:
         return PeerStore(_COPIED, self.store_id)
 
     def note_first_members(self, members: Membership) -> PeerStore:
-        return PeerStore(f"{CORRECTED}{self._correction_count + 1}" if self.first_members else _FIRST, members.shown)
+        """Return the record of the first members. A record is never replaced, so each correction has a new name."""
+        name = f"{CORRECTED}{self._correction_count + 1}" if self.first_members else _FIRST
+        return PeerStore(name, members.shown)
 
     def note_later_members(self, members: Membership) -> PeerStore:
         return PeerStore(f"{_LATER}{members.number}", encode_members(members).decode())

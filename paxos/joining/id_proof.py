@@ -1,15 +1,17 @@
 """Decide from which frames an actor that has no cluster id may take one.
 
-After all disks were emptied, the former cluster's id may still be heard: in a late frame, or from a node that has kept its disk. If a new
-acceptor took that id, the former clients would trust the new cluster. So an actor takes an id only
+After all disks were emptied, the former cluster's id may still be heard: in a late frame, or from a node that has kept
+its disk. If a new acceptor took that id, the former clients would trust the new cluster. So an actor takes an id only
 
 - if it has voted for that id;
-- from a proposer that has just had it decided, or from an acceptor, if the actor remembers that sender's store from before;
+- from a proposer that has just had it decided, or from an acceptor, if the actor remembers that sender's store from
+  before;
 - from an admitted acceptor that answers this very store's request to be registered;
 - or from the acceptor in its own process.
 
-So each id goes back to votes in the actor's own cluster. Only a node that cannot found a cluster takes the first id that it hears, such as
-one without an acceptor. That is why an ordinary frame of a log store proves nothing.
+So each id goes back to votes in the actor's own cluster. To *found* a cluster is to decide its id, which only the first
+members do. A node that cannot found a cluster, such as a node without an acceptor, takes the first id that it hears.
+That is why an ordinary frame of a log store proves nothing.
 """
 
 from redpaxos.paxos.batch import decode_batch
@@ -26,6 +28,7 @@ from redpaxos.paxos.values import Command
 
 
 def _announces_id(envelope: Envelope) -> bool:
+    """Return whether the envelope has the decision on the cluster's id."""
     return any(letter.group == FOUNDING and isinstance(letter.message, Decided) for letter in envelope.letters)
 
 
@@ -43,15 +46,23 @@ class IdProof:
         self._asks_at = 0
 
     def is_proven(self, envelope: Envelope, *, is_remembered: bool) -> bool:
-        """Return whether the actor may take the id of this frame. `is_remembered` says whether it remembers the sender's store."""
-        if envelope.cluster_id == self._context.cluster_id.given or envelope.store_id == self._acceptor_store_id:
+        """Return whether the actor may take the id of this frame.
+
+        `is_remembered` says whether it remembers the sender's store.
+        """
+        is_given_by_user = envelope.cluster_id == self._context.cluster_id.given
+        is_from_own_acceptor = envelope.store_id == self._acceptor_store_id
+        if is_given_by_user or is_from_own_acceptor:
             return True
-        if is_remembered and (envelope.store == ACCEPTOR_STORE or _announces_id(envelope)):
+        has_first_hand_id = envelope.store == ACCEPTOR_STORE or _announces_id(envelope)
+        if is_remembered and has_first_hand_id:
             return True
         messages = [letter.message for letter in envelope.letters]
-        if not self._acceptor_store_id or self._is_newcomer():
+        cannot_found = not self._acceptor_store_id or self._is_newcomer()
+        if cannot_found:
             return is_remembered or should_remember_store(envelope.store, messages, self._store)
-        return StoreRegistered(self._store_id, is_founded=True) in messages or self._has_voted_for(envelope.cluster_id)
+        is_invited = StoreRegistered(self._store_id, is_founded=True) in messages
+        return is_invited or self._has_voted_for(envelope.cluster_id)
 
     def ask(self) -> Send | None:
         """Return a question whose answer proves the id, unless the actor has asked a moment ago."""
@@ -59,22 +70,24 @@ class IdProof:
         if now < self._asks_at:
             return None
         self._asks_at = now + round(1000 * self._context.settings.ask_seconds)
-        return (
-            Send(ACCEPTORS, RegisterStore(self._store_id))
-            if self._store == ACCEPTOR_STORE
-            else Send(self._context.node, AskReport())
-        )
+        if self._store == ACCEPTOR_STORE:
+            return Send(ACCEPTORS, RegisterStore(self._store_id))
+        # Any answer of the acceptor in this process is a proof.
+        return Send(self._context.node, AskReport())
 
     def _is_newcomer(self) -> bool:
-        """Return whether this is an acceptor that cannot found a cluster. It will vote only with the votes of the cluster's members."""
+        """Return whether this is an acceptor that cannot found a cluster.
+
+        It will vote only with the votes of the cluster's members.
+        """
         quorum = self._context.quorum
         may_found = quorum.number == 0 and self._context.node in quorum.members
-        return self._store == ACCEPTOR_STORE and not may_found and not StoreFacts(self._store_reader).is_admitted
+        if self._store != ACCEPTOR_STORE or may_found:
+            return False
+        return not StoreFacts(self._store_reader).is_admitted
 
     def _has_voted_for(self, cluster_id: str) -> bool:
-        actions = (
-            action
-            for vote in self._store_reader.votes(FOUNDING, 0, 0, 1)
-            for action in decode_batch(vote.value).actions
-        )
+        """Return whether this store has a vote for that id in the decree that founds the cluster."""
+        votes = self._store_reader.votes(FOUNDING, 0, 0, 1)
+        actions = (action for vote in votes for action in decode_batch(vote.value).actions)
         return any(isinstance(action, Command) and action.id == cluster_id for action in actions)

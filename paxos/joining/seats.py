@@ -1,4 +1,8 @@
-"""Seats: whether the stores of a node that starts belong together, and to the members.
+"""Check at a node's start that its stores belong together, and that the node has a seat.
+
+A *seat* is a node's place among the members. A name that returns on a new disk gets a new seat, so that the old disk
+can never vote again. The *first members* are those with which the cluster began. A store is *admitted* once it may
+vote.
 
 Each function returns why the node must not start, or an empty string.
 """
@@ -13,20 +17,26 @@ from redpaxos.paxos.storage.reader import StoreReader
 
 
 def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
-    """Object if a store remembers another store beside it. A single member has no peers to tell it."""
+    """Object if one store of the node remembers another id for a store of the same node.
+
+    Other members would notice such a replaced store too, but a single member has nobody to tell it.
+    """
     for store in stores.values():
         for name, other in stores.items():
             found = other.identity.store_id
-            if (expected := store.peer_stores().get(f"{node}/{name}", found)) != found:
+            expected = store.peer_stores().get(f"{node}/{name}", found)
+            if expected != found:
                 return f"node {node} had the {name} store {expected}, this one is {found}: {LOST_STORE_ADVICE}"
     return ""
 
 
 def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreReader], asked: Membership) -> str:
-    """Object to other first members for the store `name` once the node has taken part."""
-    facts, is_used = StoreFacts(stores[name]), any(map(_is_used, stores.values()))
+    """Object to correcting the first members of the store `name` to `asked`, once the node has taken part."""
+    facts = StoreFacts(stores[name])
+    is_used = any(map(_is_used, stores.values()))
     # An admission counts only among the members that it was for.
-    if not facts.first_members or not (is_used or any(StoreFacts(each).is_admitted for each in stores.values())):
+    has_taken_part = is_used or any(StoreFacts(store).is_admitted for store in stores.values())
+    if not facts.first_members or not has_taken_part:
         return ""
     expected = facts.later_members.shown or facts.first_members
     advice = f"use --members {expected}"
@@ -36,13 +46,13 @@ def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreRead
 
 
 def _is_used(store: StoreReader) -> bool:
-    """Return whether the store has anything on which other nodes may rely: a promise, a vote, a round, a chosen value or a later member."""
-    return bool(
-        store.next_group("")
-        or store.round_used(LOG)
-        or store.learned_end(LOG)[0]
-        or StoreFacts(store).later_members.number
-    )
+    """Return whether the store has anything on which other nodes may rely."""
+    has_promise_or_vote = bool(store.next_group(""))
+    has_used_round = bool(store.round_used(LOG))
+    has_chosen_value = bool(store.learned_end(LOG)[0])
+    if has_promise_or_vote or has_used_round or has_chosen_value:
+        return True
+    return StoreFacts(store).later_members.number > 0
 
 
 def objection_to_seat(node: str, acceptor: StoreFacts, latest: Membership) -> str:
@@ -53,10 +63,14 @@ def objection_to_seat(node: str, acceptor: StoreFacts, latest: Membership) -> st
         last_change = "it was removed" if latest.has_shrunk else "another node has replaced it"
         how = last_change if latest.former[-1:] == (node,) else "it was removed or replaced"
         return f"node {node} is not a member any more, {how}: the members are {latest.shown}"
-    store_id, is_admitted = acceptor.store_id, acceptor.is_admitted
-    if latest.number > 0 and not is_admitted and latest.store_of(node) != store_id:
+    store_id = acceptor.store_id
+    is_admitted = acceptor.is_admitted
+    is_members_store = is_admitted or latest.store_of(node) == store_id
+    # Only while the first members last can a store be admitted that no decision has named.
+    if latest.number > 0 and not is_members_store:
         return f"node {node} has acceptor store {store_id}, which never belonged to a member: {LOST_STORE_ADVICE}"
     # A store that voted in a former seat has missed what was chosen since, even if the members name it.
-    if node in latest.returned and is_admitted and not acceptor.has_seat(latest.seat_of(node)):
+    has_former_seat = node in latest.returned and not acceptor.has_seat(latest.seat_of(node))
+    if is_admitted and has_former_seat:
         return f"node {node} came back on a new disk, and this is the old one: never use store {store_id} again"
     return ""

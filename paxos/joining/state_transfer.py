@@ -1,12 +1,16 @@
-"""State transfer: a new acceptor learns what a lost one may have voted for. After a removal, the members learn it from each other.
+"""State transfer: a new acceptor learns what a lost acceptor may have voted for.
 
-A new acceptor has promised nothing and voted for nothing. So a quorum with it could miss a value that a quorum with the lost one chose.
-Therefore it first asks members for their promises and votes in every group, and keeps the highest of each. It asks so many that one of
-them was in every such quorum (`Membership.transfer_count`). They count the new members already, so they ignore proposers that count the
-former ones. Until it has all that, it takes no part. docs/design.md#members has the argument.
+A new acceptor has promised nothing and voted for nothing. So a quorum with the new acceptor could miss a value that a
+quorum with the lost acceptor chose. Therefore the new acceptor first asks members for their promises and votes in every
+group, and keeps the highest of each. It asks so many members that one of them was in every such quorum
+(`Membership.transfer_count`). Those members count the new membership already, so they ignore proposers that count the
+former one. Until the transfer is over, the new acceptor takes no part. docs/design.md#members has the argument.
 
-The new acceptor inherits these votes: it tells proposers of them, but never learners. Slots that members have truncated have no votes. So
-this node's replica needs a snapshot of them before the acceptor may vote.
+The new acceptor inherits these votes: it reports them to proposers, but never to learners. Slots that members have
+truncated have no votes. So this node's replica needs a snapshot of those slots before the acceptor may vote.
+
+A member is *doubted* while its store may be an old copy (lineage.py). After a removal, the remaining members copy each
+other's votes in the same way, which is a *refresh*.
 """
 
 from collections.abc import Iterable
@@ -37,7 +41,10 @@ _RECORD_BYTES = 64
 _GROUP_COUNT = 100
 _PATIENCE_FACTOR = 4
 _PAGES_PER_SPEEDUP = 64
-"""After so many pages of one member the pauses are half as long, and so on. Otherwise a transfer might never end under load."""
+"""After so many pages of one member the pauses are half as long, and so on.
+
+Otherwise a transfer might never end under load.
+"""
 
 
 class StateSource:
@@ -56,28 +63,34 @@ class StateSource:
         return sending(source, self._page(message)) if source in self._quorum.members else NOTHING
 
     def _page(self, asked: AskState) -> StatePage:
+        """Return the promises and votes from the asked group and slot on, as many as fit a page."""
         known = self._membership.present_stores(self._node, self._store_reader.peer_stores())
         abstentions = StoreFacts(self._store_reader).abstentions
         groups: list[GroupState] = []
         votes: list[GroupVote] = []
-        group, slot, size = asked.group or self._store_reader.next_group(""), asked.slot, 0
+        group = asked.group or self._store_reader.next_group("")
+        slot = asked.slot
+        size = 0
         while group and size < _PAGE_BYTES and len(groups) < _GROUP_COUNT:
             size += _RECORD_BYTES
             state = self._store_reader.acceptor_state(group)
-            abstains = group in abstentions
-            groups.append(
-                GroupState(group, state.promised, state.chosen_through, self._store_reader.truncated(group), abstains)
-            )
+            truncated_end = self._store_reader.truncated(group)
+            groups.append(GroupState(group, state.promised, state.chosen_through, truncated_end, group in abstentions))
             found = self._store_reader.votes(group, slot, END_SLOT, _PAGE_BYTES - size)
             votes += (GroupVote(group, vote.slot, vote.ballot, vote.value) for vote in found)
             size += sum(len(vote.value) + _RECORD_BYTES for vote in found)
-            if found and not is_decree(group) and self._store_reader.votes(group, found[-1].slot + 1, END_SLOT, 1):
+            if found and self._has_votes_after(group, found[-1].slot):
                 slot = found[-1].slot + 1
             else:
-                group, slot = self._store_reader.next_group(group), 0
+                group = self._store_reader.next_group(group)
+                slot = 0
         return StatePage(asked, AskState(group, slot), tuple(groups), tuple(votes), self._stores(known))
 
+    def _has_votes_after(self, group: str, slot: int) -> bool:
+        return not is_decree(group) and bool(self._store_reader.votes(group, slot + 1, END_SLOT, 1))
+
     def _stores(self, known: dict[str, str]) -> tuple[tuple[str, str], ...]:
+        """Return each member's name with the id of its acceptor store, as far as this acceptor knows the ids."""
         others = {name: known[store] for name in self._quorum.members if (store := f"{name}/acceptor") in known}
         return tuple(sorted((others | {self._node: self._store_reader.identity.store_id}).items()))
 
@@ -94,7 +107,8 @@ class StateTransfer:
         """`has_replica` says whether a replica runs on this node."""
         self._node = context.node
         self._has_replica = has_replica
-        # The slot below which members have truncated votes, that of the replica's snapshot, and whether the replica was asked for one.
+        # The slot below which members have truncated votes, that of the replica's snapshot, and whether the replica was
+        # asked for one.
         self._truncated_slot = store_reader.truncated(LOG)
         self._saved_slot = 0
         self._awaits_replica = False
@@ -139,8 +153,12 @@ class StateTransfer:
                 assert_never(message)
 
     def _ask(self) -> Effects:
-        """Ask one member for a page, and tell all nodes the membership. Those that do not know it would ignore this node."""
-        source, self._is_asking = self._sources[0], True
+        """Ask one member for a page, and tell all nodes the membership.
+
+        Those that do not know it would ignore this node.
+        """
+        source = self._sources[0]
+        self._is_asking = True
         self._doubted.discard(source)
         patience = StartTimer(STATE_LOST, self._settings.retry_seconds * _PATIENCE_FACTOR)
         return Effects(
@@ -150,7 +168,7 @@ class StateTransfer:
 
     def _expired(self, message: Expired) -> Effects:
         if message.timer == STATE_LOST:
-            # The member may be away, and others too, so all are asked in turn.
+            # The member may be away, so the next member is asked.
             self._sources = [*self._sources[1:], self._sources[0]]
             self._page_count = 0
         if message.timer == REPLICA:
@@ -158,13 +176,15 @@ class StateTransfer:
         return self._ask() if message.timer in (STATE_LOST, NEXT_STATE) else NOTHING
 
     def _take(self, source: str, page: StatePage) -> Effects:
-        if not self._is_asking or source != self._sources[0] or page.asked != self._next_requests[source]:
+        """Keep what the awaited page brings, and go on with the next page or the next member."""
+        is_from_asked_member = self._is_asking and source == self._sources[0]
+        if not is_from_asked_member or page.asked != self._next_requests[source]:
             return NOTHING
         self._is_asking = False
         self._check_stores(source, page)
-        self._truncated_slot = max(
-            [self._truncated_slot, *(state.truncated_end for state in page.groups if state.group == LOG)]
-        )
+        for state in page.groups:
+            if state.group == LOG:
+                self._truncated_slot = max(self._truncated_slot, state.truncated_end)
         effects = Effects(persist=tuple(self._new_records(page)), timers=(CancelTimer(STATE_LOST),))
         if page.next != _START:
             self._next_requests[source] = page.next
@@ -179,7 +199,9 @@ class StateTransfer:
         return effects + self._go_on()
 
     def _take_back_doubted(self) -> None:
-        """Ask the doubted members for their last page again, because the member that has just ended may know that they are behind.
+        """Ask the doubted members for their last page again.
+
+        The member that has just sent its last page may know that their stores are old copies.
 
         This happens once for each member that ends. Under load there are always doubts, and the transfer has to end.
         """
@@ -187,7 +209,11 @@ class StateTransfer:
         self.answered_by -= self._doubted
 
     def _go_on(self) -> Effects:
-        """Go on with the replica's snapshot first. The node restarts when that arrives, and then asks for all pages again."""
+        """Wait for the replica's snapshot, ask for the next page after a pause, or finish.
+
+        The snapshot comes first, because the node restarts when the snapshot arrives, and then asks for all pages
+        again.
+        """
         if self._has_replica and self._saved_slot < self._truncated_slot:
             return self._await_replica()
         if len(self.answered_by) < self.needed_count:
@@ -201,7 +227,10 @@ class StateTransfer:
         return admitted + sending_local(StateTransferred(tuple(sorted(self.answered_by))))
 
     def _await_replica(self) -> Effects:
-        """Ask this node's replica for a snapshot of the truncated slots, until it has one. Only the answer matters, not its content."""
+        """Ask this node's replica for a snapshot of the truncated slots, until it has one.
+
+        Only the answer matters, not its content.
+        """
         self._awaits_replica = True
         timer = StartTimer(REPLICA, self._settings.retry_seconds)
         # Nodes that do not know this one as a member would give its replica no snapshot.
@@ -209,20 +238,25 @@ class StateTransfer:
         return Effects(send=sends, timers=(timer,))
 
     def _replica_answered(self, source: str, page: SnapshotPage) -> Effects:
-        if source != self._node or page.slot < self._truncated_slot or not self._awaits_replica:
+        """Go on once this node's replica shows a snapshot that covers the truncated slots."""
+        is_awaited = self._awaits_replica and source == self._node
+        if not is_awaited or page.slot < self._truncated_slot:
             return NOTHING
-        self._awaits_replica, self._saved_slot = False, page.slot
+        self._awaits_replica = False
+        self._saved_slot = page.slot
         return Effects(timers=(CancelTimer(REPLICA),)) + self._go_on()
 
     def _check_stores(self, source: str, page: StatePage) -> None:
-        """Raise ConflictingStoresError if members know different stores of one of them. One may belong to another cluster."""
+        """Raise ConflictingStoresError if members know different stores of one of them.
+
+        One may belong to another cluster.
+        """
         for name, store_id in page.stores:
-            if (known := self._stores.setdefault(name, store_id)) != store_id:
-                found = (
-                    f"{source} remembers the acceptor store {store_id} of {name}, but other members remember {known}"
-                )
+            known = self._stores.setdefault(name, store_id)
+            if known != store_id:
                 raise ConflictingStoresError(
-                    f"{found}. One of them has the directory of another cluster, or lost its disk"
+                    f"{source} remembers the acceptor store {store_id} of {name}, but other members remember {known}. "
+                    "One of them has the directory of another cluster, or lost its disk"
                 )
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
@@ -247,11 +281,11 @@ class StateTransfer:
             yield from self._new_votes(group, [vote for vote in received if vote.slot >= truncated_end])
 
     def _new_votes(self, group: str, received: list[GroupVote]) -> Iterable[Record]:
+        """Yield a record for each received vote that has a higher ballot than this store's vote in that slot."""
         if not received:
             return
-        known = {
-            vote.slot: vote for vote in self._store_reader.votes(group, received[0].slot, received[-1].slot, END_SLOT)
-        }
+        own_votes = self._store_reader.votes(group, received[0].slot, received[-1].slot, END_SLOT)
+        known = {vote.slot: vote for vote in own_votes}
         for vote in received:
             own = known.get(vote.slot)
             if own is None or own.ballot < vote.ballot:
@@ -260,7 +294,10 @@ class StateTransfer:
                 yield self._conflicting_vote(vote)
 
     def _conflicting_vote(self, vote: GroupVote) -> Record:
-        """Abstain from a decree with votes for two values at one ballot. No node can tell for which of them the lost member voted."""
+        """Abstain from a decree with votes for two values at one ballot.
+
+        No node can tell for which of them the lost member voted.
+        """
         if not is_decree(vote.group):
             raise InvariantViolation(f"{vote.group}: votes for two values in slot {vote.slot} at {vote.ballot.shown}")
         return self._facts.note_abstention(vote.group)
@@ -269,12 +306,13 @@ class StateTransfer:
 class Refresh(StateTransfer):
     """After a removal, each remaining member copies the promises and votes of a quorum, while it goes on voting.
 
-    Three of five members may have chosen a value. If one of them is removed, every quorum of the four still knows the value. After a second
-    removal, a quorum of the three might not. So a member takes no part in deciding the next change until it has refreshed. The quorum that
-    decides that change then knows all that was chosen, as if it had chosen it. docs/design.md#members has the argument.
+    Three of five members may have chosen a value. If one of them is removed, every quorum of the four still knows the
+    value. After a second removal, a quorum of the three might not. So a member takes no part in deciding the next
+    change until it has refreshed. The quorum that decides that change then knows all that was chosen, as if it had
+    chosen it. docs/design.md#members has the argument.
 
-    A page is compared with the store only when all promises and votes of the cycle are on disk. Before the next message, the actor makes
-    its acceptors again from the store. So no promise or vote ever falls.
+    A page is compared with the store only when all promises and votes of the cycle are on disk. Before the next
+    message, the actor makes its acceptors again from the store. So no promise or vote ever falls.
     """
 
     def __init__(
@@ -293,8 +331,10 @@ class Refresh(StateTransfer):
         if isinstance(message, StatePage):
             self.backlog.append((source, message))
             return NOTHING
-        # The only member has no other to ask.
-        return self._note_writes(self._go_on() if isinstance(message, Begin) else super().handle(source, message))
+        if isinstance(message, Begin):
+            # The only member has no other to ask, and finishes at once.
+            return self._note_writes(self._go_on())
+        return self._note_writes(super().handle(source, message))
 
     def work(self) -> Effects:
         """Keep what a page brings."""
@@ -306,11 +346,8 @@ class Refresh(StateTransfer):
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
         """Keep the log's votes for now. They may go only when this node's replica has a snapshot of their slots."""
-        return [
-            record
-            for record in super()._new_records(page)
-            if not (isinstance(record, Truncated) and record.group == LOG)
-        ]
+        records = super()._new_records(page)
+        return [record for record in records if not (isinstance(record, Truncated) and record.group == LOG)]
 
     def _finish(self) -> Effects:
         truncated = (Truncated(LOG, self._truncated_slot),) if self._truncated_slot else ()

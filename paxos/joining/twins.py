@@ -1,10 +1,12 @@
 """Look for a twin: another process that runs on a copy of this actor's store.
 
-An actor that starts asks everyone several times, a heartbeat apart. If a twin runs, it answers, and the actor stops. During the search the
-actor sends nothing else. So no member records a life of a clone, which would make the original look like an old copy.
+An actor that starts asks everyone several times, a heartbeat apart. If a twin runs, the twin answers, and the actor
+stops. During the search the actor sends nothing else. So no member records the start of a copy, which would make the
+original look like an old copy.
 
-A question counts only when the actor has received it itself, so that an outage of Redis hides no twin. If two twins search at the same
-time, the one with the lower incarnation prolongs its search, until the other has finished and answers it.
+A question counts only when Redis has delivered it back to the actor, so that an outage of Redis hides no twin. If two
+twins search at the same time, the twin with the lower incarnation prolongs its search, until the other twin has
+finished and can answer.
 """
 
 import math
@@ -39,7 +41,10 @@ class TwinSearch:
         )
 
     def hear(self, incarnation: int, message: LookForTwin) -> None:
-        """Count the actor's own question, or prolong the search after a twin's. A lower incarnation may be a late frame, and is ignored."""
+        """Count the actor's own question, or prolong the search after the question of a twin with a higher incarnation.
+
+        A question of a lower incarnation is ignored, because it may be a late frame of this store's former start.
+        """
         if incarnation > self._incarnation:
             self._end_number = self._number + self._needed_count + 1
         elif incarnation == self._incarnation and message.number == self._number:

@@ -1,0 +1,149 @@
+"""Remember how far the stores of the other actors got, and exchange checks with those actors.
+
+A *mark* names a point in the history of a store's synced writes (marks.py). A *witness* holds what this actor knows of
+one other store (witness.py). A *doubt* is a mark that a third node has passed on, and that the store has not yet shown
+to have reached. A *check* asks a store whether it has reached some marks. lineage.py has the rules.
+
+A store's full name is NODE/STORE/ID, such as n2/acceptor/ID.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, merge_effects, sending, sending_local
+from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
+from redpaxos.paxos.joining.marks import OWN, OwnLineage
+from redpaxos.paxos.joining.witness import Witness
+from redpaxos.paxos.messages.lineage import CheckMarks, MarksChecked
+from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Mark, Marked
+
+
+class OtherStores:
+    """The witnesses of one actor, and the marks of other stores that the actor has on its disk."""
+
+    def __init__(
+        self, context: NodeContext, store_reader: StoreReader, own_name: str, known: Mapping[str, str]
+    ) -> None:
+        self._context = context
+        self._own_name = own_name
+        # The id of each remembered store, by names such as n2/acceptor. Peers keeps this mapping up to date.
+        self._known = known
+        # By the store's full name.
+        self.witnesses: dict[str, Witness] = {}
+        self._recorded = {name: marks for name, marks in store_reader.marks().items() if name != OWN}
+        self._question_number = context.first_number
+        # After a start, each store has to confirm again what the actor had recorded of that store.
+        self.take_marks("", (Marked(name, marks) for name, marks in self._recorded.items()))
+
+    def witness(self, name: str) -> Witness:
+        """Return the witness of the store with this full name. Make one if the store is new."""
+        if name not in self.witnesses:
+            self.witnesses[name] = Witness(name)
+        return self.witnesses[name]
+
+    def own_acceptor(self) -> Witness | None:
+        """Return the witness of the acceptor store on this actor's own node, or None if there is none yet."""
+        store = f"{self._context.node}/{ACCEPTOR_STORE}"
+        return self.witnesses.get(f"{store}/{self._known.get(store)}")
+
+    def take_marks(self, teller: str, recorded: Iterable[Marked]) -> Effects:
+        """Keep the marks that the node `teller` has passed on as doubts.
+
+        An acceptor with a new doubt may be an old copy, so the roles are told to take back that acceptor's answers.
+        """
+        doubted = []
+        for row in recorded:
+            if row.store != self._own_name and self._is_present(row.store):
+                witness = self.witness(row.store)
+                new_doubts = witness.doubt(teller, row.marks)
+                if new_doubts and witness.store == ACCEPTOR_STORE:
+                    doubted.append(Doubted(witness.node))
+        return sending_local(*doubted) if doubted else NOTHING
+
+    def latest_marks(self) -> tuple[Marked, ...]:
+        """Return the latest marks of the members' stores."""
+        rows = (Marked(name, witness.latest) for name, witness in self.witnesses.items() if self._is_present(name))
+        return tuple(row for row in rows if row.marks)
+
+    def record_changes(self, latest: Iterable[Marked]) -> tuple[Marked, ...]:
+        """Return the rows that differ from those on disk. The caller has to write these rows."""
+        changed = tuple(row for row in latest if self._recorded.get(row.store) != row.marks)
+        self._recorded.update((row.store, row.marks) for row in changed)
+        return changed
+
+    def check(self, witness: Witness) -> Effects:
+        """Ask a store to confirm its marks, unless that store was asked a moment ago.
+
+        No timer repeats the question, only a further call does. So a dead node is not asked for ever.
+        """
+        now = self._context.time.milliseconds
+        question = witness.question
+        if question is None:
+            self._question_number += 1
+            question = witness.ask(self._question_number)
+        elif now < question.sent_at + 1000 * self._context.settings.ask_seconds:
+            return NOTHING
+        question.sent_at = now
+        # A log store answers for the acceptor of its node too, so the check has the marks of the node's other store.
+        of_node = (row for row in self.latest_marks() if row.store.startswith(f"{witness.node}/"))
+        of_other_store = (row for row in of_node if row.store != witness.name)
+        rows = (Marked(witness.name, question.marks), *of_other_store)
+        return sending(witness.node, CheckMarks(witness.store, question.number, rows))
+
+    def _is_present(self, name: str) -> bool:
+        """Return whether the store belongs to a member, unless the actor remembers another store for that member."""
+        node = name.partition("/")[0]
+        store, _, store_id = name.rpartition("/")
+        return node in self._context.quorum.members and self._known.get(store, store_id) == store_id
+
+
+class _DeferredCheck(NamedTuple):
+    """A check that a log store has yet to answer."""
+
+    asking_node: str
+    number: int
+    # The marks that the acceptor of this node has to confirm first.
+    marks: frozenset[Mark]
+
+
+class CheckAnswers:
+    """Answers the checks of other stores. A log store waits until the acceptor of its node has confirmed its marks too.
+
+    The reason is a leader that is reverted with its memory, which may propose a second value for a slot. The leader's
+    log store cannot show the revert, because a proposal needs no sync. The leader's acceptor can, because the acceptor
+    has synced its vote.
+    """
+
+    def __init__(self, node: str, own: OwnLineage, others: OtherStores, *, has_acceptor: bool) -> None:
+        self._node = node
+        self._own = own
+        self._others = others
+        self._has_acceptor = has_acceptor
+        # By the full name of the asking store.
+        self._deferred: dict[str, _DeferredCheck] = {}
+
+    def answer(self, asker: Witness, check: CheckMarks) -> Effects:
+        """Confirm a check whose marks the own store has reached: now, or when this node's acceptor has confirmed."""
+        acceptor = self._others.own_acceptor() if self._has_acceptor else None
+        if acceptor is None or asker.node == self._node:
+            return self._confirm(asker.node, check.number)
+        doubted = self._others.take_marks(asker.node, (row for row in check.recorded if row.store == acceptor.name))
+        self._deferred[asker.name] = _DeferredCheck(asker.node, check.number, frozenset(acceptor.doubts.values()))
+        return doubted + self.answer_deferred(acceptor)
+
+    def answer_deferred(self, acceptor: Witness) -> Effects:
+        """Answer the checks whose marks this node's acceptor has confirmed, and ask the acceptor about the rest."""
+        answers = []
+        for asker, check in list(self._deferred.items()):
+            if check.marks.isdisjoint(acceptor.doubts.values()):
+                del self._deferred[asker]
+                answers.append(self._confirm(check.asking_node, check.number))
+        if self._deferred:
+            answers.append(self._others.check(acceptor))
+        return merge_effects(answers)
+
+    def _confirm(self, node: str, number: int) -> Effects:
+        return sending(node, MarksChecked(number, self._own.answer, self._others.latest_marks()))

@@ -1,0 +1,71 @@
+"""Decide whether the actor's own store is an old copy. This is rule 3 of lineage.py.
+
+A *mark* names a point in the history of a store's synced writes, and a *life* is one run of a store (marks.py). If
+another node knows a mark that this store has never reached, this store has forgotten writes, and its node must stop.
+A *twin* is another process that runs on a copy of the same store (twins.py).
+"""
+
+from collections.abc import Iterable
+
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.joining.facts import StoreFacts
+from redpaxos.paxos.joining.marks import OwnLineage
+from redpaxos.paxos.joining.peers import StoreBehindError
+from redpaxos.paxos.joining.witness import Witness
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Mark, Marked
+
+
+class OwnStore:
+    """Compares the store's own history with the marks that other processes know of the store."""
+
+    def __init__(self, context: NodeContext, store_reader: StoreReader, store: str) -> None:
+        self._node = context.node
+        self._is_only_member = context.quorum.members == {context.node}
+        # Which of the node's stores this is: "acceptor" or "log".
+        self.store = store
+        self.store_id = store_reader.identity.store_id
+        self.incarnation = store_reader.identity.incarnation
+        # The name under which other nodes record this store's marks.
+        self.name = f"{context.node}/{store}/{self.store_id}"
+        self.lineage = OwnLineage(StoreFacts(store_reader), store_reader.marks(), self.incarnation)
+        # Who knows a mark that this store has not reached, in words for the error; empty if nobody does.
+        self._accuser = ""
+        # The incarnation of the twin that was heard last.
+        self._last_twin = 0
+
+    def has_reached(self, teller: Witness, teller_incarnation: int, recorded: Iterable[Marked]) -> bool:
+        """Return whether this store has reached every mark of it that the store `teller` has recorded.
+
+        If not, the teller becomes the accuser, and stop_if_accused() raises. But a teller with this node's name may be
+        the other store of a clone, so that teller is believed only in a life in which it has answered a check.
+        """
+        own_marks = (mark for row in recorded if row.store == self.name for mark in row.marks)
+        if not any(map(self.lineage.lacks, own_marks)):
+            return True
+        if teller.node != self._node:
+            self._accuser = teller.node
+        elif teller.is_in_life(teller_incarnation) or self._is_only_member:
+            self._accuser = f"its {teller.store} store"
+        return False
+
+    def stop_if_accused(self) -> None:
+        """Raise StoreBehindError if has_reached() has found that this store is an old copy."""
+        if self._accuser:
+            raise StoreBehindError(self._node, self.store, self._accuser)
+
+    def stop_if_twin_is_ahead(self, incarnation: int, mark: Mark) -> None:
+        """Raise StoreBehindError if this mark, from a frame with this store's own id, proves that the store is behind.
+
+        A later mark in one of this store's own lives is such a proof. If the twin is in a life of its own, either
+        process may be the copy. Then the other members decide: they stop the process whose life they have not recorded.
+        """
+        if self.lineage.lacks(mark) and (self.lineage.has_lived(incarnation) or self._is_only_member):
+            raise StoreBehindError(self._node, self.store, "its twin")
+
+    def note_twin(self, incarnation: int) -> bool:
+        """Note a frame that another incarnation sent with this store's id. Return whether the sender is a new twin."""
+        if incarnation == self._last_twin or self.lineage.has_lived(incarnation):
+            return False
+        self._last_twin = incarnation
+        return True
