@@ -52,8 +52,8 @@ class Actor:
             self.lineage.needs_sync = False
             self.write()
         self.doubted += effects.send_local
-        self.got += [envelope for _, envelope in self.lineage.released]
-        self.lineage.released.clear()
+        self.got += [envelope for _, envelope in self.lineage.resumed]
+        self.lineage.resumed.clear()
         for send in effects.send:
             self.say(send.target, send.message)
 
