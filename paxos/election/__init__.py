@@ -1,6 +1,7 @@
 """Which node leads the log, and how leadership is transferred.
 
 candidate            campaigns when no leader is heard, and resigns when no quorum answers
+patience             how long the candidate waits for answers
 responder            answers pre-votes for an acceptor
 leader_timeout       whether a leader is alive, and which one, on a node without a candidate
 leadership_transfer  the leader's side of a transfer

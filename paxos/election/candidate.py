@@ -1,13 +1,16 @@
 """The candidate: decides when this node campaigns for the log, and when it stops leading.
 
-- A leader sends heartbeats, and acceptors echo them. If no quorum echoes, the leader resigns, so that another node can lead.
-- A node that hears no leader asks the acceptors whether they hear one (pre-vote). It campaigns only if a quorum of them hears none.
-  So a node that is merely cut off from a good leader does not depose it.
-- Each failed attempt waits twice as long for answers as the one before. So a leader is found however slow networks and disks are.
+- A leader sends heartbeats, and acceptors echo them. If no quorum echoes, the leader resigns, so that another node can
+  lead.
+- A node that hears no leader asks the acceptors whether they hear one (pre-vote). It campaigns only if a quorum of them
+  hears none. So a node that is merely cut off from a good leader does not depose it.
+- Each failed attempt waits twice as long for answers as the one before. So a leader is found however slow networks and
+  disks are.
 
-This elects a node that a quorum can hear and reach, wherever there is one. Elections matter for progress only, with one exception: a node
-may forget which ballots it led with. The acceptors that it asks tell it. Ng, Haridi, Carbone, "Omni-Paxos" (2023), section 2; Dwork,
-Lynch, Stockmeyer, "Consensus in the Presence of Partial Synchrony" (1988); ladder 3 in docs/protocol.md.
+This elects a node that a quorum can hear and reach, wherever there is one. Elections matter for progress only, with one
+exception: a node may forget which ballots it led with. The acceptors that it asks tell it. Ng, Haridi, Carbone,
+"Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the Presence of Partial Synchrony" (1988);
+ladder 3 in docs/protocol.md.
 """
 
 from typing import assert_never, get_args
@@ -19,6 +22,7 @@ from redpaxos.paxos.consensus.decision_broadcaster import UNSENT_COUNT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
+from redpaxos.paxos.election.patience import Patience
 from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import (
     HEARTBEAT,
@@ -53,7 +57,6 @@ CandidateMessage = (
 
 ELECTION = "election"
 _MAX_SKIPPED_ELECTIONS = 1
-_MAX_TIMEOUTS = 64
 _EARLY_DIVISOR = 4
 
 
@@ -75,7 +78,8 @@ class PreVoting(Struct):
 class Campaigning(Struct):
     """The proposer is in phase 1."""
 
-    # No ballot of this campaign is lower. It deposes leaders of lower ballots, which may send heartbeats until they know.
+    # No ballot of this campaign is lower.
+    # It deposes leaders of lower ballots, which may send heartbeats until they know.
     ballot: Ballot
     # The first slot that was not learned when the timer was started. A campaign that has learned more since goes on.
     next_slot: int
@@ -112,35 +116,31 @@ class Candidate:
         self.phase: Waiting | PreVoting | Campaigning | InOffice = Waiting(ZERO)
         # The highest ballot heard of. A campaign goes above it.
         self.highest = ZERO
-        # The highest ballot that is known to have led. A failed campaign's ballot does not count, so it hides no leader.
+        # The highest ballot that is known to have led.
+        # A failed campaign's ballot does not count, so it hides no leader.
         self._highest_leader = ZERO
         # No ballot of this node's last campaign is lower.
         self._last_campaign = ZERO
         # The leader whose heartbeat made this node's proposer step down, until it has; ZERO otherwise.
         self._next_leader = ZERO
-        self._priority = context.priority
         # Whether this node never campaigns: it is about to stop, or has priority 0.
         self._never_campaigns = context.priority == 0
         # Slots below the first are learned here, and slots below the second are known to be chosen.
         self._next_slot = next_slot
         self._chosen_end = next_slot
         # The numbers of the last pre-vote and of the first one whose answers still count.
-        self._probe_number = self._first_probe = context.first_number
+        self._probe_number = context.first_number
+        self._first_probe = context.first_number
         # The priority of each acceptor's node, as it said; 0 if no proposer runs there.
         self._priorities: dict[str, int] = {}
-        # Acceptors that told this incarnation what they have promised. A campaign goes above every ballot that an earlier one led with.
+        # Acceptors that told this incarnation what they have promised.
+        # A campaign goes above every ballot that an earlier one led with.
         self._acceptors_heard: set[str] = set()
         # Whether the leader is alive, by its heartbeats and decisions.
         self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
         # Elections in a row that this node skipped because it was behind or outranked.
         self._skipped_elections = 0
-        # How many time-outs an attempt to lead waits for answers, and how many of them are left.
-        self._allowed_timeouts = self._timeouts_left = 1
-        # How many time-outs it took until a quorum had answered a pre-vote.
-        self._probe_timeouts = 0
-        self._heartbeats_per_check = max(
-            2, round(context.settings.election_timeout_seconds / context.settings.heartbeat_seconds)
-        )
+        self._patience = Patience(context.settings)
 
     def handle(self, source: str, message: CandidateMessage) -> Effects:
         """Follow a leader, or act on the lack of one."""
@@ -177,18 +177,21 @@ class Candidate:
 
     @property
     def transferee(self) -> str:
-        """Return the node that should lead if this leader stops now, or an empty string. It must have echoed lately and be able to lead."""
+        """Return the node that should lead if this leader stops now, or an empty string.
+
+        It must have echoed lately and be able to lead.
+        """
         if not isinstance(self.phase, InOffice):
             return ""
-        able = [
-            (self._priorities.get(name, 0), name) for name in self.phase.heard | self.phase.echoed if name != self._node
-        ]
-        priority, transferee = max(able, default=(0, ""))
+        recently_heard = (self.phase.heard | self.phase.echoed) - {self._node}
+        priority, transferee = max(((self._priorities.get(name, 0), name) for name in recently_heard), default=(0, ""))
         return transferee if priority > 0 else ""
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
+        """Follow the sender if it is the latest leader. If this node campaigns or leads, step down first."""
         self._chosen_end = max(self._chosen_end, message.chosen_through)
-        if source == self._node or message.ballot.node != source or message.ballot < self._highest_leader:
+        is_from_other_leader = source != self._node and message.ballot.node == source
+        if not is_from_other_leader or message.ballot < self._highest_leader:
             return NOTHING
         self._highest_leader = message.ballot
         self.highest = max(self.highest, message.ballot)
@@ -198,68 +201,85 @@ class Candidate:
             # Another node leads. The proposer answers Deposed when it has stepped down.
             self._next_leader = message.ballot
             return sending_local(StepDown())
-        known = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
+        is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
+        # This node's last campaign may yet depose a leader with a lower ballot.
+        # Then the next campaign needs the longer wait.
         if message.ballot >= self._last_campaign:
-            # A leader below this node's last campaign may be deposed by it. Then the next campaign needs the patience that this one lacked.
-            self._allowed_timeouts = 1 + self._probe_timeouts
+            self._patience.reset()
         self._leader_timeout.restart()
         self.phase = Waiting(message.ballot)
         # A follower competes with no candidate, so the plain jitter is enough.
         timer = StartTimer(ELECTION, self._settings.election_timeout_seconds, self._settings.election_jitter_seconds)
-        return Effects(timers=(timer,), send_local=() if known else (Following(source),))
+        return Effects(timers=(timer,), send_local=() if is_followed else (Following(source),))
 
     def _hear_decision(self, source: str, message: Decided) -> Effects:
-        """Note that the leader is alive, but restart no timer. Under load there are many decisions, and the timer looks at the last one."""
-        if isinstance(self.phase, Waiting) and self.phase.leader == message.ballot and message.ballot.node == source:
+        """Note that the leader is alive. Restart no timer, because under load there are too many decisions for that."""
+        is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
+        if is_followed and message.ballot.node == source:
             self._leader_timeout.hear_leader()
         return NOTHING
 
     def _expired(self, message: Expired) -> Effects:
-        if message.timer == HEARTBEAT and isinstance(self.phase, InOffice):
-            return self._send_heartbeat(self.phase)
-        if message.timer != ELECTION or isinstance(self.phase, InOffice):
+        """Send the leader's next heartbeat, or handle an election time-out."""
+        if isinstance(self.phase, InOffice):
+            return self._send_heartbeat(self.phase) if message.timer == HEARTBEAT else NOTHING
+        if message.timer != ELECTION:
             return NOTHING
-        lost = isinstance(self.phase, Waiting) and self.phase.leader != ZERO
-        if lost and self._leader_timeout.is_leader_heard:
+        if isinstance(self.phase, Waiting):
+            return self._wait_expired(self.phase)
+        return self._attempt_expired(self.phase)
+
+    def _wait_expired(self, phase: Waiting) -> Effects:
+        """Begin a pre-vote, unless the leader was heard since the timer started."""
+        if phase.leader == ZERO:
+            return self._begin_pre_vote()
+        if self._leader_timeout.is_leader_heard:
             return Effects(timers=(StartTimer(ELECTION, self._leader_timeout.extend()),))
-        if isinstance(self.phase, Campaigning) and self._next_slot > self.phase.next_slot:
-            # It was far behind, and is proposing again what others had chosen, page by page.
-            self.phase.next_slot = self._next_slot
+        # The network may have changed since the last election. The answers to this pre-vote say how slow it is now.
+        self._patience.probe_timeouts = 0
+        return self._begin_pre_vote() + sending_local(Following(""))
+
+    def _attempt_expired(self, phase: PreVoting | Campaigning) -> Effects:
+        """Let a pre-vote or a campaign wait for another time-out, or give it up and begin a more patient pre-vote."""
+        if isinstance(phase, Campaigning) and self._next_slot > phase.next_slot:
+            # The proposer was far behind, and is proposing again what others had chosen, page by page.
+            phase.next_slot = self._next_slot
             return Effects(timers=(self._election_timer(),))
-        if isinstance(self.phase, PreVoting | Campaigning):
-            if self._timeouts_left > 1:
-                return self._keep_waiting()
-            self._allowed_timeouts = min(2 * self._allowed_timeouts, _MAX_TIMEOUTS)
-        if lost:
-            # The network may have changed since. The answers to this pre-vote say how slow it is now.
-            self._probe_timeouts = 0
-        resign = isinstance(self.phase, Campaigning)
+        if self._patience.timeouts_left > 1:
+            return self._keep_waiting()
+        self._patience.double()
+        step_down = sending_local(StepDown()) if isinstance(phase, Campaigning) else NOTHING
+        return self._begin_pre_vote() + step_down
+
+    def _begin_pre_vote(self) -> Effects:
+        """Ask the acceptors whether they hear a leader."""
         self._probe_number += 1
-        self._first_probe, self._timeouts_left = self._probe_number, self._allowed_timeouts
+        self._first_probe = self._probe_number
+        self._patience.begin_attempt()
         # A node that never campaigns asks as well, because the answers say which slots are chosen.
         self.phase = Waiting(ZERO) if self._never_campaigns else PreVoting(set())
-        messages = (StepDown(),) if resign else (Following(""),) if lost else ()
-        return Effects(
-            send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),), send_local=messages
-        )
+        return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
 
     def _keep_waiting(self) -> Effects:
         """Wait for another time-out. Answers may take long, and a pre-vote may be lost, so it is sent again."""
-        self._timeouts_left -= 1
+        self._patience.timeouts_left -= 1
         if not isinstance(self.phase, PreVoting):
             return Effects(timers=(self._election_timer(),))
         self._probe_number += 1
         return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
 
     def _probe_reply(self, source: str, message: ProbeReply) -> Effects:
+        """Count an acceptor's answer to a pre-vote, and campaign once a quorum hears no leader."""
         phase = self.phase
         self.highest = max(self.highest, message.highest)
         # Acceptors also know of the decisions that the leader held back, which no other learner has.
         self._chosen_end = max(self._chosen_end, message.chosen_through - UNSENT_COUNT)
-        if source in self._quorum.members and self._context.asked(message.number):
+        if source not in self._quorum.members:
+            return NOTHING
+        if self._context.asked(message.number):
             self._acceptors_heard.add(source)
             self._priorities[source] = message.priority
-        if self._never_campaigns or not isinstance(phase, PreVoting) or source not in self._quorum.members:
+        if self._never_campaigns or not isinstance(phase, PreVoting):
             return NOTHING
         if not self._first_probe <= message.number <= self._probe_number:
             return NOTHING
@@ -267,10 +287,12 @@ class Candidate:
             phase.leaderless.discard(source)
             return NOTHING
         phase.leaderless.add(source)
-        phase.outranked = phase.outranked or message.priority > self._priority
+        if message.priority > self._context.priority:
+            phase.outranked = True
         if not self._quorum.prepared(phase.leaderless):
             return NOTHING
-        self._probe_timeouts = self._probe_number - message.number
+        # Each time-out has repeated the pre-vote under the next number.
+        self._patience.probe_timeouts = self._probe_number - message.number
         if self._skips_election(outranked=phase.outranked):
             # Later answers to this pre-vote must not start another election before the timer does.
             self.phase = Waiting(ZERO)
@@ -278,7 +300,10 @@ class Candidate:
         return sending_local(self._campaign())
 
     def _skips_election(self, *, outranked: bool) -> bool:
-        """Return whether to leave this election to a node that has learned more or has a higher priority. Only one in a row is skipped."""
+        """Return whether to leave this election to a node that has learned more or has a higher priority.
+
+        Only one in a row is skipped.
+        """
         if self._next_slot >= self._chosen_end and not outranked:
             self._skipped_elections = 0
             return False
@@ -286,44 +311,49 @@ class Candidate:
         return self._skipped_elections <= _MAX_SKIPPED_ELECTIONS
 
     def _elected(self, message: Elected) -> Effects:
-        self.highest, self._highest_leader = max(self.highest, message.ballot), message.ballot
-        # Allow echoes the time that promises took. The time-outs of the campaign may have been twice as long.
-        passed = self._allowed_timeouts - self._timeouts_left
-        self.phase = InOffice(message.ballot, set(), 0, allowed_timeouts=(1 + 2 * passed) * (1 + self._probe_timeouts))
-        return Effects(timers=(CancelTimer(ELECTION),), send_local=(Following(self._node),)) + self._send_heartbeat(
-            self.phase
-        )
+        """Take office, and send the first heartbeat."""
+        self.highest = max(self.highest, message.ballot)
+        self._highest_leader = message.ballot
+        self.phase = InOffice(message.ballot, set(), 0, allowed_timeouts=self._patience.after_election())
+        in_office = Effects(timers=(CancelTimer(ELECTION),), send_local=(Following(self._node),))
+        return in_office + self._send_heartbeat(self.phase)
 
     def _deposed(self, message: Deposed) -> Effects:
         self.highest = max(self.highest, message.by)
         if not isinstance(self.phase, Campaigning | InOffice):
             return NOTHING
-        self.phase, self._next_leader = Waiting(self._next_leader), ZERO
-        return Effects(
-            timers=(CancelTimer(HEARTBEAT), self._election_timer()), send_local=(Following(self.phase.leader.node),)
-        )
+        self.phase = Waiting(self._next_leader)
+        self._next_leader = ZERO
+        timers = (CancelTimer(HEARTBEAT), self._election_timer())
+        return Effects(timers=timers, send_local=(Following(self.phase.leader.node),))
 
     def _resigned(self, source: str, message: Resigned) -> Effects:
-        """Start an election early, because the leader resigned. The transferee begins at once, and the others a moment later."""
-        followed = (
-            isinstance(self.phase, Waiting) and self.phase.leader == message.ballot and message.ballot.node == source
-        )
-        if not followed:
+        """Start an election early, because the leader resigned.
+
+        The transferee begins at once, and the others a moment later.
+        """
+        is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
+        if not is_followed or message.ballot.node != source:
             return NOTHING
         self.phase = Waiting(ZERO)
-        delay = self._settings.election_jitter_seconds / _EARLY_DIVISOR
-        is_transferee, defers = message.transferee == self._node, message.transferee not in ("", self._node)
-        early = StartTimer(ELECTION, delay if defers else 0.0, 0.0 if is_transferee else delay)
+        moment_seconds = self._settings.election_jitter_seconds / _EARLY_DIVISOR
+        if message.transferee == self._node:
+            early = StartTimer(ELECTION, 0.0)
+        elif message.transferee:
+            early = StartTimer(ELECTION, moment_seconds, jitter_seconds=moment_seconds)
+        else:
+            early = StartTimer(ELECTION, 0.0, jitter_seconds=moment_seconds)
         return Effects(timers=(early,), send_local=(Following(""),))
 
     def _take_leadership(self, message: TakeLeadership) -> Effects:
-        """Campaign without a pre-vote, because the leader asks for it. A quorum must have told this incarnation what it has promised."""
+        """Campaign without a pre-vote, because the leader asks for it.
+
+        A quorum must have told this incarnation what it has promised.
+        """
         self.highest = max(self.highest, message.ballot)
-        if (
-            self._never_campaigns
-            or message.ballot < self._highest_leader
-            or isinstance(self.phase, Campaigning | InOffice)
-        ):
+        if self._never_campaigns or isinstance(self.phase, Campaigning | InOffice):
+            return NOTHING
+        if message.ballot < self._highest_leader:
             return NOTHING
         if not self._quorum.prepared(self._acceptors_heard):
             return NOTHING
@@ -333,36 +363,40 @@ class Candidate:
         """Begin a campaign above every ballot heard of."""
         self._last_campaign = self.highest.above(self._node)
         self.phase = Campaigning(self._last_campaign, self._next_slot)
-        self._timeouts_left = self._allowed_timeouts
+        self._patience.begin_attempt()
         return StartCampaign(self.highest)
 
     def _send_heartbeat(self, phase: InOffice) -> Effects:
         """Send a heartbeat. Every few heartbeats, resign unless a quorum has answered."""
-        if phase.heartbeat_count >= self._heartbeats_per_check * phase.allowed_timeouts:
+        if phase.heartbeat_count >= self._patience.heartbeats_per_timeout * phase.allowed_timeouts:
             if not self._quorum.accepted(phase.echoed):
                 return Effects(send=(Send(EVERYONE, Resigned(phase.ballot)),), send_local=(StepDown(),))
-            phase.allowed_timeouts = self._timeouts_for(phase)
-            phase.heard, phase.echoed, phase.heartbeat_count, phase.heard_at = phase.echoed, set(), 0, 0
+            phase.allowed_timeouts = self._patience.after_quorum(phase.heard_at)
+            phase.heard = phase.echoed
+            phase.echoed = set()
+            phase.heartbeat_count = 0
+            phase.heard_at = 0
         phase.heartbeat_count += 1
-        heartbeat = Heartbeat(phase.ballot, self._next_slot, self._priority)
+        heartbeat = Heartbeat(phase.ballot, self._next_slot, self._context.priority)
         return Effects(
             send=(Send(EVERYONE, heartbeat),), timers=(StartTimer(HEARTBEAT, self._settings.heartbeat_seconds),)
         )
 
     def _echo(self, source: str, message: Echo | Accepted) -> Effects:
-        if isinstance(self.phase, InOffice) and message.ballot == self.phase.ballot and source in self._quorum.members:
-            self.phase.echoed.add(source)
-            if not self.phase.heard_at and self._quorum.accepted(self.phase.echoed):
-                self.phase.heard_at = self.phase.heartbeat_count
-                # Now the echoes say how long answers take, and the election no longer does.
-                self.phase.allowed_timeouts = min(self.phase.allowed_timeouts, self._timeouts_for(self.phase))
+        """Note that an acceptor hears this leader. A vote shows that as well as an echo does."""
+        phase = self.phase
+        if not isinstance(phase, InOffice):
+            return NOTHING
+        if message.ballot != phase.ballot or source not in self._quorum.members:
+            return NOTHING
+        phase.echoed.add(source)
+        if not phase.heard_at and self._quorum.accepted(phase.echoed):
+            phase.heard_at = phase.heartbeat_count
+            # Now the echoes say how long answers take, and the election no longer does.
+            phase.allowed_timeouts = min(phase.allowed_timeouts, self._patience.after_quorum(phase.heard_at))
         return NOTHING
-
-    def _timeouts_for(self, phase: InOffice) -> int:
-        """Return how many time-outs to wait for a quorum, from how long the last one took."""
-        return 1 + 2 * phase.heard_at // (self._heartbeats_per_check + 1)
 
     def _election_timer(self) -> StartTimer:
         # Candidates that begin within the time of one answer depose each other, so slow networks need more jitter.
-        jitter = self._settings.election_jitter_seconds * (1 + self._probe_timeouts)
+        jitter = self._settings.election_jitter_seconds * (1 + self._patience.probe_timeouts)
         return StartTimer(ELECTION, self._settings.election_timeout_seconds, jitter)

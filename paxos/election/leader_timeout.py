@@ -1,7 +1,8 @@
-"""The leader time-out: tells whether a leader is alive. The follower uses its timer to know the leader, on a node without a candidate.
+"""Tell whether a leader is alive. On a node without a candidate, the follower also keeps track of which node leads.
 
-A heartbeat restarts a timer. Under load the leader's proposals and decisions are too many for that, so each only leaves a mark. When the
-timer expires, it is extended to one time-out after the last mark. So a leader is missed one time-out after its last message of any kind.
+A heartbeat restarts a timer. Under load the leader's proposals and decisions are too many for that, so only their time
+is noted. When the timer expires, it is extended to one time-out after the noted time. So a leader is missed one
+time-out after its last message of any kind.
 """
 
 from typing import assert_never
@@ -22,7 +23,8 @@ class LeaderTimeout:
     """The time-out of one leader on one node. Times are milliseconds of the node's own clock."""
 
     def __init__(self, timeout_seconds: float, time: CycleTime) -> None:
-        # No extension is longer than this. If the last message seems to be later, the clock jumped or the node stood still.
+        # No extension is longer than this.
+        # If the last message seems to be later, the clock jumped or the node stood still.
         self._timeout_seconds = timeout_seconds
         # The time from which the timer counts, and the time of the last message.
         self._started_at = 0
@@ -33,16 +35,22 @@ class LeaderTimeout:
 
     def restart(self) -> None:
         """Note that a heartbeat has started the timer."""
-        self._started_at, self.is_leader_heard = self._time.milliseconds, False
+        self._started_at = self._time.milliseconds
+        self.is_leader_heard = False
 
     def hear_leader(self) -> None:
         """Note a message of the leader that starts no timer."""
-        self._heard_at, self.is_leader_heard = self._time.milliseconds, True
+        self._heard_at = self._time.milliseconds
+        self.is_leader_heard = True
 
     def extend(self) -> float:
-        """Return for how many seconds to restart the expired timer. It then ends one time-out after the leader's last message."""
+        """Return for how many seconds to restart the expired timer.
+
+        It then ends one time-out after the leader's last message.
+        """
         seconds = min(max(0, self._heard_at - self._started_at) / 1000, self._timeout_seconds)
-        self._started_at, self.is_leader_heard = self._heard_at, False
+        self._started_at = self._heard_at
+        self.is_leader_heard = False
         return seconds
 
 
@@ -76,7 +84,11 @@ class Follower:
         return Effects(timers=(self._leader_timer,), send_local=() if known else (Following(source),))
 
     def _expired(self) -> Effects:
-        """Ask the acceptors which slots are chosen, so that the learner can go on. The leader may be out of reach of this node only."""
-        lost, self._leader = self._leader != ZERO, ZERO
+        """Ask the acceptors which slots are chosen, so that the learner can go on.
+
+        The leader may be out of reach of this node only.
+        """
+        changes = () if self._leader == ZERO else (Following(""),)
+        self._leader = ZERO
         probe = Send(ACCEPTORS, Probe(_PROBE_NUMBER))
-        return Effects(send=(probe,), timers=(self._leader_timer,), send_local=(Following(""),) if lost else ())
+        return Effects(send=(probe,), timers=(self._leader_timer,), send_local=changes)

@@ -1,12 +1,13 @@
 """Leadership transfer, the leader's side: makes another node lead.
 
 A client asks for it, or the leader begins it before it stops.
-1. The leader asks whether the transferee is ready: it has learned what is chosen, and a quorum answers it. The leader still proposes.
+1. The leader asks whether the transferee is ready: it has learned what is chosen, and a quorum answers it. The leader
+   still proposes.
 2. The leader pauses proposing until all that is in flight is chosen. Then it tells the transferee to campaign.
 3. If the transferee is not heard as leader within an election time-out, the old leader goes on.
 
-So nothing is in flight when the leader changes, and the new leader gets all waiting commands. Phase 1 and phase 2 are as safe as ever.
-Ongaro, "Consensus: Bridging Theory and Practice", section 3.10; ladder 7 in docs/protocol.md.
+So nothing is in flight when the leader changes, and the new leader gets all waiting commands. Phase 1 and phase 2 are
+as safe as ever. Ongaro, "Consensus: Bridging Theory and Practice", section 3.10; ladder 7 in docs/protocol.md.
 """
 
 from collections import OrderedDict
@@ -128,9 +129,10 @@ class LeadershipTransfer:
             case _:
                 assert_never(message)
 
-    # ---- requests ----------------------------------------------------------------------------------------------------------------
+    # ---- requests ----------------------------------------------------------------------------------------------------
 
     def _transfer(self, source: str, message: TransferLeadership) -> Effects:
+        """Begin the transfer that a client asks for, or tell the client why none begins."""
         request = (source, message.attempt)
         if request in self._answered:
             return sending(source, self._answered[request])
@@ -139,23 +141,24 @@ class LeadershipTransfer:
         if message.transferee == self._leader:
             return self._answer(request, OutcomeKind.DONE, "")
         if self._ballot == ZERO:
-            kind = OutcomeKind.REDIRECT if self._leader else OutcomeKind.NOT_DONE
-            return self._answer(request, kind, "another node leads" if self._leader else "nobody leads")
+            if self._leader:
+                return self._answer(request, OutcomeKind.REDIRECT, "another node leads")
+            return self._answer(request, OutcomeKind.NOT_DONE, "nobody leads")
         if isinstance(self.phase, AwaitingReady | ProposingPaused) and self.phase.transferee != message.transferee:
-            return self._answer(
-                request, OutcomeKind.NOT_DONE, f"leadership is passing to {self.phase.transferee or 'another node'}"
-            )
+            reason = f"leadership is passing to {self.phase.transferee or 'another node'}"
+            return self._answer(request, OutcomeKind.NOT_DONE, reason)
         if len(self._open_requests) >= _ANSWER_COUNT:
             return self._answer(request, OutcomeKind.NOT_DONE, OVERLOADED)
         self._open_requests[request] = message.transferee
-        return (
-            self._ask_ready(message.transferee, self._ready_ticks)
-            if isinstance(self.phase, NotTransferring)
-            else NOTHING
-        )
+        if isinstance(self.phase, NotTransferring):
+            return self._ask_ready(message.transferee, self._ready_ticks)
+        return NOTHING
 
     def _prepare_to_stop(self) -> Effects:
-        """Let the first node that is ready take over. Try no longer than the others would take to notice that this node is dead."""
+        """Let the first node that is ready take over.
+
+        Try no longer than the others would take to notice that this node is dead.
+        """
         self._is_stopping = True
         if self._ballot == ZERO:
             return sending_local(ReadyToStop())
@@ -169,9 +172,10 @@ class LeadershipTransfer:
         question = Send(phase.transferee or PROPOSERS, AskReady(self._ballot, self._proposer.next_slot))
         return Effects(send=(question,), timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot),))
 
-    # ---- the transferee --------------------------------------------------------------------------------------------------------------
+    # ---- the transferee ----------------------------------------------------------------------------------------------
 
     def _ready(self, source: str, message: Ready) -> Effects:
+        """Pause proposing, because a suitable node is ready to take over."""
         if message.ballot != self._ballot or not self._is_acceptable(source, message.priority):
             return NOTHING
         if message.priority == 0:
@@ -182,7 +186,7 @@ class LeadershipTransfer:
         )
 
     def _is_acceptable(self, source: str, priority: int) -> bool:
-        """Return whether `source` is the wanted transferee, or offers to lead because it has a higher priority than this node."""
+        """Return whether `source` is the wanted transferee, or offers to lead and has a higher priority."""
         match self.phase:
             case NotTransferring():
                 return priority > self._priority
@@ -199,7 +203,8 @@ class LeadershipTransfer:
         phase = self.phase
         if not isinstance(phase, ProposingPaused) or phase.is_told:
             return NOTHING
-        phase.is_told, phase.ticks_left = True, self._take_over_ticks
+        phase.is_told = True
+        phase.ticks_left = self._take_over_ticks
         return self._send_take_over(phase)
 
     def _send_take_over(self, phase: ProposingPaused) -> Effects:
@@ -211,7 +216,7 @@ class LeadershipTransfer:
             return NOTHING
         return self._end(self._failure_kind(), f"{leader} leads")
 
-    # ---- time --------------------------------------------------------------------------------------------------------------------
+    # ---- time --------------------------------------------------------------------------------------------------------
 
     def _tick(self) -> Effects:
         """Repeat the last message, which may be lost, or give up after the last tick."""
@@ -221,7 +226,8 @@ class LeadershipTransfer:
         phase.ticks_left -= 1
         if phase.ticks_left <= 0:
             return self._end(self._failure_kind(), self._failure_reason(phase))
-        if self._ballot == ZERO or (isinstance(phase, ProposingPaused) and not phase.is_told):
+        awaits_votes = isinstance(phase, ProposingPaused) and not phase.is_told
+        if self._ballot == ZERO or awaits_votes:
             return Effects(timers=(self._timer,))
         return self._ask_again(phase) if isinstance(phase, AwaitingReady) else self._send_take_over(phase)
 
@@ -240,20 +246,26 @@ class LeadershipTransfer:
                 assert_never(phase)
 
     def _failure_kind(self) -> OutcomeKind:
-        """Return the outcome of a failed transfer. It is unknown if the transferee was told to take over, because it may still lead."""
-        return (
-            OutcomeKind.UNKNOWN
-            if isinstance(self.phase, ProposingPaused) and self.phase.is_told
-            else OutcomeKind.NOT_DONE
-        )
+        """Return the outcome of a failed transfer.
+
+        It is unknown if the transferee was told to take over, because it may still lead.
+        """
+        is_told = isinstance(self.phase, ProposingPaused) and self.phase.is_told
+        return OutcomeKind.UNKNOWN if is_told else OutcomeKind.NOT_DONE
 
     def _end(self, failure_kind: OutcomeKind, reason: str) -> Effects:
-        """End the transfer: answer all clients, and go on proposing if this node still leads. If it is about to stop, resign instead."""
-        phase, self.phase = self.phase, NotTransferring()
+        """End the transfer: answer all clients, and go on proposing if this node still leads.
+
+        If it is about to stop, resign instead.
+        """
+        phase = self.phase
+        self.phase = NotTransferring()
         effects = NOTHING
         for request, transferee in list(self._open_requests.items()):
-            done = transferee == self._leader
-            effects += self._answer(request, OutcomeKind.DONE if done else failure_kind, "" if done else reason)
+            if transferee == self._leader:
+                effects += self._answer(request, OutcomeKind.DONE, "")
+            else:
+                effects += self._answer(request, failure_kind, reason)
         if not isinstance(phase, NotTransferring):
             effects += Effects(timers=(CancelTimer(LEADERSHIP_TRANSFER),))
         if self._is_stopping:
@@ -267,8 +279,11 @@ class LeadershipTransfer:
         return Effects(send=(Send(EVERYONE, Resigned(self._ballot)),), send_local=(StepDown(), ReadyToStop()))
 
     def _answer(self, request: tuple[str, int], kind: OutcomeKind, reason: str) -> Effects:
+        """Answer a client's request, and keep the answer in case the request is repeated."""
+        client, attempt = request
+        answer = LeadershipTransferred(attempt, kind, reason, self._leader)
         self._open_requests.pop(request, None)
-        answer = self._answered[request] = LeadershipTransferred(request[1], kind, reason, self._leader)
+        self._answered[request] = answer
         if len(self._answered) > _ANSWER_COUNT:
             self._answered.popitem(last=False)
-        return sending(request[0], answer)
+        return sending(client, answer)

@@ -1,7 +1,7 @@
 """The election responder: the acceptor's side of an election.
 
-It echoes the leader's heartbeats. It tells a candidate whether it hears a leader, and which ballot is promised. It remembers leaders in
-memory only, so after a restart it hears none until a heartbeat arrives.
+It echoes the leader's heartbeats. It tells a candidate whether it hears a leader, and which ballot is promised. It
+remembers leaders in memory only, so after a restart it hears none until a heartbeat arrives.
 """
 
 from typing import assert_never, get_args
@@ -16,6 +16,9 @@ from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Probe, ProbeReply
 
 ElectionResponderMessage = Heartbeat | Probe | Expired | Accept | Resigned
+
+_TIMEOUT_SHARE = 0.8
+"""An acceptor misses the leader a little sooner than a candidate does, so that the first pre-vote can succeed."""
 
 
 class ElectionResponder:
@@ -60,13 +63,15 @@ class ElectionResponder:
             self._leader_timeout.hear_leader()
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
+        """Echo the heartbeat, unless its sender has resigned or a leader with a higher ballot was heard."""
         self._chosen_through = max(self._chosen_through, message.chosen_through)
-        if message.ballot < self.highest or message.ballot.node != source or message.ballot <= self._resigned:
+        is_outdated = message.ballot < self.highest or message.ballot <= self._resigned
+        if is_outdated or message.ballot.node != source:
             return NOTHING
         self.highest = message.ballot
         self._hears_leader = True
         self._leader_timeout.restart()
-        timeout = StartTimer(LEADER_HEARD, self._settings.election_timeout_seconds * 0.8)
+        timeout = StartTimer(LEADER_HEARD, self._settings.election_timeout_seconds * _TIMEOUT_SHARE)
         return Effects(send=(Send(source, Echo(message.ballot)),), timers=(timeout,))
 
     def _expired(self) -> Effects:
@@ -85,9 +90,10 @@ class ElectionResponder:
         return NOTHING
 
     def _reply(self, probe: Probe) -> ProbeReply:
-        # A quorum has promised each ballot that ever led. So a node with an old copy of its store hears of its own former ballots before
-        # it campaigns. It does not use them again.
+        # A quorum has promised each ballot that ever led. So a node with an old copy of its store hears of its own
+        # former ballots before it campaigns. It does not use them again.
         highest = max(self.highest, self._acceptor.promised)
-        # A new member has to learn the log before any node can lead. So even an acceptor that heard no leader has to report this number.
+        # A new member has to learn the log before any node can lead.
+        # So even an acceptor that heard no leader has to report this number.
         chosen_through = max(self._chosen_through, self._acceptor.chosen_through)
         return ProbeReply(probe.number, self._hears_leader, highest, chosen_through, self._priority)

@@ -1,9 +1,9 @@
 """Leadership transfer, the other side: the node that is to lead next.
 
-The leader asks whether it is ready. It says so once it has learned all that the leader had, and a quorum of acceptors has answered it. So
-a node that cannot lead is never told to, and delays nobody. Told to take over, it campaigns at once, without a pre-vote. A node with a
-higher priority than the leader offers to take over after it has kept up for a while. With priority 0 it never leads. Ladder 7 in
-docs/protocol.md.
+The leader asks whether it is ready. It says so once it has learned all that the leader had, and a quorum of acceptors
+has answered it. So a node that cannot lead is never told to, and delays nobody. Told to take over, it campaigns at
+once, without a pre-vote. A node with a higher priority than the leader offers to take over after it has kept up for a
+while. With priority 0 it never leads. Ladder 7 in docs/protocol.md.
 """
 
 from typing import assert_never, get_args
@@ -50,7 +50,8 @@ class Transferee:
         # The leader that this node outranks, and how many of its heartbeats in a row came while this node kept up.
         self._outranked_leader: Ballot = ZERO
         self._heartbeat_count = 0
-        # How many are needed for an offer: twice as many after each offer, half as many after this node has led for so long.
+        # How many are needed for an offer: twice as many after each offer, half as many after this node has led for so
+        # long.
         self._needed_heartbeats = _INITIAL_HEARTBEATS
         # Heartbeats of this node as leader, since they last shortened the wait.
         self._own_heartbeat_count = 0
@@ -73,11 +74,9 @@ class Transferee:
                 self._next_slot = message.slot + 1
                 return NOTHING if self._requested_by == ZERO else self._answer()
             case TakeOver():
-                return (
-                    sending_local(TakeLeadership(message.ballot))
-                    if self._may_take_over(source, message.ballot)
-                    else NOTHING
-                )
+                if not self._may_take_over(source, message.ballot):
+                    return NOTHING
+                return sending_local(TakeLeadership(message.ballot))
             case Heartbeat():
                 return self._heartbeat(source, message)
             case PrepareToStop():
@@ -86,35 +85,49 @@ class Transferee:
             case _:
                 assert_never(message)
 
+    def _is_other_leader(self, source: str, ballot: Ballot) -> bool:
+        """Return whether the sender is another node, and owns the ballot."""
+        return source != self._node and ballot.node == source
+
     def _may_take_over(self, source: str, ballot: Ballot) -> bool:
-        return not self._is_stopping and ballot.node == source != self._node and self._priority > 0
+        can_lead = self._priority > 0 and not self._is_stopping
+        return can_lead and self._is_other_leader(source, ballot)
 
     def _asked_ready(self, source: str, message: AskReady) -> Effects:
-        if not self._may_take_over(source, message.ballot):
-            refuses = self._priority == 0 and message.ballot.node == source != self._node
-            return sending(source, Ready(message.ballot, 0)) if refuses else NOTHING
-        return self._get_ready(message.ballot, message.chosen_through)
+        """Get ready to lead. A node with priority 0 refuses, so that the leader does not wait for that node."""
+        if self._may_take_over(source, message.ballot):
+            return self._get_ready(message.ballot, message.chosen_through)
+        if self._priority == 0 and self._is_other_leader(source, message.ballot):
+            return sending(source, Ready(message.ballot, priority=0))
+        return NOTHING
+
+    def _count_own_heartbeat(self) -> None:
+        """Halve the wait before the next offer each time that this node has led for as long as that wait."""
+        self._own_heartbeat_count += 1
+        if self._own_heartbeat_count >= self._needed_heartbeats:
+            self._own_heartbeat_count = 0
+            self._needed_heartbeats = max(_MIN_HEARTBEATS, self._needed_heartbeats // 2)
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
-        """Offer to take over from a leader of lower priority. Each offer without a lasting effect doubles the wait for the next."""
+        """Offer to take over from a leader of lower priority.
+
+        Each offer without a lasting effect doubles the wait for the next.
+        """
         if source == self._node:
-            self._own_heartbeat_count += 1
-            if self._own_heartbeat_count >= self._needed_heartbeats:
-                self._own_heartbeat_count, self._needed_heartbeats = (
-                    0,
-                    max(_MIN_HEARTBEATS, self._needed_heartbeats // 2),
-                )
+            self._count_own_heartbeat()
             return NOTHING
         self._own_heartbeat_count = 0
         if message.priority >= self._priority or not self._may_take_over(source, message.ballot):
             return NOTHING
         if message.ballot != self._outranked_leader:
-            self._outranked_leader, self._heartbeat_count = message.ballot, 0
+            self._outranked_leader = message.ballot
+            self._heartbeat_count = 0
         keeps_up = self._next_slot + self._window_slots >= message.chosen_through
         self._heartbeat_count = self._heartbeat_count + 1 if keeps_up else 0
         if self._heartbeat_count < self._needed_heartbeats:
             return NOTHING
-        self._heartbeat_count, self._needed_heartbeats = 0, min(2 * self._needed_heartbeats, _MAX_HEARTBEATS)
+        self._heartbeat_count = 0
+        self._needed_heartbeats = min(2 * self._needed_heartbeats, _MAX_HEARTBEATS)
         return self._get_ready(message.ballot, message.chosen_through)
 
     def _get_ready(self, leader: Ballot, end_slot: int) -> Effects:
@@ -127,11 +140,11 @@ class Transferee:
         return sending(ACCEPTORS, Probe(self._probe_number))
 
     def _answer(self) -> Effects:
-        if (
-            self._requested_by == ZERO
-            or self._next_slot < self._end_slot
-            or not self._quorum.prepared(self._answered_by)
-        ):
+        """Tell a waiting leader that this node is ready, once the slots are learned and a quorum has answered."""
+        leader = self._requested_by
+        if leader == ZERO:
             return NOTHING
-        leader, self._requested_by = self._requested_by, ZERO
+        if self._next_slot < self._end_slot or not self._quorum.prepared(self._answered_by):
+            return NOTHING
+        self._requested_by = ZERO
         return sending(leader.node, Ready(leader, self._priority))
