@@ -1,9 +1,11 @@
 """The protocol, pure: a role takes a message and returns effects.
 
-Nothing in this package reads a clock, draws a random number, opens a file or a socket, starts a thread or writes a log line.
-What a role does depends only on its inputs. So the same code serves unit tests, the simulator and a node on a real disk.
+Nothing in this package reads a clock, draws a random number, opens a file or a socket, starts a thread or writes a log
+line. What a role does depends only on its inputs. So the same code serves unit tests, the simulator and a node on a
+real disk.
 
-Begin with `ballot`, `quorum` and `messages/wire`, then read `consensus/acceptor`, `consensus/proposer` and `consensus/learner`.
+Begin with `ballot`, `quorum` and `messages/wire`, then read `consensus/acceptor`, `consensus/proposer` and
+`consensus/learner`.
 
 Folders
     consensus/     Paxos itself: phases 1 and 2, and how nodes learn the result

@@ -1,7 +1,7 @@
 """Ballots: the totally ordered proposal numbers of Paxos.
 
-A ballot is a round and the node that owns it. Two nodes never own the same ballot. A node never uses a ballot twice, because it
-persists the round before it uses it. Lamport, "Paxos Made Simple", sections 2.2 and 2.5.
+A ballot is a round and the node that owns it. Two nodes never own the same ballot. A node never uses a ballot twice,
+because it persists the round before it uses it. Lamport, "Paxos Made Simple", sections 2.2 and 2.5.
 """
 
 from typing import Annotated, NamedTuple
@@ -39,7 +39,10 @@ ZERO = Ballot(0, "")
 """Less than every ballot that is used. It is the promise of an acceptor that has promised nothing."""
 
 FORGOTTEN = Ballot(_LIMIT - 1, "")
-"""Greater than every ballot that is used. An acceptor that forgets a decree promises this one, and so never votes in it again."""
+"""Greater than every ballot that is used.
+
+An acceptor that forgets a decree promises this one, and so never votes in it again.
+"""
 
 END_SLOT = _LIMIT - 1
 """Greater than every slot that is used."""

@@ -61,17 +61,22 @@ def in_pages(things: Iterable[T], size_of: Callable[[T], int], limit_bytes: int)
     page: list[T] = []
     size = 0
     for thing in things:
-        size += (own := size_of(thing))
-        if page and size > limit_bytes:
+        thing_size = size_of(thing)
+        if page and size + thing_size > limit_bytes:
             yield tuple(page)
-            page, size = [], own
+            page = []
+            size = 0
+        size += thing_size
         page.append(thing)
     if page:
         yield tuple(page)
 
 
 def decode_batch(value: bytes) -> Batch:
-    """Decode a chosen value. Raise InvariantViolation if it is no batch: a proposer has a bug, and no replica may skip the slot."""
+    """Decode a chosen value.
+
+    Raise InvariantViolation if it is no batch: a proposer has a bug, and no replica may skip the slot.
+    """
     try:
         return _decoder.decode(value)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -86,15 +91,12 @@ def entries_of(learned: Learned, store_reader: StoreReader) -> tuple[Entry, ...]
 
 def entries_from(group: str, revision: int, limit_bytes: int, store_reader: StoreReader) -> tuple[Entry, ...]:
     """Return the entries from this revision on, as far as one page of slots has them."""
-    at = store_reader.learned_at_revision(group, revision)
-    slots = store_reader.learned(group, at.slot, limit_bytes) if at is not None else []
-    return tuple(
-        entry
-        for slot in slots
-        if slot.command_count
-        for entry in entries_of(slot, store_reader)
-        if entry.revision >= revision
-    )
+    first = store_reader.learned_at_revision(group, revision)
+    if first is None:
+        return ()
+    slots = store_reader.learned(group, first.slot, limit_bytes)
+    entries = (entry for slot in slots if slot.command_count for entry in entries_of(slot, store_reader))
+    return tuple(entry for entry in entries if entry.revision >= revision)
 
 
 def numbered_entries(slot: int, batch: Batch, revisions: Iterable[int]) -> tuple[Entry, ...]:
@@ -106,7 +108,10 @@ def numbered_entries(slot: int, batch: Batch, revisions: Iterable[int]) -> tuple
 
 
 def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
-    """Return a learned slot for clients, with the revisions of its commands. It has only actions that clients of every release know."""
+    """Return a learned slot for clients, with the revisions of its commands.
+
+    It has only actions that clients of every release know.
+    """
     batch = decode_batch(learned.value)
     actions = tuple(action for action in batch.actions if not isinstance(action, Upgrade | Trim | Tick))
     return ChosenSlot(
@@ -123,56 +128,59 @@ def _commands(batch: Batch) -> list[Command]:
 def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> list[int]:
     """Return the revision of each command in the slot, or 0 where the command produced no entry.
 
-    This counts from the end. So ids that have expired, which the store may have lost, confuse only the revisions of other such entries.
+    A command produces no entry if its id was used before. The store may have lost ids that have expired. So the
+    revisions are counted from the slot's end, and a lost id confuses only the revisions of other expired entries.
     """
     commands = _commands(batch)
     revision = learned.first_revision + learned.command_count - 1
     if len(commands) == learned.command_count:
         return list(range(learned.first_revision, revision + 1))
     backwards = list(enumerate(commands))[::-1]
-    first_places = {command.id: place for place, command in backwards}
+    first_indexes = {command.id: index for index, command in backwards}
     revisions = [0] * len(commands)
-    for place, command in backwards:
-        is_new = not command.id or (
-            place == first_places[command.id] and store_reader.revision_of(learned.group, command.id) == revision
-        )
+    for index, command in backwards:
+        if command.id:
+            is_first_in_slot = index == first_indexes[command.id]
+            is_new = is_first_in_slot and store_reader.revision_of(learned.group, command.id) == revision
+        else:
+            is_new = True
         if is_new and revision >= learned.first_revision:
-            revisions[place], revision = revision, revision - 1
+            revisions[index] = revision
+            revision -= 1
     return revisions
 
 
 def numbering_of(learned: Learned, first_revision: int, store_reader: StoreReader) -> Numbering:
     """Return the revisions of a slot in a log that is trimmed below `first_revision`."""
     revisions = tuple(_revisions(learned, decode_batch(learned.value), store_reader)) if learned.command_count else ()
-    return Numbering(
-        learned.first_revision,
-        learned.command_count,
-        revisions,
-        bool(revisions) and learned.first_revision < first_revision,
-    )
+    is_trimmed = bool(revisions) and learned.first_revision < first_revision
+    return Numbering(learned.first_revision, learned.command_count, revisions, is_trimmed)
 
 
 def trimmed_value(value: bytes) -> bytes:
-    """Return the JSON that stands for a trimmed value: its digest, by which a repeated proposal is told from another one."""
+    """Return the JSON that stands for a trimmed value.
+
+    The JSON has the value's digest, which tells a repeated proposal from a different proposal.
+    """
     return value if _TRIMMED.fullmatch(value) else b'{"trimmed":"%016x"}' % value_digest(value)
 
 
 def without_values(learned: Learned, first_revision: int, store_reader: StoreReader) -> bytes:
-    """Return a slot's value with digests in place of the entries below `first_revision`, and a Trim that hides them from readers."""
+    """Return a slot's value with digests in place of the entries below `first_revision`.
+
+    The value also gets a Trim, which hides those entries from readers.
+    """
     batch = decode_batch(learned.value)
     revisions = iter(_revisions(learned, batch, store_reader))
-    actions = [
-        Command(action.id, trimmed_value(action.value))
-        if isinstance(action, Command) and next(revisions) < first_revision
-        else action
-        for action in batch.actions
-        if not isinstance(action, Trim)
-    ]
-    return encode_batch(
-        batch.ballot,
-        (*actions, Trim(min(first_revision, learned.first_revision + learned.command_count), 1)),
-        batch.timestamp,
-    )
+    actions: list[Action] = []
+    for action in batch.actions:
+        if isinstance(action, Command) and next(revisions) < first_revision:
+            actions.append(Command(action.id, trimmed_value(action.value)))
+        elif not isinstance(action, Trim):
+            actions.append(action)
+    end_revision = learned.first_revision + learned.command_count
+    actions.append(Trim(min(first_revision, end_revision), first_id_revision=1))
+    return encode_batch(batch.ballot, tuple(actions), batch.timestamp)
 
 
 def entry_at(group: str, revision: int, store_reader: StoreReader) -> Entry | None:

@@ -22,11 +22,16 @@ NUMBER_BITS = 29
 """One incarnation numbers fewer than 2**29 requests. With 32 bits of the incarnation, each number fits a message."""
 
 RIVAL_TIMEOUTS = 10
-"""A cluster counts as stopped when it has been silent for so many election timeouts. One without a leader still holds elections."""
+"""A cluster counts as stopped when it has been silent for so many election timeouts.
+
+One without a leader still holds elections.
+"""
 
 
 class CycleTime:
-    """When the present cycle began, by the node's clock, which counts only elapsed time. The actor sets it, and the roles read it.
+    """When the present cycle began, by the node's clock, which counts only elapsed time.
+
+    The actor sets it, and the roles read it.
 
     Every message of the cycle had arrived by then. So a lease that is counted from here does not end early.
     """
@@ -57,15 +62,17 @@ class NodeContext(Struct, frozen=True):
 
     @property
     def first_number(self) -> int:
-        """Return the lower bound of this incarnation's request numbers. Late answers to other incarnations have numbers far from it."""
-        return self.incarnation % (1 << 32) << NUMBER_BITS
+        """Return the lower bound of this incarnation's request numbers.
+
+        Late answers to other incarnations have numbers far from it.
+        """
+        return (self.incarnation % (1 << 32)) << NUMBER_BITS
 
     @property
     def rivals(self) -> dict[str, str]:
-        """Return the nodes of other clusters of this name that were heard lately, each with its cluster's id if it has one."""
-        return self.cluster_id.rivals(
-            self.time.milliseconds - round(RIVAL_TIMEOUTS * 1000 * self.settings.election_timeout_seconds)
-        )
+        """Return the recently heard nodes of other clusters of this name, each with its cluster's id if known."""
+        silence_milliseconds = round(RIVAL_TIMEOUTS * 1000 * self.settings.election_timeout_seconds)
+        return self.cluster_id.rivals(self.time.milliseconds - silence_milliseconds)
 
     def asked(self, number: int) -> bool:
         """Return whether this incarnation may have sent a request with this number."""

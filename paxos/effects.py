@@ -1,7 +1,7 @@
 """What a role wants done, as a value.
 
-A role does nothing itself. It returns effects, and the actor carries them out in the one safe order: it writes `persist` to disk, and
-sends after that. No role can express the unsafe order, because effects have none.
+A role does nothing itself. It returns effects, and the actor carries them out in the one safe order: it writes
+`persist` to disk, and sends after that. No role can express the unsafe order, because effects have none.
 """
 
 from collections.abc import Sequence
@@ -23,10 +23,13 @@ BROADCAST_TARGETS = frozenset((ACCEPTORS, PROPOSERS, LEARNERS, EVERYONE))
 """Each reaches every actor that has such a role. Any other target is the name of one node or client."""
 
 PARTNER_SUFFIX = "/others"
-"""After a member's name, this makes the target on which its acceptor gets a leader's lone proposals (consensus/partners.py)."""
+"""A member's name and this suffix make the target for a leader's lone proposals (consensus/partners.py)."""
 
 CLIENT_PREFIX = "client-"
-"""Clients' names begin with this, and no node's name does. An ACL for such a name makes its user a client, whatever it sends."""
+"""Clients' names begin with this, and no node's name does.
+
+An ACL for such a name makes its user a client, whatever it sends.
+"""
 
 
 class Send(Struct, frozen=True, gc=False):
@@ -44,7 +47,10 @@ class Announcement(Struct, frozen=True, gc=False):
 
 
 class StartTimer(Struct, frozen=True, gc=False):
-    """Start or restart the timer of this name. It expires after `after_seconds` and a random part of `jitter_seconds`."""
+    """Start or restart the timer of this name.
+
+    It expires after `after_seconds` and a random part of `jitter_seconds`.
+    """
 
     name: str
     after_seconds: float
@@ -61,7 +67,10 @@ Timer = StartTimer | CancelTimer
 
 
 class Effects(Struct, frozen=True, gc=False):
-    """What the actor has to persist, send, time, announce and save. `send_local` is for the other roles of the same role group."""
+    """What the actor has to persist, send, time, announce and save.
+
+    `send_local` is for the other roles of the same role group.
+    """
 
     persist: tuple[Record, ...] = ()
     send: tuple[Send, ...] = ()
@@ -91,9 +100,14 @@ NOTHING = Effects()
 
 def merge_effects(parts: Sequence[Effects]) -> Effects:
     """Return the sum of these effects, in order."""
-    if len(parts) <= 2:
-        return parts[0] + parts[1] if len(parts) == 2 else parts[0] if parts else NOTHING
-    return Effects(*map(tuple, map(chain.from_iterable, zip(*map(astuple, parts), strict=True))))
+    count = len(parts)
+    if count == 2:
+        return parts[0] + parts[1]
+    if count < 2:
+        return parts[0] if parts else NOTHING
+    # Each field is joined once, because repeated `+` would copy the earlier parts again and again.
+    by_field = zip(*map(astuple, parts), strict=True)
+    return Effects(*map(tuple, map(chain.from_iterable, by_field)))
 
 
 def sending(target: str, message: WireMessage) -> Effects:

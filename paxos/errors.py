@@ -52,7 +52,10 @@ class MachineError(PaxosError):
 
 
 class RestoreFailedError(PaxosError):
-    """A restored state machine differs from the saved one: its `restore` lacks something, or another version saved the snapshot."""
+    """A restored state machine differs from the saved one.
+
+    Either its `restore` lacks something, or another version saved the snapshot.
+    """
 
 
 class ConfigurationError(PaxosError):

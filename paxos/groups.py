@@ -1,7 +1,7 @@
 """Groups: each is one independent sequence of slots.
 
-The replicated log is one group. Each named decree is a group of its own, of which only slot 0 is used. So single-decree Paxos and
-the log are the same code. Each change of the members is a group like a decree.
+The replicated log is one group. Each named decree is a group of its own, of which only slot 0 is used. So single-decree
+Paxos and the log are the same code. Each change of the members is a group like a decree.
 """
 
 from typing import Annotated

@@ -1,7 +1,8 @@
 """The JSON channels, on which people and programs in any language propose and listen without a library.
 
-In: `{"value": …, "id": "…"}` for the log, `{"decree": "…", "value": …}` for a decree, `{"decree": "…"}` to ask about one. Out: one
-JSON object for each chosen command, and one for each rejected proposal. A value comes back as the text that was proposed.
+In: `{"value": …, "id": "…"}` for the log, `{"decree": "…", "value": …}` for a decree, `{"decree": "…"}` to ask about
+one. Out: one JSON object for each chosen command, and one for each rejected proposal. A value comes back as the text
+that was proposed.
 """
 
 import json
@@ -34,11 +35,12 @@ _FOUND_CHARACTERS = 12
 _DEPTH = 100
 # Room for the rest of a proposal: an id or a name with every character escaped, and spaces.
 _AROUND_BYTES = 8192
-# For _depth(): a string, even an unfinished one; the signed byte that a bracket adds to the depth; all other characters.
+# For _depth(): a string, even an unfinished one; the signed byte that a bracket adds to the depth; all other
+# characters.
 _STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"?', re.DOTALL)
 _STEPS = bytes.maketrans(b"[{]}", b"\1\1\xff\xff")
 _OTHERS = bytes(character for character in range(256) if character not in b"[]{}")
-# Each escape in turn. The group is half of a surrogate pair that stands alone.
+# Matches every escape. The group is half of a surrogate pair that stands alone.
 _ESCAPE = re.compile(r"\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.", re.IGNORECASE)
 
 
@@ -72,7 +74,10 @@ _encoder = msgspec.json.Encoder()
 
 
 def check_size(payload: bytes, value_bytes: int) -> None:
-    """Raise MalformedError if the proposal is too long for any value. To decode it would delay every node by a second."""
+    """Raise MalformedError if the proposal is too long for any value.
+
+    To decode it would delay every node by a second.
+    """
     if len(payload) > value_bytes + _AROUND_BYTES:
         raise MalformedError(
             "value", f"the proposal has {len(payload)} bytes, at most {value_bytes} are allowed for a value"
@@ -151,15 +156,17 @@ def why_not_text(error: UnicodeEncodeError) -> str:
 
 
 def why_not_json(content: bytes) -> str:
-    """Return what is wrong with the syntax of JSON that msgspec has refused, and where, or nothing if the syntax is right.
+    """Return what is wrong with JSON that msgspec has refused, and where; empty if the syntax is right.
 
-    msgspec's own words mislead: it calls half of an emoji truncated input. The standard library's parser gives the place.
+    msgspec's own words mislead: it calls half of an emoji truncated input. The standard library's parser gives the
+    place.
     """
     # Nodes of release 1 refuse other encodings too, and what one node refuses no other may propose.
     if (encoding := json.detect_encoding(content)) != "utf-8":
         return f"it is {encoding}, expected UTF-8 without a byte order mark"
     try:
-        json.loads(text := content.decode(), parse_int=str, parse_constant=_refuse_constant)
+        text = content.decode()
+        json.loads(text, parse_int=str, parse_constant=_refuse_constant)
     except UnicodeDecodeError as error:
         return f"byte {error.start + 1} is not UTF-8"
     except json.JSONDecodeError as error:
@@ -179,7 +186,8 @@ def _refuse_constant(name: str) -> NoReturn:
 
 
 def _place(text: str, index: int) -> str:
-    line, column = text.count("\n", 0, index) + 1, index - text.rfind("\n", 0, index)
+    line = text.count("\n", 0, index) + 1
+    column = index - text.rfind("\n", 0, index)
     return f"line {line}, column {column}"
 
 
@@ -190,7 +198,9 @@ def _half_a_character(escape: str, place: str) -> str:
 def _why_no_proposal(payload: bytes) -> str:
     """Return why JSON with a right syntax is no proposal."""
     found = json.loads(payload, parse_int=str)
-    if isinstance(found, dict) and (unknown := [key for key in found if key not in _Proposal.__struct_fields__]):
+    keys = found if isinstance(found, dict) else ()
+    unknown = [key for key in keys if key not in _Proposal.__struct_fields__]
+    if unknown:
         return f"unknown key {reprlib.repr(unknown[0])}; the keys are value, id and decree"
     return 'expected an object such as {"value": 1}, in which "id" and "decree" are strings'
 
@@ -211,7 +221,7 @@ def rejection(group: str, command: Command, reason: str) -> Announcement:
 
 
 def overload(payloads: Sequence[bytes], more_count: int = 0) -> tuple[Announcement, ...]:
-    """Return the announcements of proposals that found no room, and one for `more_count` others, which nobody has read."""
+    """Return the announcements of proposals that found no room, and one for `more_count` unread others."""
     reason = f"unknown: {OVERLOADED}"
     announcements = []
     for payload in payloads:
@@ -222,11 +232,8 @@ def overload(payloads: Sequence[bytes], more_count: int = 0) -> tuple[Announceme
         else:
             announcements.append(rejection(group, command or Command("", b""), reason))
     if more_count:
-        announcements.append(
-            Announcement(
-                REJECTED, _encoder.encode(_RejectedText(f"{reason}; {more_count} more proposals found no room"))
-            )
-        )
+        summary = _RejectedText(f"{reason}; {more_count} more proposals found no room")
+        announcements.append(Announcement(REJECTED, _encoder.encode(summary)))
     return tuple(announcements)
 
 

@@ -1,10 +1,12 @@
 """Membership: which nodes vote.
 
-A member whose disk is lost has forgotten its promises. So a new store takes its place, under the same name or another one. A node can also
-join as one more member, and a member can be removed. The members decide each change as a decree, which names the new node and its store.
-A node that hears of the change restarts with the new members. docs/design.md#members shows why no chosen value is lost.
+A member whose disk is lost has forgotten its promises. So a new store takes its place, under the same name or another
+one. A node can also join as one more member, and a member can be removed. The members decide each change as a decree,
+which names the new node and its store. A node that hears of the change restarts with the new members.
+docs/design.md#members shows why no chosen value is lost.
 
-A name that returns gets a new *seat*, and shares nothing with its former seats: nodes remember its stores apart, and its rounds are higher.
+A name that returns gets a new *seat*, and shares nothing with its former seats: nodes remember its stores apart, and
+its rounds are higher.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,7 +21,8 @@ from redpaxos.paxos.quorum import Quorum, majority
 SEATS_RELEASE = 3
 """From this release on, a member can be removed, and a name can return."""
 
-# A campaign raises the highest round of its group by one at most, and waits for a disk. No group has so many in one membership.
+# A campaign raises the highest round of its group by one at most, and waits for a disk.
+# No group has so many in one membership.
 _ROUNDS_PER_MEMBERSHIP = 10**9
 
 
@@ -30,7 +33,8 @@ class Membership(Struct, frozen=True, gc=False):
     members: tuple[NodeName, ...] = ()
     # The name and acceptor store of each member that came later. No other store is ever admitted in that seat.
     newcomers: tuple[tuple[NodeName, StoreId], ...] = ()
-    # The name of each member that was replaced or removed, in that order. A name that returned may be here several times.
+    # The name of each member that was replaced or removed, in that order.
+    # A name that returned may be here several times.
     former: tuple[NodeName, ...] = ()
     # Whether the last change removed a member. Then the others refresh their votes (paxos/joining/state_transfer.py).
     has_shrunk: bool = False
@@ -60,68 +64,79 @@ class Membership(Struct, frozen=True, gc=False):
         return dict(self.newcomers).get(name, "")
 
     def seat_of(self, name: str) -> str:
-        """Return the name or, for a member that returned, the name with the number of its former seats: n3+1. No node has such a name."""
+        """Return the name or, for a member that returned, the name with the number of its former seats: n3+1.
+
+        No node has such a name.
+        """
         return f"{name}+{self.former.count(name)}" if name in self.returned else name
 
     def used_round(self, name: str) -> int:
-        """Return a round above all that a former member of this name has used, or 0 if there was none. So no ballot is used twice."""
+        """Return a round above all that a former member of this name has used, or 0 if there was none.
+
+        So no ballot is used twice.
+        """
         return self.number * _ROUNDS_PER_MEMBERSHIP if name in self.former else 0
 
     def present_stores(self, node: str, recorded: Mapping[str, str]) -> dict[str, str]:
-        """Return the stores that `node` has recorded, by names such as n3/log, without those of the other members' former seats."""
+        """Return the stores that `node` has recorded, by names such as n3/log.
+
+        The stores of another member's former seats are left out, and those of its present seat get its plain name.
+        """
         present = dict(recorded)
         for name in self.returned - {node}:
             present = {store: store_id for store, store_id in present.items() if not store.startswith(f"{name}/")}
             seat = self.seat_of(name)
-            present |= {
-                name + store.removeprefix(seat): store_id
-                for store, store_id in recorded.items()
-                if store.startswith(f"{seat}/")
-            }
+            for store, store_id in recorded.items():
+                if store.startswith(f"{seat}/"):
+                    present[name + store.removeprefix(seat)] = store_id
             present[f"{name}/acceptor"] = self.store_of(name)
         return present
 
     def follows(self, earlier: "Membership") -> bool:
-        """Return whether these members came after `earlier`. Other members may belong to another cluster of the same name."""
+        """Return whether these members came after `earlier`.
+
+        Other members may belong to another cluster of the same name.
+        """
         return self.number > earlier.number and {*earlier.members} <= {*self.members, *self.former}
 
     def succeeds(self, earlier: "Membership") -> bool:
         """Return whether these members differ from `earlier` by one change. No decree may change more."""
         name, store_id = self.newcomers[-1] if self.newcomers else ("", "")
-        lost = "".join(self.former[len(earlier.former) :][:1])
+        leavers = self.former[len(earlier.former) :]
+        lost = leavers[0] if leavers else ""
         try:
-            return self == (
-                earlier.without(lost, self.number)
-                if self.has_shrunk
-                else earlier.joined(name, store_id, self.number, lost=lost)
-            )
+            if self.has_shrunk:
+                return self == earlier.without(lost, self.number)
+            return self == earlier.joined(name, store_id, self.number, lost=lost)
         except ConfigurationError:
             return False
 
     def joined(self, name: str, store_id: str, number: int, *, lost: str = "") -> "Membership":
-        """Return the members after `name` replaced `lost`, or joined if none is lost. Raise ConfigurationError if it may not."""
+        """Return the members after `name` replaced `lost`, or joined if none is lost.
+
+        Raise ConfigurationError if it may not.
+        """
         if name in self.members and name != lost:
             raise ConfigurationError(
                 f"{name} is a member, with another store. If its disk is lost, start it with --replaces {name}"
             )
         rest = self._leaving(lost, "replaced") if lost else self
-        return Membership(
-            number, tuple(sorted((*rest.members, name))), (*rest.newcomers, (name, store_id)), rest.former
-        )
+        members = tuple(sorted((*rest.members, name)))
+        return Membership(number, members, (*rest.newcomers, (name, store_id)), rest.former)
 
     def without(self, name: str, number: int) -> "Membership":
         """Return the members after `name` was removed. Raise ConfigurationError if it may not be."""
         return msgspec.structs.replace(self._leaving(name, "removed"), number=number, has_shrunk=True)
 
     def _leaving(self, name: str, how: str) -> "Membership":
+        """Return these members without `name`. `how` is the word for the error: "replaced" or "removed"."""
         if self.members == (name,):
             raise ConfigurationError(f"{name} is the only member: no other node knows what was chosen")
         if name not in self.members:
             raise ConfigurationError(f"{name} is no member, so it cannot be {how}. The members are {self.shown}")
         members = tuple(member for member in self.members if member != name)
-        return Membership(
-            self.number, members, tuple(pair for pair in self.newcomers if pair[0] != name), (*self.former, name)
-        )
+        newcomers = tuple((newcomer, store_id) for newcomer, store_id in self.newcomers if newcomer != name)
+        return Membership(self.number, members, newcomers, (*self.former, name))
 
     @property
     def shown(self) -> str:
@@ -149,6 +164,11 @@ def decode_members(text: bytes | str) -> Membership | None:
 
 
 def successor(earlier: Membership, number: int, decided: bytes | str) -> Membership | None:
-    """Return the members that the decree of this number has made. Any other value uses up the number, and changes no members."""
+    """Return the members that the decree of this number has made.
+
+    Any other value uses up the number, and changes no members.
+    """
     found = decode_members(decided)
-    return found if found is not None and found.number == number and found.succeeds(earlier) else None
+    if found is None or found.number != number:
+        return None
+    return found if found.succeeds(earlier) else None

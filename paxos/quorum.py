@@ -1,7 +1,7 @@
 """Quorums: which sets of acceptors may decide.
 
-Phase 1 and phase 2 quorums must intersect; majorities are the usual case. Howard, Malkhi, Spiegelman, "Flexible Paxos" (2016),
-for sizes that differ by phase.
+Phase 1 and phase 2 quorums must intersect; majorities are the usual case. Howard, Malkhi, Spiegelman, "Flexible Paxos"
+(2016), for sizes that differ by phase.
 """
 
 import hashlib
@@ -24,17 +24,17 @@ class Quorum(Struct, frozen=True):
     @property
     def fingerprint(self) -> str:
         """Return a digest of members and sizes. Nodes that differ in it may count quorums that do not intersect."""
-        text = f"{sorted(self.members)} {self.prepare_count} {self.accept_count}" + (
-            f" {self.number}" if self.number else ""
-        )
+        text = f"{sorted(self.members)} {self.prepare_count} {self.accept_count}"
+        if self.number:
+            text += f" {self.number}"
         return hashlib.sha256(text.encode()).hexdigest()[:16]
 
     @property
     def admit_count(self) -> int:
         """Return how many other members must have registered a store before it may vote.
 
-        Two sets of so many members share more members than may have lost their disks. So one of them remembers the first store of a node,
-        and a second store is never admitted. docs/design.md#lost-disks has the count.
+        Two sets of so many members share more members than may have lost their disks. So one of them remembers the
+        first store of a node, and a second store is never admitted. docs/design.md#lost-disks has the count.
         """
         size = len(self.members)
         spare = size - max(self.prepare_count, self.accept_count)
@@ -69,7 +69,10 @@ def majority(members: Iterable[str], number: int = 0) -> Quorum:
 
 
 def flexible(members: Iterable[str], prepare_count: int, accept_count: int, number: int = 0) -> Quorum:
-    """Return a quorum whose size differs by phase. Raise ConfigurationError if quorums of the two phases need not intersect."""
+    """Return a quorum whose size differs by phase.
+
+    Raise ConfigurationError if quorums of the two phases need not intersect.
+    """
     names = frozenset(members)
     if not names:
         raise ConfigurationError("a quorum needs at least one member")

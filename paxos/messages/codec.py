@@ -1,7 +1,7 @@
 """The wire format: a frame holds an envelope, and the envelope holds letters.
 
-- A frame is one payload on a channel. Its header is `r`, `p`, the wire version, and 1 if it is signed. In a signed frame a tag of 16 bytes
-  follows, made from the channel and the envelope. The rest is the envelope in MessagePack.
+- A frame is one payload on a channel. Its header is `r`, `p`, the wire version, and 1 if it is signed. In a signed
+  frame a tag of 16 bytes follows, made from the channel and the envelope. The rest is the envelope in MessagePack.
 - An envelope names its sender and holds letters, each a message of one group. So many groups share a frame.
 
 Everything is typed and bounded. A frame that does not decode is refused as a whole.
@@ -27,7 +27,10 @@ LATEST_WIRE_VERSION = wire_version(RELEASE)
 FRAME_BYTES = 16 * 1024 * 1024
 
 Secret: TypeAlias = bytes | tuple[bytes, bytes]
-"""The key that signs frames, or empty for none. While a cluster changes it: the key that signs, and a second that is only accepted."""
+"""The key that signs frames, or empty for none.
+
+While a cluster changes it: the key that signs, and a second that is only accepted.
+"""
 
 _MAGIC = b"rp"
 _HEADER_BYTES = 4
@@ -46,7 +49,8 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
 
     cluster: Annotated[str, Meta(max_length=64)]
     source: NodeName
-    # The sender's store, and its random id, by which nodes notice that a disk was replaced. Both are empty for a client.
+    # The sender's store, and its random id, by which nodes notice that a disk was replaced.
+    # Both are empty for a client.
     store: Annotated[str, Meta(max_length=16)]
     store_id: Annotated[str, Meta(max_length=64)]
     incarnation: Slot
@@ -58,11 +62,13 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
     addressee: StoreId = ""
     # The release as which the sender speaks. The header repeats it as the wire version, but is not signed.
     release: Slot = 1
-    # To a node: the highest release to which the sender would turn. To a client: the cluster's release, as which the client may speak.
+    # To a node: the highest release to which the sender would turn.
+    # To a client: the cluster's release, as which the client may speak.
     offer: Slot = 1
     # The id of the sender's cluster (paxos/storage/cluster_id.py); empty if the sender knows none.
     cluster_id: Annotated[str, Meta(max_length=16)] = ""
-    # Between nodes: the sender's last synced write, and how often it has recorded marks of others (paxos/joining/lineage.py).
+    # Between nodes: the sender's last synced write, and how often it has recorded marks of others
+    # (paxos/joining/lineage.py).
     mark: Mark | None = None
     record_count: Slot = 0
 
@@ -86,11 +92,17 @@ class Codec:
 
     def encode(self, envelope: Envelope, channel: str = "") -> bytes:
         """Return the frame of this envelope. A signed frame is valid on this channel only."""
-        header, body = self._headers[envelope.release], _encoder.encode(envelope)
-        return header + _tag(self._secret, channel, body) + body if self._secret else header + body
+        header = self._headers[envelope.release]
+        body = _encoder.encode(envelope)
+        if self._secret:
+            return header + _tag(self._secret, channel, body) + body
+        return header + body
 
     def decode(self, frame: bytes, channel: str = "") -> Envelope:
-        """Return the envelope in a frame that came on this channel. Raises MalformedError if the cluster, version or signature is wrong."""
+        """Return the envelope in a frame that came on this channel.
+
+        Raises MalformedError if the cluster, version or signature is wrong.
+        """
         release = self._releases.get(frame[:_HEADER_BYTES])
         if release is None or len(frame) > FRAME_BYTES:
             raise self._rejection(frame)
@@ -123,7 +135,8 @@ class Codec:
 
     def _verified(self, frame: bytes, channel: str) -> bytes:
         """Return the body of a signed frame; MalformedError if its tag fits neither secret."""
-        tag, body = frame[_HEADER_BYTES : _HEADER_BYTES + _TAG_BYTES], frame[_HEADER_BYTES + _TAG_BYTES :]
+        tag = frame[_HEADER_BYTES : _HEADER_BYTES + _TAG_BYTES]
+        body = frame[_HEADER_BYTES + _TAG_BYTES :]
         if hmac.compare_digest(tag, _tag(self._secret, channel, body)):
             return body
         if self._second_secret and hmac.compare_digest(tag, _tag(self._second_secret, channel, body)):

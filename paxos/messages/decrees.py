@@ -34,7 +34,10 @@ class ListedDecree(Struct, frozen=True, array_like=True, gc=False):
 
 
 class DecreesPage(Struct, frozen=True, array_like=True, tag=63, gc=False):
-    """The acceptor lists decrees in order; a full page may have a next one. `quorum_count` of these `members` know every decided decree."""
+    """The acceptor lists decrees in order; a full page may have a next one.
+
+    `quorum_count` of these `members` know every decided decree.
+    """
 
     number: Slot
     decrees: tuple[ListedDecree, ...]

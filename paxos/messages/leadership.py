@@ -1,6 +1,7 @@
 """Messages with which a leader transfers the leadership to another node.
 
-They decide which node campaigns and when, as elections do. So a message that is lost, repeated or late costs time, and never safety.
+They decide which node campaigns and when, as elections do. So a message that is lost, repeated or late costs time, and
+never safety.
 """
 
 from msgspec import Struct
@@ -37,7 +38,8 @@ class TakeOver(Struct, frozen=True, array_like=True, tag=42, gc=False):
 class Resigned(Struct, frozen=True, array_like=True, tag=43, gc=False):
     """The owner of this ballot tells every node that it no longer leads, so that none waits for its leader timeout.
 
-    The other nodes wait a moment before they campaign, so that the transferee can go first. Its name is empty if the leader knows of none.
+    The other nodes wait a moment before they campaign, so that the transferee can go first. Its name is empty if the
+    leader knows of none.
     """
 
     ballot: Ballot

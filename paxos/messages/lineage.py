@@ -12,7 +12,10 @@ from redpaxos.paxos.storage.records import Mark, Marked
 
 
 class LookForTwin(Struct, frozen=True, array_like=True, tag=100, gc=False):
-    """An actor that has just started asks whether another process runs on a copy of its store. The others answer with Marks."""
+    """An actor that has just started asks whether another process runs on a copy of its store.
+
+    The others answer with Marks.
+    """
 
     number: Slot
 
@@ -50,7 +53,7 @@ class StoreBehind(Struct, frozen=True, array_like=True, tag=105, gc=False):
 
 
 class FramesHeard(Struct, frozen=True, array_like=True, tag=106, gc=False):
-    """An actor tells an incarnation the highest number that it has had from it on a channel, because a lower one came again."""
+    """An actor that got a repeated frame tells the sender the highest number that came from it on that channel."""
 
     store_id: StoreId
     incarnation: Slot

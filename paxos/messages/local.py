@@ -1,4 +1,7 @@
-"""Local messages: what the roles of one actor tell each other, and what the actor tells them. They are never sent over the network."""
+"""Local messages: what the roles of one actor tell each other, and what the actor tells them.
+
+They are never sent over the network.
+"""
 
 from msgspec import Struct
 
@@ -47,14 +50,17 @@ class Forget(LocalMessage, frozen=True):
 
 
 class SlotsSkipped(LocalMessage, frozen=True):
-    """The learner skips to this slot, because other nodes have truncated the slots before it. Any entries in them are trimmed."""
+    """The learner skips to this slot, because other nodes have truncated the slots before it.
+
+    Any entries in them are trimmed.
+    """
 
     end_slot: Slot
     horizon: Horizon | None = None
 
 
 class NeedsSnapshot(LocalMessage, frozen=True):
-    """The replica tells the actor that it needs another replica's state: the other nodes have truncated the log below this slot.
+    """The replica needs another replica's state, because the other nodes have truncated the log below this slot.
 
     The node then restarts its roles without state, and asks for a snapshot.
     """
@@ -66,7 +72,10 @@ class NeedsSnapshot(LocalMessage, frozen=True):
 
 
 class Restored(LocalMessage, frozen=True):
-    """The snapshot transfer tells the actor, once, that the state before this slot is on disk. The roles then restart with it."""
+    """The snapshot transfer tells the actor, once, that the state before this slot is on disk.
+
+    The roles then restart with it.
+    """
 
     slot: Slot
     source: NodeName
@@ -76,13 +85,16 @@ class Restored(LocalMessage, frozen=True):
 
 
 class MissingState(LocalMessage, frozen=True):
-    """The snapshot transfer reports at its start that this replica has no state and asks the other replicas for a snapshot."""
+    """The snapshot transfer reports at its start that this replica has no state, and asks others for a snapshot."""
 
     end_slot: Slot
     problem: str
 
     def __str__(self) -> str:
-        return f"has no state: the log is truncated below slot {self.end_slot}, and {self.problem}; asks the other nodes for a snapshot"
+        return (
+            f"has no state: the log is truncated below slot {self.end_slot}, and {self.problem}; "
+            "asks the other nodes for a snapshot"
+        )
 
 
 class Proposed(LocalMessage, frozen=True):
@@ -110,10 +122,12 @@ class KeepAlive(LocalMessage, frozen=True):
 
 
 class Executed(LocalMessage, frozen=True):
-    """The replica reports that it executed the slot, and which entries that gave. A command whose id is in the log already gives none.
+    """The replica reports that it executed the slot, and which entries that gave.
 
-    `results` are those of operations, each with its client. `clock` is the log's clock after the slot. `digest` is that of the replica's
-    state after the slot if the batch had a digest request, and 0 otherwise.
+    A command whose id is in the log already gives none.
+
+    `results` are those of operations, each with its client. `clock` is the log's clock after the slot. `digest` is that
+    of the replica's state after the slot if the batch had a digest request, and 0 otherwise.
     """
 
     slot: Slot
@@ -135,7 +149,9 @@ class Upgraded(LocalMessage, frozen=True):
 
 
 class ReplicaStarted(LocalMessage, frozen=True):
-    """The replica reports at its start from which slot on it executes the log. Its snapshot has the state before that slot.
+    """The replica reports at its start from which slot on it executes the log.
+
+    Its snapshot has the state before that slot.
 
     `problem` says why it could not use the snapshot that it found; then the slot is 0.
     """
@@ -164,7 +180,7 @@ class Piggyback(LocalMessage, frozen=True):
 
 
 class SendAfterCheck(LocalMessage, frozen=True):
-    """The operation handler asks the consistency check to send each client its result, once other replicas have had the same."""
+    """The operation handler asks the consistency check to send these results once other replicas have the same."""
 
     results: tuple[tuple[str, Result], ...]
 
@@ -184,8 +200,8 @@ class Withdrawn(LocalMessage, frozen=True):
 class JsonRequest(LocalMessage, frozen=True):
     """The actor passes on a request from the JSON channel `propose`, which every proposer hears.
 
-    `command` is None if the request only asks for a decision. An `eager` node acts at once, another one only if the decree stays
-    undecided. The nodes with `answers` reply: the leader, or all of them while there is none.
+    `command` is None if the request only asks for a decision. An `eager` node acts at once, another one only if the
+    decree stays undecided. The nodes with `answers` reply: the leader, or all of them while there is none.
     """
 
     command: Command | None
@@ -202,12 +218,16 @@ class Undecided(LocalMessage, frozen=True):
 
 
 class ConflictingVotes(LocalMessage, frozen=True):
-    """The proposer reports that acceptors voted for two values at one ballot. The ballot's owner forgot that it had used it."""
+    """The proposer reports that acceptors voted for two values at one ballot.
+
+    The ballot's owner forgot that it had used it.
+    """
 
     ballot: Ballot
 
     def __str__(self) -> str:
-        return f"votes for two values at {self.ballot.shown}: node {self.ballot.node} was started with an old copy of its log store"
+        cause = f"node {self.ballot.node} was started with an old copy of its log store"
+        return f"votes for two values at {self.ballot.shown}: {cause}"
 
 
 class StartCampaign(LocalMessage, frozen=True):
@@ -221,7 +241,10 @@ class StepDown(LocalMessage, frozen=True):
 
 
 class Elected(LocalMessage, frozen=True):
-    """The proposer reports that it leads: it has won phase 1, or needed none. Slots from `free_slot` on have no earlier value."""
+    """The proposer reports that it leads: it has won phase 1, or needed none.
+
+    Slots from `free_slot` on have no earlier value.
+    """
 
     ballot: Ballot
     free_slot: Slot
@@ -231,7 +254,10 @@ class Elected(LocalMessage, frozen=True):
 
 
 class Deposed(LocalMessage, frozen=True):
-    """The proposer reports that it no longer leads or campaigns. `by` is the ballot that it lost to, or its own if it gave up."""
+    """The proposer reports that it no longer leads or campaigns.
+
+    `by` is the ballot that it lost to, or its own if it gave up.
+    """
 
     by: Ballot
 
@@ -249,7 +275,10 @@ class Following(LocalMessage, frozen=True):
 
 
 class Admitted(LocalMessage, frozen=True):
-    """The admission reports, once, that this store may promise and vote. The acceptors in `by` have its id on their disks."""
+    """The admission reports, once, that this store may promise and vote.
+
+    The acceptors in `by` have its id on their disks.
+    """
 
     by: tuple[NodeName, ...]
 
@@ -267,7 +296,10 @@ class StateTransferred(LocalMessage, frozen=True):
 
 
 class Refreshed(LocalMessage, frozen=True):
-    """The refresh reports, once, that the store has the acceptor state of these members. It may decide on the next change."""
+    """The refresh reports, once, that the store has the acceptor state of these members.
+
+    It may decide on the next change.
+    """
 
     by: tuple[NodeName, ...]
 
@@ -280,14 +312,20 @@ class MembersDecided(LocalMessage, frozen=True):
 
 
 class IdDrawn(LocalMessage, frozen=True):
-    """The leader asks its actor to have this id decided for the cluster, unless one is. That turns the cluster to this release."""
+    """The leader asks its actor to have this id decided for the cluster, unless one is.
+
+    That turns the cluster to this release.
+    """
 
     cluster_id: str
     release: int
 
 
 class PauseProposing(LocalMessage, frozen=True):
-    """The leadership transfer asks the proposer to propose nothing until ResumeProposing, and to tell when nothing is in flight."""
+    """The leadership transfer asks the proposer to propose nothing until ResumeProposing.
+
+    The proposer reports when nothing is in flight any more.
+    """
 
     transferee: NodeName
 
@@ -316,7 +354,10 @@ class TakeLeadership(LocalMessage, frozen=True):
 
 
 class Doubted(LocalMessage, frozen=True):
-    """The actor tells the roles to take back the answers of this member's acceptor, whose store may be behind. They ask it again."""
+    """The actor tells the roles to take back the answers of this member's acceptor, whose store may be behind.
+
+    They ask it again.
+    """
 
     member: NodeName
 

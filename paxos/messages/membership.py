@@ -10,7 +10,10 @@ from redpaxos.paxos.membership import Membership
 
 
 class StoreMismatch(Struct, frozen=True, array_like=True, tag=23, gc=False):
-    """A node tells another one that it remembers a different store under its name. The store that it found must not take part."""
+    """A node tells another one that it remembers a different store under its name.
+
+    The store that it found must not take part.
+    """
 
     store: Annotated[str, Meta(max_length=16)]
     expected_store_id: str
@@ -24,10 +27,11 @@ class RegisterStore(Struct, frozen=True, array_like=True, tag=38, gc=False):
 
 
 class StoreRegistered(Struct, frozen=True, array_like=True, tag=39, gc=False):
-    """The acceptor confirms that it has this store on disk under the other's name, and will never accept another one there."""
+    """The acceptor confirms that it has this store's id on disk, and will accept no other store of that node."""
 
     store_id: StoreId
-    # Whether the acceptor is admitted to a cluster that has an id. The asking store then joins that cluster, and founds none.
+    # Whether the acceptor is admitted to a cluster that has an id.
+    # The asking store then joins that cluster, and founds none.
     is_founded: bool = False
 
 
@@ -54,8 +58,8 @@ class AskState(Struct, frozen=True, array_like=True, tag=53, gc=False):
 class GroupState(Struct, frozen=True, array_like=True, gc=False):
     """What an acceptor has promised in a group. Every slot below `chosen_through` is chosen.
 
-    It has no votes any more for slots below `truncated_end`, not even those on earlier pages. An acceptor that `abstains` does not know
-    what may be chosen in the group, so a new acceptor that learns from it must abstain too.
+    It has no votes any more for slots below `truncated_end`, not even those on earlier pages. An acceptor that
+    `abstains` does not know what may be chosen in the group, so a new acceptor that learns from it must abstain too.
     """
 
     group: GroupName
@@ -66,7 +70,10 @@ class GroupState(Struct, frozen=True, array_like=True, gc=False):
 
 
 class GroupVote(Struct, frozen=True, array_like=True, gc=False):
-    """An acceptor's vote in a slot of a group. It may be another acceptor's vote that it learned when it replaced one itself."""
+    """An acceptor's vote in a slot of a group.
+
+    It may be another acceptor's vote that it learned when it replaced one itself.
+    """
 
     group: GroupName
     slot: Slot
@@ -75,7 +82,9 @@ class GroupVote(Struct, frozen=True, array_like=True, gc=False):
 
 
 class StatePage(Struct, frozen=True, array_like=True, tag=54, gc=False):
-    """The member sends a page of its state, in answer to `asked`. `next` asks for the following page; after the last one it names no group.
+    """The member sends a page of its state, in answer to `asked`.
+
+    `next` asks for the following page; after the last one it names no group.
 
     `stores` has the ids of the members' acceptor stores by node name: the sender's own, and those that it knows.
     """

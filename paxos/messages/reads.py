@@ -1,4 +1,4 @@
-"""Messages for queries of state machines, and for how the leader makes sure that it still leads (paxos/requests/queries.py)."""
+"""Messages for queries of state machines, and for confirming the leader (paxos/requests/queries.py)."""
 
 from msgspec import Struct
 
@@ -10,7 +10,8 @@ class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
 
     - `linearizable`: the answer reflects every write that was answered before the question was asked.
     - Otherwise the node answers once it has executed every slot below `from_slot`.
-    - With `waits`, it answers once the machine has something to say. A question that is repeated under the same number waits once.
+    - With `waits`, it answers once the machine has something to say. A question that is repeated under the same number
+      waits once.
     """
 
     number: Slot
@@ -24,7 +25,8 @@ class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
 class Answer(Struct, frozen=True, array_like=True, tag=28, gc=False):
     """The node sends the machine's answer, which reflects every slot below `end_slot`.
 
-    If it is not `known`, another node may have it, unless `body` has a reason: the machine does not exist, or it cannot answer.
+    If it is not `known`, another node may have it, unless `body` has a reason: the machine does not exist, or it cannot
+    answer.
     """
 
     number: Slot
@@ -54,7 +56,7 @@ class ReadIndex(Struct, frozen=True, array_like=True, tag=31, gc=False):
 
 
 class ReadIndexReply(Struct, frozen=True, array_like=True, tag=32, gc=False):
-    """The leader answers: once the replica has executed every slot below `end_slot`, it may answer what it was asked before."""
+    """The leader lets the replica answer its earlier reads once it has executed every slot below `end_slot`."""
 
     number: Slot
     end_slot: Slot

@@ -28,7 +28,10 @@ class AskSnapshot(Struct, frozen=True, array_like=True, tag=56, gc=False):
 
 
 class SnapshotPage(Struct, frozen=True, array_like=True, tag=57, gc=False):
-    """The replica sends a piece of that part, which has `size` bytes in all. Only the last part of a snapshot has a `digest`."""
+    """The replica sends a piece of that part, which has `size` bytes in all.
+
+    Only the last part of a snapshot has a `digest`.
+    """
 
     slot: Slot
     number: Slot
@@ -43,7 +46,10 @@ SnapshotMessage = SnapshotSaved | AskSnapshot | SnapshotPage
 
 
 class StateDigest(Struct, frozen=True, array_like=True, tag=47, gc=False):
-    """The replica sends the leader a digest of its state after this slot. `is_unconfirmed` marks an unchecked copy of another's state."""
+    """The replica sends the leader a digest of its state after this slot.
+
+    `is_unconfirmed` flags an unchecked copy of another replica's state.
+    """
 
     slot: Slot
     digest: Slot
@@ -51,7 +57,10 @@ class StateDigest(Struct, frozen=True, array_like=True, tag=47, gc=False):
 
 
 class AskCheck(Struct, frozen=True, array_like=True, tag=90, gc=False):
-    """The replica asks the leader to compare the replicas, because a command raised in this slot. Release 4 added it."""
+    """The replica asks the leader to compare the replicas, because a command raised in this slot.
+
+    Release 4 added it.
+    """
 
     slot: Slot
 

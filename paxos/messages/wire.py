@@ -1,9 +1,10 @@
 """The messages that nodes and clients send each other: a closed union with one struct for each message.
 
-Their names and numbers (1a, 1b, 2a, 2b) follow Lamport, "Paxos Made Simple"; docs/protocol.md shows them in use. Messages between the
-roles of one actor are in paxos/messages/local.py.
+Their names and numbers (1a, 1b, 2a, 2b) follow Lamport, "Paxos Made Simple"; docs/protocol.md shows them in use.
+Messages between the roles of one actor are in paxos/messages/local.py.
 
-`gc=False` is safe here and on every other frozen struct that holds only plain values: these never form reference cycles.
+`gc=False` is safe here and on every other frozen struct that holds only plain values: these never form reference
+cycles.
 """
 
 from enum import IntEnum
@@ -22,11 +23,14 @@ from redpaxos.paxos.messages.replicas import CheckMessage, SnapshotMessage
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import CloseSession, Command, Entry, OpenSession, Operations
 
-# ---- phase 1 and phase 2 --------------------------------------------------------------------------------------------------------
+# ---- phase 1 and phase 2 ---------------------------------------------------------------------------------------------
 
 
 class Prepare(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """1a: The proposer asks the acceptors to promise this ballot for every slot, and for their votes from `first_slot` on."""
+    """1a: The proposer asks the acceptors to promise this ballot for every slot.
+
+    The proposer also asks for their votes from `first_slot` on.
+    """
 
     ballot: Ballot
     first_slot: Slot
@@ -41,7 +45,10 @@ class Vote(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Promise(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """1b: The acceptor promises to refuse lower ballots, and sends its votes from `first_slot` up to, not including, `end_slot`."""
+    """1b: The acceptor promises to refuse lower ballots, and sends its votes.
+
+    The votes are those from `first_slot` up to, not including, `end_slot`.
+    """
 
     ballot: Ballot
     first_slot: Slot
@@ -61,7 +68,8 @@ class Accept(Struct, frozen=True, array_like=True, tag=3, gc=False):
 class Accepted(Struct, frozen=True, array_like=True, tag=4, gc=False):
     """2b: The acceptor tells the proposer that it voted at this ballot in every slot of the range, both ends included.
 
-    For a decree, `value_digest` tells the value: a proposer with an old copy of its store may use a first ballot for two values.
+    For a decree, `value_digest` tells the value: a proposer with an old copy of its store may use a first ballot for
+    two values.
     """
 
     ballot: Ballot
@@ -85,7 +93,7 @@ class Nack(Struct, frozen=True, array_like=True, tag=5, gc=False):
     promised: Ballot
 
 
-# ---- election -------------------------------------------------------------------------------------------------------------------
+# ---- election --------------------------------------------------------------------------------------------------------
 
 
 class Heartbeat(Struct, frozen=True, array_like=True, tag=6, gc=False):
@@ -103,13 +111,19 @@ class Echo(Struct, frozen=True, array_like=True, tag=7, gc=False):
 
 
 class Probe(Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """A pre-vote: a node asks the acceptors whether they hear a leader. A learner that hears none asks too, to find out what is chosen."""
+    """A pre-vote: a node asks the acceptors whether they hear a leader.
+
+    A learner that hears none asks too, to find out what is chosen.
+    """
 
     number: Slot
 
 
 class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
-    """The acceptor reports what it knows of leaders and ballots. `priority` is that of the proposer on its node, 0 if there is none."""
+    """The acceptor reports what it knows of leaders and ballots.
+
+    `priority` is that of the proposer on its node, 0 if there is none.
+    """
 
     number: Slot
     hears_leader: bool
@@ -118,7 +132,7 @@ class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
     priority: Priority = 0
 
 
-# ---- catch-up -------------------------------------------------------------------------------------------------------------------
+# ---- catch-up --------------------------------------------------------------------------------------------------------
 
 
 class AskChosen(Struct, frozen=True, array_like=True, tag=10, gc=False):
@@ -129,7 +143,9 @@ class AskChosen(Struct, frozen=True, array_like=True, tag=10, gc=False):
 
 
 class ChosenPage(Struct, frozen=True, array_like=True, tag=11, gc=False):
-    """The learner sends the chosen values from `first_slot` on, each with its ballot. `end` is the first slot that it has not learned.
+    """The learner sends the chosen values from `first_slot` on, each with its ballot.
+
+    `end` is the first slot that it has not learned.
 
     `truncated_slots` lists the gaps in the page: the first slot that is missing, and the next one that is not.
     """
@@ -144,19 +160,25 @@ class ChosenPage(Struct, frozen=True, array_like=True, tag=11, gc=False):
 
 
 class AskVotes(Struct, frozen=True, array_like=True, tag=12, gc=False):
-    """A learner asks the acceptors for their votes in this range, both ends included, when no other learner has the values."""
+    """A learner asks the acceptors for their votes in this range, both ends included.
+
+    The learner does that when no other learner has the values.
+    """
 
     first_slot: Slot
     last_slot: Slot
 
 
 class VotesPage(Struct, frozen=True, array_like=True, tag=13, gc=False):
-    """The acceptor sends its votes. A learner counts them as it counts Accepted messages: for each ballot separately."""
+    """The acceptor sends its votes.
+
+    A learner counts them as it counts Accepted messages: for each ballot separately.
+    """
 
     votes: tuple[Vote, ...]
 
 
-# ---- clients --------------------------------------------------------------------------------------------------------------------
+# ---- clients ---------------------------------------------------------------------------------------------------------
 
 
 class OutcomeKind(IntEnum):
@@ -177,7 +199,8 @@ OVERLOADED = "overloaded, try later"
 class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):
     """The client asks the proposers which node leads. It may wait for the cluster to turn to `needed_release`.
 
-    `leaving` are members that the client is about to remove or replace. The turn does not wait for them if they are silent.
+    `leaving` are members that the client is about to remove or replace. The turn does not wait for them if they are
+    silent.
     """
 
     needed_release: Slot = 1
@@ -198,7 +221,8 @@ class LeaderInfo(Struct, frozen=True, array_like=True, tag=15, gc=False):
 class Submit(Struct, frozen=True, array_like=True, tag=16, gc=False):
     """The client asks one incarnation of a proposer to have these commands chosen. Each command gets an Outcome.
 
-    The client uses every `attempt` number once. Another incarnation ignores the message, since it does not know what became of the attempt.
+    The client uses every `attempt` number once. Another incarnation ignores the message, since it does not know what
+    became of the attempt.
     """
 
     commands: tuple[Command, ...]
@@ -207,7 +231,10 @@ class Submit(Struct, frozen=True, array_like=True, tag=16, gc=False):
 
 
 class Query(Struct, frozen=True, array_like=True, tag=17, gc=False):
-    """The client asks one incarnation of a proposer for the value of a decree. The answer is an Outcome with this id."""
+    """The client asks one incarnation of a proposer for the value of a decree.
+
+    The answer is an Outcome with this id.
+    """
 
     id: str
     attempt: Slot
@@ -217,8 +244,8 @@ class Query(Struct, frozen=True, array_like=True, tag=17, gc=False):
 class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
     """The proposer tells the client how the command with this id ended. `entries` has the chosen entry if it is DONE.
 
-    `leader` is the node to ask next after REDIRECT, and a hint otherwise. `attempts` are those that this answers: after NOT_DONE or
-    REDIRECT they can have no effect any more.
+    `leader` is the node to ask next after REDIRECT, and a hint otherwise. `attempts` are those that this answers: after
+    NOT_DONE or REDIRECT they can have no effect any more.
     """
 
     id: str
@@ -230,7 +257,9 @@ class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
 
 
 class ReadLog(Struct, frozen=True, array_like=True, tag=19, gc=False):
-    """The client asks one learner for the entries from this revision on. With `waits`, the learner answers once there is one.
+    """The client asks one learner for the entries from this revision on.
+
+    With `waits`, the learner answers once there is one.
 
     The answer has the same `number`.
     """
@@ -241,7 +270,10 @@ class ReadLog(Struct, frozen=True, array_like=True, tag=19, gc=False):
 
 
 class LogPage(Struct, frozen=True, array_like=True, tag=20, gc=False):
-    """The learner sends a page of consecutive entries. `end_revision` is the first revision that it has not executed."""
+    """The learner sends a page of consecutive entries.
+
+    `end_revision` is the first revision that it has not executed.
+    """
 
     number: Slot
     entries: tuple[Entry, ...]
@@ -249,7 +281,9 @@ class LogPage(Struct, frozen=True, array_like=True, tag=20, gc=False):
 
 
 class Call(Struct, frozen=True, array_like=True, tag=24, gc=False):
-    """The client asks one incarnation of the leader to execute these actions, each once. The answer is Results or CallDeclined.
+    """The client asks one incarnation of the leader to execute these actions, each once.
+
+    The answer is Results or CallDeclined.
 
     CloseSession gets no answer: if it is lost, the session expires.
     """
@@ -270,12 +304,16 @@ class ResultKind(IntEnum):
     REJECTED = 3
     # They were not executed, and never will be under these numbers; the bodies have the reason.
     REFUSED = 4
-    # They kept the session alive, without a write. It expires no sooner than its full expiry time after they were first sent.
+    # They kept the session alive, without a write.
+    # It expires no sooner than its full expiry time after they were first sent.
     ALIVE = 5
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):
-    """How consecutive operations ended. `number` is that of the first one, or the request's nonce for an OPENED session."""
+    """How consecutive operations ended.
+
+    `number` is that of the first one, or the request's nonce for an OPENED session.
+    """
 
     session: Slot
     number: Slot
@@ -284,7 +322,10 @@ class Result(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Results(Struct, frozen=True, array_like=True, tag=25, gc=False):
-    """The leader tells the client how operations ended. A replica that has executed every slot below `end_slot` has executed them."""
+    """The leader tells the client how operations ended.
+
+    A replica that has executed every slot below `end_slot` has executed them.
+    """
 
     results: tuple[Result, ...]
     end_slot: Slot = 0
@@ -307,7 +348,10 @@ class TransferLeadership(Struct, frozen=True, array_like=True, tag=44, gc=False)
 
 
 class LeadershipTransferred(Struct, frozen=True, array_like=True, tag=45, gc=False):
-    """The node tells the client how the transfer ended: DONE if the wanted node leads. `leader` is the node that leads, if it is known."""
+    """The node tells the client how the transfer ended: DONE if the wanted node leads.
+
+    `leader` is the node that leads, if it is known.
+    """
 
     attempt: Slot
     kind: OutcomeKind
