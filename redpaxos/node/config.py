@@ -33,12 +33,12 @@ class NodeConfig(Struct, frozen=True):
     cluster: str
     members: tuple[str, ...]  # The nodes whose acceptors vote, at first or by now; the same on every node.
     roles: tuple[str, ...] = ROLES
-    secret: Secret = b""  # Signs every frame, unless it is empty; the same on every node and client. Of a pair, the second is only accepted.
+    # Signs every frame, unless it is empty; the same on every node and client. Of a pair, the second is only accepted.
+    secret: Secret = b""
     storage: str = "journal"  # A key of STORAGES. A store of the other kind is converted when it is opened.
     settings: Settings = Settings()
-    priority: int = (
-        1  # Of the nodes that could lead, the one with the highest priority does. With 0 this one never leads.
-    )
+    # Of the nodes that could lead, the one with the highest priority does. With 0 this one never leads.
+    priority: int = 1
     is_newcomer: bool = False  # Whether the node may have become a member later, and is missing in `members`.
     # What the node does if its disk has no seat among the members; see the options of `redpaxos node run`.
     replaces: str = ""
@@ -46,23 +46,22 @@ class NodeConfig(Struct, frozen=True):
     waits: bool = False
     rejoins: bool = False
     http: str = ""  # HOST:PORT for the page, the metrics and the probes; empty for none.
-    cluster_id: str = (
-        ""  # The id that `status` shows. With it, the node takes part in no other cluster, and founds none.
-    )
+    # The id that `status` shows. With it, the node takes part in no other cluster, and founds none.
+    cluster_id: str = ""
 
     @property
     def seeks_seat(self) -> bool:
         """Return whether the node may have to ask for a seat, or wait for one, before it starts."""
-        return bool(self.replaces) or self.joins or ("acceptor" in self.roles and (self.waits or self.rejoins))
+        asks = bool(self.replaces) or self.joins
+        may_wait = self.waits or self.rejoins
+        return asks or (may_wait and "acceptor" in self.roles)
 
     def checked(self) -> "NodeConfig":
         """Return this configuration. Raises ConfigurationError, with a message of one line, if it is invalid."""
-        for kind, name in (
-            ("cluster", self.cluster),
-            ("node", self.name),
-            *(("member", member) for member in self.members),
-        ):
-            check_name(kind, name)
+        check_name("cluster", self.cluster)
+        check_name("node", self.name)
+        for member in self.members:
+            check_name("member", member)
         if len(set(self.members)) < len(self.members):
             raise ConfigurationError(f"members {','.join(self.members)} name a node twice")
         first_members(self.members).quorum  # noqa: B018 - it raises.
@@ -73,7 +72,8 @@ class NodeConfig(Struct, frozen=True):
                 "use either --replaces or --joins: a new node takes the place of a member, or is an additional one"
             )
         is_newcomer = self.is_newcomer or self.seeks_seat
-        if "acceptor" in self.roles and self.name not in self.members and not is_newcomer:
+        may_be_member = self.name in self.members or is_newcomer
+        if "acceptor" in self.roles and not may_be_member:
             reason = f"node {self.name} is not among the members {','.join(self.members)}, so it cannot be an acceptor"
             raise ConfigurationError(
                 f"{reason}: at a first start, correct its name or --members; to join a cluster, add --waits"
@@ -85,7 +85,8 @@ class NodeConfig(Struct, frozen=True):
         if not 0 <= self.priority < _PRIORITY_END:
             raise ConfigurationError(f"priority {self.priority}: choose 0 to {_PRIORITY_END - 1}")
         host, _, port = self.http.rpartition(":")
-        if self.http and not (host and port.isdecimal() and int(port) < _PORT_END):
+        is_address = bool(host) and port.isdecimal() and int(port) < _PORT_END
+        if self.http and not is_address:
             raise ConfigurationError(
                 f"--http: cannot listen on {self.http!r}, which is not HOST:PORT, such as 127.0.0.1:9400"
             )
@@ -95,7 +96,10 @@ class NodeConfig(Struct, frozen=True):
 
 
 def with_standard_machines(machines: Machines) -> Machines:
-    """Return the machines with the key-value store, unless they name it. Raises ConfigurationError if two have the same name."""
+    """Return the machines with the key-value store, unless they name it.
+
+    Raises ConfigurationError if two have the same name.
+    """
     names = [name for name, _ in machines]
     if len(set(names)) < len(names):
         raise ConfigurationError(f"two of the state machines {', '.join(names)} have the same name")

@@ -35,19 +35,12 @@ class NodeMetrics(Collector):
         yield _family("redis_up", "Whether this node reaches the server.", reached, "server")
         carrying = {server.address: server.state == "carries" for server in report.servers}
         yield _family("redis_carrying", "Whether the server carries its messages.", carrying, "server")
-        trips = {
-            server.address: server.round_trip_seconds
-            for server in report.servers
-            if server.round_trip_seconds is not None
-        }
+        of_all = {server.address: server.round_trip_seconds for server in report.servers}
+        trips = {address: seconds for address, seconds in of_all.items() if seconds is not None}
         yield _family("redis_round_trip_seconds", "The shortest round trip of the last heartbeats.", trips, "server")
         kinds = {trouble.kind for trouble in self._monitor.troubles(health)}
-        yield _family(
-            "warning",
-            "Whether the node has this early warning.",
-            {kind: kind in kinds for kind in TROUBLE_KINDS},
-            "kind",
-        )
+        warnings = {kind: kind in kinds for kind in TROUBLE_KINDS}
+        yield _family("warning", "Whether the node has this early warning.", warnings, "kind")
 
 
 def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, str]]:
@@ -75,10 +68,12 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, st
 
 
 def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> Metric:
-    """Return a metric with a value for each value of its label, if it has one. A name that ends in _total is a counter."""
-    family = (CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily)(
-        f"redpaxos_{name}", text, labels=label
-    )
+    """Return a metric with a value for each value of its label, if it has one.
+
+    A name that ends in _total is a counter.
+    """
+    make_family = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
+    family = make_family(f"redpaxos_{name}", text, labels=label)
     for key, value in sorted(values.items()):
         family.add_metric([key] if label else [], value)
     return family
@@ -87,9 +82,7 @@ def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> M
 def _syncs(report: Report) -> Metric:
     family = HistogramMetricFamily("redpaxos_sync_seconds", "How long a synced write takes.", labels=["actor"])
     for kind, syncs in report.syncs.items():
-        family.add_metric(
-            [kind],
-            list(zip((*map(str, SYNC_BUCKETS), "+Inf"), accumulate(syncs.counts), strict=True)),
-            syncs.sum_seconds,
-        )
+        bounds = (*map(str, SYNC_BUCKETS), "+Inf")
+        buckets = list(zip(bounds, accumulate(syncs.counts), strict=True))
+        family.add_metric([kind], buckets, syncs.sum_seconds)
     return family

@@ -1,4 +1,4 @@
-"""Watch the node of this process through all its restarts: log its early warnings, and say whether it lives and is ready."""
+"""Watch this process's node through all its restarts: log early warnings, and say whether it lives and is ready."""
 
 import logging
 import math
@@ -42,11 +42,12 @@ class Monitor:
     def __init__(
         self, name: str, cluster: str, connect: Callable[[], Client], borrow: Callable[[], Client | None] = lambda: None
     ) -> None:
-        """The monitor asks other nodes through the client that `borrow` returns, if there is one, since that needs no connection."""
+        """If `borrow` returns a client, the monitor asks other nodes through it, which needs no new connection."""
         self.name = name
         self.node: Watched | None = None
         self._observer = Observer(cluster)
-        self._connect, self._borrow = connect, borrow
+        self._connect = connect
+        self._borrow = borrow
         # Guards the overview and its client. That has its own connections, so that the page works while an actor hangs.
         self._lock = threading.Lock()
         self._client: Client | None = None
@@ -65,13 +66,17 @@ class Monitor:
     def stop(self) -> None:
         """Stop looking, and close the client. A look that is under way gets a moment to end."""
         self._stopped.set()
-        if (client := self._client) is not None:
+        client = self._client
+        if client is not None:
             client.close()
         if self._thread.is_alive():
             self._thread.join(_STOP_SECONDS)
 
     def health(self) -> Health:
-        """Return the verdict on this node's own report, which is missing while it starts. Raises TimeoutError if an actor hangs."""
+        """Return the verdict on this node's own report, which is missing while it starts.
+
+        Raises TimeoutError if an actor hangs.
+        """
         return Health(self.node.reports(_ANSWER_SECONDS) if self.node else ())
 
     def troubles(self, health: Health) -> list[Trouble]:
@@ -80,7 +85,8 @@ class Monitor:
 
     def why_not_ready(self, health: Health) -> str:
         """Say what the node lacks; empty if nothing."""
-        if (node := self.node) is None or not health.reports:
+        node = self.node
+        if node is None or not health.reports:
             return "it is starting, or waits to become a member"
         return health.why_not_ready(self.name) if node.is_ready else "it reaches no Redis"
 
@@ -98,7 +104,8 @@ class Monitor:
 
     def log_troubles(self) -> None:
         """Log each warning when it begins, and when it ends."""
-        if not (health := self.health()).reports:
+        health = self.health()
+        if not health.reports:
             return
         texts = {trouble.kind: trouble.text for trouble in self.troubles(health)}
         for kind in sorted(texts.keys() - self._logged_kinds):
@@ -108,13 +115,17 @@ class Monitor:
         self._logged_kinds = set(texts)
 
     def look_at_others(self) -> None:
-        """Compare the clocks, and log the members that run without an acceptor: a first start would wait for them for ever."""
+        """Compare the clocks, and log the members that run without an acceptor.
+
+        A first start would wait for those members for ever.
+        """
         with self._lock:
             health = Health((self._borrow() or self._connected()).reports())
         self._clock_troubles = [
             trouble for trouble in health.troubles() if (trouble.node, trouble.kind) == (self.name, "clock_apart")
         ]
-        if (found := health.without_acceptor()) and found != self._without_acceptor:
+        found = health.without_acceptor()
+        if found and found != self._without_acceptor:
             _log.warning("node %s: %s", self.name, found, extra={"event": "no_acceptor"})
         self._without_acceptor = found
 

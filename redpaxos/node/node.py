@@ -1,6 +1,7 @@
 """Run one node for as long as it lives: take its directory, find its seat, and start one incarnation after the other.
 
-An incarnation ends when the members change, or when the node has got its state from others. The node's own thread starts the next one.
+An incarnation ends when the members change, or when the node has got its state from others. The node's own thread
+starts the next one.
 """
 
 import errno
@@ -43,6 +44,38 @@ class _PortTakenError(ConfigurationError):
     """Another socket listens at the address of `--http`."""
 
 
+class _Standby:
+    """Whether a node waits for a directory that another process has, and how long it pauses between attempts."""
+
+    def __init__(self, node: str, *, is_allowed: bool) -> None:
+        self._node = node
+        self._is_allowed = is_allowed
+        # Why the node stands by; empty if it does not.
+        self.reason = ""
+        self.pause_seconds = _STANDBY_SECONDS
+
+    def tries_again_after(self, error: BaseException) -> bool:
+        """Return whether the node stands by after this error, and log the reason if that is new."""
+        if self._is_allowed and isinstance(error, StoreInUseError):
+            self._note(logging.INFO, "another process has its directory")
+            return True
+        if self.reason and isinstance(error, _PortTakenError):
+            # The port of a process that has died may outlast that process's lock on the directory.
+            self._note(logging.WARNING, str(error))
+            return True
+        return False
+
+    def slow_down(self) -> None:
+        """Double the pause between attempts, up to a limit."""
+        self.pause_seconds = min(2 * self.pause_seconds, _LONGEST_STANDBY_SECONDS)
+
+    def _note(self, level: int, reason: str) -> None:
+        if reason != self.reason:
+            line = "node %s stands by in process %d: %s"
+            _log.log(level, line, self._node, os.getpid(), reason, extra={"event": "standing_by"})
+        self.reason = reason
+
+
 class Node:
     """One node, which does all that `redpaxos node run` does. Call start() once, and then leave(), stop() or wait().
 
@@ -55,11 +88,15 @@ class Node:
         with Node(config, open_transport("redis://localhost:6379"), disk_stores(Path("data/n1"), config)) as node:
             node.wait()
 
-    A `with` starts it, unless it has started, and leaves at its end. In a forked child the node does not run, and cannot be stopped.
+    A `with` starts it, unless it has started, and leaves at its end. In a forked child the node does not run, and
+    cannot be stopped.
     """
 
     next_membership: Membership | None = None
-    """Always None, because a node restarts by itself. Programs for earlier releases restarted a node that had set it."""
+    """Always None, because a node restarts by itself.
+
+    Programs for earlier releases restarted a node that had set it.
+    """
 
     def __init__(
         self,
@@ -78,28 +115,28 @@ class Node:
 
         - `transport` belongs to the node, which closes it. It may be a function that opens one more with each call.
         - `make_storage` opens a store by its name, and opens the same store again at each restart.
-        - `machines` are your own state machines by name, the same on every node. The node adds the key-value store, unless they name it.
+        - `machines` are your own state machines by name, the same on every node. The node adds the key-value store,
+          unless they name it.
         - `membership` has the members that vote now, if the stores do not know them yet.
         - `former` is the `replica` of an earlier Node in this process, after its release_stores().
         - With `stands_by`, the node waits while another process has its directory, and then takes over.
         - `timeout` is that of the clients that connect() returns.
 
-        Raises ConfigurationError if the configuration is invalid, and IncompleteTransportError if the transport lacks a method.
+        Raises ConfigurationError if the configuration is invalid, and IncompleteTransportError if the transport lacks a
+        method.
         """
         self.config = config.checked()
         self.replica = former  # The log's replica with its state in memory, which the next incarnation takes.
         self.failure: BaseException | None = None  # What has ended the node.
         self.incarnation_count = 0
         self._has_looked = False  # Whether an incarnation has searched for a twin while this process had the directory.
-        self._standby_reason = ""
-        self._standby_seconds = _STANDBY_SECONDS
         self._open_transport = (
             partial(open_own, transport) if callable(transport) else SharedTransport(completed(transport))
         )
         self._make_storage = make_storage
         self._make_incarnation = partial(Incarnation, random=random, machines=with_standard_machines(machines))
         self._membership = membership
-        self._stands_by = stands_by
+        self._standby = _Standby(config.name, is_allowed=stands_by)
         self._timeout = timeout
         self._process = os.getpid()
         self._seat = SeatFinder(config, self._open_store, self.connect, self._open_transport)
@@ -107,7 +144,8 @@ class Node:
         self._incarnation: Incarnation | None = None
         self._thread: threading.Thread | None = None
         self._starting = threading.RLock()  # Held while an incarnation starts, so that stop() misses none.
-        self._stopping, self._ended = threading.Event(), threading.Event()
+        self._stopping = threading.Event()
+        self._ended = threading.Event()
 
     def __enter__(self) -> Self:
         self.start()
@@ -117,9 +155,12 @@ class Node:
         self.leave()
 
     def start(self) -> None:
-        """Open the stores, and start the actors. A node that stands by, or has to find a seat first, does that in the background.
+        """Open the stores, and start the actors.
 
-        Raises StorageError if a store is in use or cannot be trusted, and ConfigurationError if the directory or `http` cannot be used.
+        A node that stands by, or has to find a seat first, does that in the background.
+
+        Raises StorageError if a store is in use or cannot be trusted, and ConfigurationError if the directory or `http`
+        cannot be used.
         """
         with self._starting:
             if self._thread is not None or self._stopping.is_set():
@@ -131,18 +172,22 @@ class Node:
                     self._start_incarnation(self._membership)
             except BaseException as error:
                 self._give_up_place()
-                if not self._stand_by(error):
+                if not self._standby.tries_again_after(error):
                     raise
             self._thread = make_thread("redpaxos-node", self._run)
             self._thread.start()
 
     def connect(self, *, timeout: float | None = None) -> Client:
-        """Return a new client of the node's cluster, also while the node stands by. Close it when done, or use it in a `with`.
+        """Return a new client of the node's cluster, also while the node stands by.
+
+        Close it when done, or use it in a `with`.
 
         `timeout` is as in redpaxos.connect(); the default is the node's.
         If the node was given one transport, the client shares it, and works only until the node ends.
         """
-        config, timeout = self.config, self._timeout if timeout is None else timeout
+        config = self.config
+        if timeout is None:
+            timeout = self._timeout
         return connect_over(self._open_transport, config.cluster, config.secret, timeout, config.cluster_id)
 
     @property
@@ -154,10 +199,13 @@ class Node:
     @property
     def is_standing_by(self) -> bool:
         """Return whether the node waits for a directory that another process has."""
-        return bool(self._standby_reason) and not self._is_forked
+        return bool(self._standby.reason) and not self._is_forked
 
     def reports(self, timeout_seconds: float) -> list[dict[str, Any]]:
-        """Return what `status` would get from each actor, without Redis; nothing while none runs. Raises TimeoutError if one hangs."""
+        """Return what `status` would get from each actor, without Redis; nothing while none runs.
+
+        Raises TimeoutError if one hangs.
+        """
         incarnation = self._running()
         try:
             return incarnation.reports(timeout_seconds) if incarnation else []
@@ -168,7 +216,10 @@ class Node:
             return []
 
     def wait(self, timeout_seconds: float | None = None) -> bool:
-        """Wait until the node has stopped. Returns False if the time is over, and raises NodeFailedError if the node has failed."""
+        """Wait until the node has stopped.
+
+        Returns False if the time is over, and raises NodeFailedError if the node has failed.
+        """
         if self._is_forked:
             raise NodeFailedError(
                 f"node {self.config.name} belongs to process {self._process}, and does not run in a forked child"
@@ -199,14 +250,18 @@ class Node:
         return os.getpid() != self._process
 
     def _running(self) -> Incarnation | None:
+        """Return the incarnation that runs in this process; None if there is none, or if it is about to restart."""
         incarnation = self._incarnation
-        return None if self._is_forked or incarnation is None or incarnation.next_membership else incarnation
+        if self._is_forked or incarnation is None:
+            return None
+        return None if incarnation.next_membership else incarnation
 
     def _borrow_client(self) -> Client | None:
         incarnation = self._running()
         return incarnation.borrowed_client() if incarnation else None
 
     def _end(self, end: Callable[[Incarnation], None]) -> None:
+        """End the present incarnation with `end`, let no other begin, and wait until the node has stopped."""
         if self._is_forked:
             return
         self._stopping.set()
@@ -221,8 +276,9 @@ class Node:
             self._ended.wait()
 
     def _run(self) -> None:
+        """Be the node's own thread: serve, recover from the errors that allow it, and free everything at the end."""
         try:
-            while not self._stopping.wait(self._standby_seconds if self.is_standing_by else 0.0):
+            while not self._stopping.wait(self._standby.pause_seconds if self.is_standing_by else 0.0):
                 try:
                     self._serve()
                 except (NodeFailedError, StorageError, _PortTakenError) as error:
@@ -242,19 +298,22 @@ class Node:
             self._take_place()
         if self._incarnation is None:
             self._start_incarnation(self._seat.find() or self._membership)
-        while (ended := self._incarnation) is not None and ended.wait() and not self._stopping.is_set():
+        while (ended := self._incarnation) is not None:
+            ended.wait()
+            if self._stopping.is_set():
+                return
             if ended.has_closed_stores:
-                self._release_incarnation()
+                self._close_incarnation()
                 self._start_incarnation(ended.next_membership)
             else:
                 self._stopping.wait(_STANDBY_SECONDS)  # An actor that waits for its disk must not hold up stop().
 
     def _recover(self, error: Exception) -> None:
         """Prepare to stand by or to look for a seat again, or raise the error."""
-        if self._stand_by(error):
+        if self._standby.tries_again_after(error):
             self._give_up_place()
         elif self._seat.may_wait_after(error):
-            self._release_incarnation()
+            self._close_incarnation()
             self.replica = None
             if self._seat.is_behind(error):
                 self._set_aside(error)
@@ -263,43 +322,27 @@ class Node:
             raise error
 
     def _set_aside(self, error: Exception) -> None:
-        """Move stores that are behind out of the way, so that the node goes on as after a lost disk. Others than files cannot be moved."""
+        """Move stores that are behind out of the way, so that the node goes on as after a lost disk.
+
+        Others than files cannot be moved.
+        """
         if not isinstance(self._make_storage, DiskStores):
             raise error
         place = self._make_storage.set_aside()
         line = "node %s has set its stores aside in %s, because they are an old copy, and goes on with empty ones"
         _log.warning(line, self.config.name, place, extra={"event": "set_aside"})
 
-    def _stand_by(self, error: BaseException) -> bool:
-        """Return whether the node tries again after this error. The port of a process that has died may outlast its lock."""
-        if self._stands_by and isinstance(error, StoreInUseError):
-            level, reason = logging.INFO, "another process has its directory"
-        elif self.is_standing_by and isinstance(error, _PortTakenError):
-            level, reason = logging.WARNING, str(error)
-        else:
-            return False
-        if self._standby_reason != reason:
-            _log.log(
-                level,
-                "node %s stands by in process %d: %s",
-                self.config.name,
-                self._process,
-                reason,
-                extra={"event": "standing_by"},
-            )
-        self._standby_reason = reason
-        return True
-
     def _take_place(self) -> None:
         """Lock the directory, listen at `http`, and start the monitor."""
         config = self.config
-        self._held = held = ExitStack()
+        held = ExitStack()
+        self._held = held
         if isinstance(self._make_storage, DiskStores):
             held.enter_context(self._make_storage.locked())
             # If all nodes have set their stores aside, their next start must not begin an empty cluster.
             self._seat.was_refused |= self._make_storage.has_set_aside
         # If the port or a store is taken although the directory is free, that may last, and each attempt is logged.
-        self._standby_seconds = min(2 * self._standby_seconds, _LONGEST_STANDBY_SECONDS)
+        self._standby.slow_down()
         monitor = Monitor(config.name, config.cluster, self.connect, self._borrow_client)
         monitor.node = self
         held.callback(monitor.stop)
@@ -326,14 +369,16 @@ class Node:
 
     def _open_store(self, name: str) -> Storage:
         """Open a store, which ends a standby."""
-        store, self._standby_reason = self._make_storage(name), ""
+        store = self._make_storage(name)
+        self._standby.reason = ""
         return store
 
     def _start_incarnation(self, membership: Membership | None) -> None:
         with self._starting:
             if self._stopping.is_set():
                 return
-            former, self.replica = self.replica, None
+            former = self.replica
+            self.replica = None
             started = self._make_incarnation(
                 self.config,
                 self._open_transport(),
@@ -346,21 +391,26 @@ class Node:
             self._incarnation = started
             self.incarnation_count += 1
 
-    def _release_incarnation(self) -> None:
+    def _close_incarnation(self) -> None:
         """Wait until the incarnation, which has ended, uses its stores no more, and close them."""
-        incarnation, self._incarnation = self._incarnation, None
+        incarnation = self._incarnation
+        self._incarnation = None
         if incarnation is not None:
             incarnation.release_stores()
-            self.replica, self._has_looked = incarnation.replica, incarnation.has_looked
+            self.replica = incarnation.replica
+            self._has_looked = incarnation.has_looked
 
     def _give_up_place(self) -> None:
-        held, self._held = self._held, None
+        """Close the stores, and then free what _take_place() took: the port, the monitor and the directory."""
+        held = self._held
+        self._held = None
         with held or ExitStack():
-            self._release_incarnation()
+            self._close_incarnation()
         self._has_looked = False
 
     def _finish(self) -> None:
-        self._standby_reason = ""
+        """Free all that the node holds, and let wait() return."""
+        self._standby.reason = ""
         if self._incarnation is not None and not self._incarnation.has_closed_stores:
             self._ended.set()  # An actor that waits for its disk must not keep the process from ending.
         try:

@@ -30,10 +30,11 @@ from redpaxos.transport.open import Servers, open_transport
 
 
 class NodeOptions(TypedDict, total=False):
-    """The options of `redpaxos node run` that serve() takes, and `transport`, `secret`, `second_secret`, `settings` and `timeout`::
+    """The options that serve() takes::
 
         redpaxos.serve("n1", config="redpaxos.toml", machines={"votes": Votes}, settings={"heartbeat_seconds": 0.05})
 
+    They are those of `redpaxos node run`, and `transport`, `secret`, `second_secret`, `settings` and `timeout`.
     An option that is None counts as left out.
     """
 
@@ -64,13 +65,17 @@ class NodeOptions(TypedDict, total=False):
 
 
 def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
-    """Start a node on threads of this process, and return it. Use it in a `with`, or let it run until the process ends::
+    """Start a node on threads of this process, and return it.
 
-        with redpaxos.serve("n1", cluster="demo", members=["n1", "n2", "n3"], data_dir="data/n1") as node, node.connect() as cluster:
-            cluster.kv.put("greeting", "hello")
+    Use it in a `with`, or let it run until the process ends::
 
-    What is left out is found as `redpaxos node run` finds it: in the environment, and then in the configuration file. If another process
-    has the directory, the node stands by, and takes over when that process ends.
+        members = ["n1", "n2", "n3"]
+        with redpaxos.serve("n1", cluster="demo", members=members, data_dir="data/n1") as node:
+            with node.connect() as cluster:
+                cluster.kv.put("greeting", "hello")
+
+    What is left out is found as `redpaxos node run` finds it: in the environment, and then in the configuration file.
+    If another process has the directory, the node stands by, and takes over when that process ends.
 
     Raises AddressError if an option is invalid, and NodeFailedError if the stores cannot be used.
     """
@@ -86,7 +91,10 @@ def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
 
 
 def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
-    """Return a node that has not started. Each option is a value, or text as in a variable. Raises ConfigurationError if one is invalid."""
+    """Return a node that has not started.
+
+    Each option is a value, or text as in a variable. Raises ConfigurationError if one is invalid.
+    """
     target = Target.find(dict(options), None, None, options.get("secret"), None)
     transport = _checked_transport(options.get("transport"), target.servers)
     for key in ("name", "members"):
@@ -101,7 +109,8 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
         raise ConfigurationError(
             f"an option of the node is invalid: {why_invalid('', fields, NodeConfig, strict=False)}"
         ) from error
-    if not (given := expand_home(options.get("data_dir", f"redpaxos-data/{config.name}"))).strip():
+    given = expand_home(options.get("data_dir", f"redpaxos-data/{config.name}"))
+    if not given.strip():
         raise ConfigurationError("--data-dir: must not be empty; leave it out to use redpaxos-data/NAME")
     directory = Path(given).absolute()  # An application may change its working directory.
     with usable(directory):
@@ -132,7 +141,10 @@ def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTranspo
 
 
 def load_machines(given: Any) -> Machines:
-    """Return the machines of a mapping, of pairs, or of text like `votes=tally:Votes,…`. Raises ConfigurationError if one is none."""
+    """Return the machines of a mapping, of pairs, or of text like `votes=tally:Votes,…`.
+
+    Raises ConfigurationError if one is none.
+    """
     if isinstance(given, str):
         # Text cannot replace the key-value store.
         return (*STANDARD_MACHINES, *load_machines(given.split(","))) if given.strip() else ()
@@ -171,7 +183,8 @@ def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
     if given.keys() >= {"redis", "transport"}:
         raise ConfigurationError("give either redis or transport")
     found = read_options(given.get("config"))
-    if isinstance(changes := given.get("settings"), Mapping):
+    changes = given.get("settings")
+    if isinstance(changes, Mapping):
         if unknown := sorted(changes.keys() - set(Settings.__struct_fields__)):
             raise ConfigurationError(f"there is no setting {unknown[0]!r}")
         given["settings"] = msgspec.structs.asdict(found["settings"]) | dict(changes)

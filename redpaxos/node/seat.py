@@ -1,4 +1,9 @@
-"""Find a node's seat among the members before it starts: `--joins`, `--replaces`, `--waits` and `--rejoins`."""
+"""Find a node's seat among the members before it starts: `--joins`, `--replaces`, `--waits` and `--rejoins`.
+
+A *seat* is a node's place among the members, which belongs to one acceptor store. The *first members* began the
+cluster, and need not ask for their seats. A store is *admitted* once it may vote. A *twin* is another process that runs
+under the same node's name.
+"""
 
 import logging
 import threading
@@ -44,35 +49,39 @@ class SeatFinder:
         self._open_store = open_store
         self._connect = connect
         self._open_transport = open_transport
-        self._asks_itself = (
-            bool(config.replaces) or config.joins
-        )  # It asks for a seat at once, and is never a first member.
-        self._may_wait = config.seeks_seat and (
-            config.waits or config.rejoins
-        )  # It waits where it would otherwise be refused.
+        # Whether the node asks for a seat at once. Such a node is never a first member.
+        self._asks_itself = bool(config.replaces) or config.joins
+        # Whether the node waits where it would otherwise be refused.
+        self._may_wait = config.seeks_seat and (config.waits or config.rejoins)
         self.was_refused = False  # Once it was, the node never starts as a first member.
         self._client: Client | None = None
         self._stopped = threading.Event()
         self._is_asked = threading.Event()  # Ends the pause of a node that waits.
 
     def find(self) -> Membership | None:
-        """Wait until the node may start, or stop(). Return the members that name its store, or None if the stores know all it needs."""
+        """Wait until the node may start, or stop().
+
+        Return the members that name its store, or None if the stores know all it needs.
+        """
         name = self._config.name
         if not self._config.seeks_seat:
             return None
         with closing(self._open_store(ACCEPTOR_STORE)) as acceptor:
-            store, seat, is_admitted = (
-                acceptor.identity,
-                joined_membership(name, acceptor),
-                StoreFacts(acceptor).is_admitted,
-            )
-        if is_admitted and seat is None and self._asks_itself and self._config.replaces != name:
+            store = acceptor.identity
+            seat = joined_membership(name, acceptor)
+            is_admitted = StoreFacts(acceptor).is_admitted
+        is_first_member = is_admitted and seat is None
+        wants_new_seat = self._asks_itself and self._config.replaces != name
+        if is_first_member and wants_new_seat:
             raise RejectedError(f"{name} was a member on this directory: only an empty one can take a new place")
-        if is_admitted or (seat is not None and not self.was_refused):
+        has_valid_seat = seat is not None and not self.was_refused
+        if is_admitted or has_valid_seat:
             return seat
         try:
-            if self._asks_itself and ((seat := self._join(store.store_id)) is not None or self._stopped.is_set()):
-                return seat
+            if self._asks_itself:
+                seat = self._join(store.store_id)
+                if seat is not None or self._stopped.is_set():
+                    return seat
             with closing(self._open_transport()) as transport:
                 return self._wait(store.store_id, WaitingNode(transport, store, self._config.secret))
         finally:
@@ -87,17 +96,21 @@ class SeatFinder:
     def may_wait_after(self, error: Exception) -> bool:
         """Return whether the members have refused a node that may wait for a seat."""
         cause = error.__cause__ or error
-        return self._may_wait and isinstance(cause, _REFUSALS) and not isinstance(cause, TwinRunsError)
+        is_refusal = isinstance(cause, _REFUSALS) and not isinstance(cause, TwinRunsError)
+        return self._may_wait and is_refusal
 
     def is_behind(self, error: Exception) -> bool:
-        """Return whether the node has failed because one of its stores is an old copy. An empty log store forgets ballots too."""
+        """Return whether the node has failed because one of its stores is an old copy.
+
+        An empty log store forgets ballots too.
+        """
         cause = error.__cause__ or error
         if isinstance(cause, FormerSeatError):
             # The copy is older than this name's last replacement. If the later disk is in use, this node is a twin.
             return not self._is_name_in_use()
-        return isinstance(cause, StoreBehindError | BannedStoreError) or (
-            isinstance(cause, OldCopyError) and self._is_admitted()
-        )
+        if isinstance(cause, StoreBehindError | BannedStoreError):
+            return True
+        return isinstance(cause, OldCopyError) and self._is_admitted()
 
     def note_refusal(self, error: Exception) -> None:
         """Let find() wait from now on. Raises the error if the store, which has to be closed, has voted."""
@@ -118,13 +131,15 @@ class SeatFinder:
             return StoreFacts(acceptor).is_admitted
 
     def _connected(self) -> Client:
-        client = self._client = self._client or self._connect()
+        client = self._client or self._connect()
+        self._client = client
         if self._stopped.is_set():
             client.close()
         return client
 
     def _disconnect(self) -> None:
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             client.close()
 
@@ -133,7 +148,10 @@ class SeatFinder:
             _log.warning("node %s %s: %s", self._config.name, does, error, extra={"event": event})
 
     def _join(self, store_id: str) -> Membership | None:
-        """Ask for a seat. If that is refused, a node that may wait returns None: it may have joined before, on a disk that is lost."""
+        """Ask for a seat.
+
+        If that is refused, a node that may wait returns None: it may have joined before, on a disk that is lost.
+        """
         while True:
             try:
                 return join(self._connected(), self._config.name, store_id, lost=self._config.replaces)
@@ -148,12 +166,15 @@ class SeatFinder:
                     return None
 
     def _wait(self, store_id: str, waiting: WaitingNode) -> Membership | None:
-        logged, self._is_asked = "", waiting.is_asked
+        """Look at the cluster again and again, until the node may start or is stopped. Log each new reason to wait."""
+        logged_reason = ""
+        self._is_asked = waiting.is_asked
         while not self._stopped.is_set():
             try:
                 return self._look(self._connected(), store_id, waiting)
             except (NotDoneError, OutcomeUnknownError, RejectedError) as error:
-                if logged != (logged := str(error)):
+                if str(error) != logged_reason:
+                    logged_reason = str(error)
                     self._warn("waiting", "waits", error)
                 if not self._stopped.is_set():
                     waiting.is_asked.wait(_PAUSE_SECONDS)
@@ -161,27 +182,25 @@ class SeatFinder:
 
     def _look(self, client: Client, store_id: str, waiting: WaitingNode) -> Membership | None:
         """Return what find() does, or raise an error that says what the node waits for."""
-        name, is_asked = self._config.name, waiting.is_asked.is_set()
+        name = self._config.name
+        is_asked = waiting.is_asked.is_set()
         waiting.is_asked.clear()
         reports = read_reports(client.status())
-        if name in self._config.members and not self.was_refused and not _rule_out(reports, name, store_id):
+        is_listed = name in self._config.members and not self.was_refused
+        if is_listed and not _rule_out(reports, name, store_id):
             return None
         # All members restart at a change of members, and are silent for a moment.
         reports = reports or read_reports(client.status(timeout=_RESTART_SECONDS))
         members = reported_members(reports)
-        if (
-            is_asked
-            and members.store_of(name) != store_id
-            and any(report.release < SEATS_RELEASE for report in reports)
-        ):
+        awaits_seat = is_asked and members.store_of(name) != store_id
+        if awaits_seat and any(report.release < SEATS_RELEASE for report in reports):
             # Nodes of earlier releases count new members only when they hear from one.
             members = decided_members(client, reports, time.monotonic() + _QUERY_SECONDS)
         if members.store_of(name) == store_id:
             return members
         if name not in members.members:
-            raise NotDoneError(
-                f"it is not among the members {members.shown}; admit it with member add {name}, or member replace OLD {name}"
-            )
+            advice = f"admit it with member add {name}, or member replace OLD {name}"
+            raise NotDoneError(f"it is not among the members {members.shown}; {advice}")
         if not self._config.rejoins:
             raise NotDoneError(
                 f"the members know another disk under its name; if that is gone for good, run member replace {name}"
@@ -191,9 +210,10 @@ class SeatFinder:
 
 def _rule_out(reports: Reports, name: str, store_id: str) -> bool:
     """Return whether the reports show that this store cannot be admitted as a first member's."""
-    return any(
-        report.membership.number > 0
-        or (report.admitted and name not in report.members)
-        or (report.stores or {}).get(name, store_id) != store_id
-        for report in reports
-    )
+    for report in reports:
+        have_members_changed = report.membership.number > 0
+        is_left_out = report.admitted and name not in report.members
+        knows_other_store = (report.stores or {}).get(name, store_id) != store_id
+        if have_members_changed or is_left_out or knows_other_store:
+            return True
+    return False

@@ -104,20 +104,22 @@ class MonitorServer(socketserver.ThreadingTCPServer):
 
 
 def _verdict(problem: str) -> tuple[HTTPStatus, str, bytes]:
-    return HTTPStatus.SERVICE_UNAVAILABLE if problem else HTTPStatus.OK, "text/plain", f"{problem or 'ok'}\n".encode()
+    """Return a probe's answer: the problem, or "ok" if there is none."""
+    status = HTTPStatus.SERVICE_UNAVAILABLE if problem else HTTPStatus.OK
+    return status, "text/plain", f"{problem or 'ok'}\n".encode()
 
 
 class _Handler(BaseHTTPRequestHandler):
     server: MonitorServer
-    server_version, sys_version = "redpaxos", ""
+    server_version = "redpaxos"
+    sys_version = ""
     timeout = 5.0
 
     def do_GET(self) -> None:
         status, kind, content = self.server.answer(self.path.partition("?")[0])
         self.send_response(status)
-        for name, value in (
-            _HEADERS | {"Content-Type": f"{kind}; charset=utf-8", "Content-Length": str(len(content))}
-        ).items():
+        headers = _HEADERS | {"Content-Type": f"{kind}; charset=utf-8", "Content-Length": str(len(content))}
+        for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()
         if self.command == "GET":

@@ -38,12 +38,12 @@ class DiskStores:
 
     def __call__(self, name: str) -> Storage:
         """Open a store. One that is opened again is not read as a whole."""
-        config, before = self._config, self._former[name].checked if name in self._former else None
+        config = self._config
+        checked_before = self._former[name].checked if name in self._former else None
         path = self._directory / f"{name}.sqlite3"
-        self._former[name] = STORAGES[config.storage].open(
-            path, cluster=config.cluster, node=config.name, before=before
-        )
-        return self._former[name]
+        store = STORAGES[config.storage].open(path, cluster=config.cluster, node=config.name, before=checked_before)
+        self._former[name] = store
+        return store
 
     @property
     def has_set_aside(self) -> bool:
@@ -51,7 +51,10 @@ class DiskStores:
         return any(self._directory.glob(f"{_ASIDE}*"))
 
     def set_aside(self) -> Path:
-        """Move the closed stores into a new directory within the node's, and return that. A start after a crash completes the move."""
+        """Move the closed stores into a new directory within the node's, and return that.
+
+        A start after a crash completes the move.
+        """
         self._former.clear()
         moving = self._directory / _MOVING
         with usable(self._directory):
@@ -61,14 +64,17 @@ class DiskStores:
                     path.rename(moving / path.name)
             sync_entries(moving)
             sync_entries(self._directory)
-            place = next(path for number in count(1) if not (path := self._directory / f"{_ASIDE}{number}").exists())
+            numbered = (self._directory / f"{_ASIDE}{number}" for number in count(1))
+            place = next(path for path in numbered if not path.exists())
             moving.rename(place)
             sync_entries(self._directory)
         return place
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Make the directory durable and private, and keep other processes out, also while the stores are closed for a restart.
+        """Make the directory durable and private, and keep other processes out.
+
+        The lock lasts also while the stores are closed for a restart.
 
         Raises StoreInUseError if another process has it, and ConfigurationError if it cannot be made.
         """
@@ -112,7 +118,10 @@ def usable(directory: Path) -> Iterator[None]:
 
 
 def _sync_path(directory: Path) -> None:
-    """Sync the names that lead to the directory on its file system, because mkdir and systemd, which may have made them, do not."""
+    """Sync the names that lead to the directory on its file system.
+
+    mkdir and systemd, which may have made those names, do not sync them.
+    """
     directory = directory.resolve()
     while not directory.is_mount():
         directory = directory.parent
@@ -125,12 +134,16 @@ def _sync_path(directory: Path) -> None:
 
 
 def _make_private(directory: Path) -> None:
-    """Take the stores' files from other users, and the directory too unless it also has other files, as a home or /tmp does."""
+    """Take other users' rights to the stores' files, and to the directory.
+
+    The directory keeps its mode if it also has other files, as a home or /tmp does.
+    """
     paths = [path for path in directory.iterdir() if path.name != "lost+found"]
     own = [path for path in paths if path.name.startswith((*_STORES, _ASIDE))]
     is_shared = own != paths or directory.stat().st_mode & stat.S_ISVTX
     for path in own if is_shared else (directory, *own):
         # A mounted volume may belong to another user, and a store's temporary file may be gone.
         with suppress(OSError):
-            if (mode := path.stat().st_mode) & _OTHERS:
+            mode = path.stat().st_mode
+            if mode & _OTHERS:
                 path.chmod(mode & ~_OTHERS)

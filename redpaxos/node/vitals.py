@@ -32,33 +32,39 @@ class Vitals:
     def __call__(self, stats: TransportStats | None) -> dict[str, Any]:
         """Return the keys for a report. What the system does not tell is left out."""
         if stats is not None and stats.reconnects > self._reconnect_count:
-            self._reconnect_count, self._reconnected_at = stats.reconnects, time.monotonic()
+            self._reconnect_count = stats.reconnects
+            self._reconnected_at = time.monotonic()
         is_recent = time.monotonic() - self._reconnected_at < _RECENT_SECONDS
         found: dict[str, Any] = {
             "time": time.time(),
             "reconnects": self._reconnect_count,
             "reconnected_lately": is_recent,
+            "up_seconds": time.monotonic() - self._began,
+            "servers": to_builtins(stats.servers if stats else ()),
+            "machine": self._machine,
         }
-        found |= {"up_seconds": time.monotonic() - self._began, "servers": to_builtins(stats.servers if stats else ())}
-        found["machine"] = self._machine
         if stats is not None and is_recent:
             found["loss"] = stats.loss
         with contextlib.suppress(OSError):
-            found["memory_bytes"] = int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
+            resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
+            found["memory_bytes"] = resident_pages * mmap.PAGESIZE
         if isinstance(self._storage, SqliteStorage):
-            found["syncs"], path = self._storage.sync_times.report(), self._storage.path
+            found["syncs"] = self._storage.sync_times.report()
+            path = self._storage.path
             with contextlib.suppress(OSError):
                 usage = shutil.disk_usage(path)
                 found |= {"disk_bytes": usage.used + usage.free, "disk_free_bytes": usage.free}
-                sizes = {
-                    file.name.removeprefix(path.name): file.stat().st_size for file in path.parent.glob(f"{path.name}*")
-                }
+                files = path.parent.glob(f"{path.name}*")
+                sizes = {file.name.removeprefix(path.name): file.stat().st_size for file in files}
                 found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}
         return found
 
 
 def _machine_id() -> str:
-    """Return a text that all nodes of this machine share; on Linux also those in containers, which have their own host names."""
+    """Return a text that all nodes of this machine share.
+
+    On Linux, nodes in containers share the text too, although they have their own host names.
+    """
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     except OSError:
