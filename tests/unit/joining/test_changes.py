@@ -38,6 +38,10 @@ def test_a_node_proposes_only_the_members_that_come_next():
         assert "do not follow those that a1 counts" in refused
 
 
+def test_a_value_that_is_no_membership_may_use_up_a_number():
+    assert objection(members_group(1), BLUE, context("a1", membership=FOUNDERS), store_with()) == ""
+
+
 def test_a_proposal_for_a_number_that_is_decided_only_finds_the_decision():
     assert objection_to(FOUNDERS.joined("a4", "store", 1), counted=TWO) == ""
 

@@ -14,7 +14,7 @@ from redpaxos.paxos.joining.marks import OWN, contains, extended
 from redpaxos.paxos.joining.peers import StoreBehindError, TwinRunsError
 from redpaxos.paxos.joining.twins import LOOK
 from redpaxos.paxos.messages.codec import Envelope, Letter
-from redpaxos.paxos.messages.lineage import CheckMarks, FramesHeard, LookForTwin, Marks, MarksChecked, StoreBehind
+from redpaxos.paxos.messages.lineage import CheckMarks, FramesHeard, LookForTwin, Marks, MarksChecked, StoreBehind, TwinFound
 from redpaxos.paxos.messages.local import Doubted
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import Accepted, AskReport
@@ -435,6 +435,14 @@ def test_others_know_why_a_node_has_stopped_until_its_store_goes_on(network, thr
     a2.write()
     network.pass_time()
     assert a1.lineage.behind == {}
+
+
+def test_what_another_store_tells_its_twin_changes_nothing(network, three):
+    a1, a2, _ = three
+    frame = a2.envelope(TwinFound(a1.envelope(VOTE).incarnation))
+    assert a1.lineage.receive("channel", frame).send == ()
+    assert a1.lineage.witness_of(frame).node == "a2"
+    assert network.vote(a1, a2)
 
 
 def test_a_sender_whose_numbers_have_gone_back_is_told_now_and_then(network, three):

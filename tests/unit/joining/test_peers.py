@@ -124,6 +124,11 @@ def test_a_node_that_is_behind_is_told_the_members_and_adopts_them():
     assert changed.value.membership == LATER
 
 
+def test_a_node_that_names_its_members_is_answered_only_if_they_are_earlier_ones():
+    assert answer(peers_of_a1(membership=LATER), "a2", Members(FOUNDERS)) == Send("a2", Members(LATER))
+    assert answer(peers_of_a1(membership=LATER), "a2", Members(first_members(("a2", "x9")))) is None
+
+
 def test_refusals_of_members_are_reported_until_they_are_heard_again():
     peers = peers_of_a1()
     for source in ("a2", "x9"):
