@@ -103,18 +103,38 @@ def _access(server: Address) -> list[Finding]:
     if server.login is not None:
         return [tls, Finding("login", "ok", f"accepted, from {server.login.name}")]
     if server.settings.get("password"):
-        return [tls, Finding("login", "ok", "accepted, from the URL; if the password expires, use --login-file or --login-command")]
-    return [tls, Finding("login", "warning", "none is needed, so anyone who reaches the server can forge votes; use --secret-file")]
+        return [
+            tls,
+            Finding(
+                "login", "ok", "accepted, from the URL; if the password expires, use --login-file or --login-command"
+            ),
+        ]
+    return [
+        tls,
+        Finding(
+            "login", "warning", "none is needed, so anyone who reaches the server can forge votes; use --secret-file"
+        ),
+    ]
 
 
 def _tls(socket: Any, settings: dict[str, Any]) -> Finding:
     if not isinstance(socket, ssl.SSLSocket):
         if "path" in settings or socket.getsockname()[0] in ("127.0.0.1", "::1"):
             return Finding("TLS", "ok", "none, and the server is on this host")
-        return Finding("TLS", "warning", "none, so the network sees passwords and values; use rediss:// if the server offers it")
+        return Finding(
+            "TLS", "warning", "none, so the network sees passwords and values; use rediss:// if the server offers it"
+        )
     if not socket.context.check_hostname:
-        return Finding("TLS", "warning", f"{socket.version()}, but the server's name is not verified; trust its issuer with ?ssl_ca_certs=")
-    return Finding("TLS", "ok", f"{socket.version()}, and the certificate is valid until {(socket.getpeercert() or {}).get('notAfter')}")
+        return Finding(
+            "TLS",
+            "warning",
+            f"{socket.version()}, but the server's name is not verified; trust its issuer with ?ssl_ca_certs=",
+        )
+    return Finding(
+        "TLS",
+        "ok",
+        f"{socket.version()}, and the certificate is valid until {(socket.getpeercert() or {}).get('notAfter')}",
+    )
 
 
 def _commands(server: Address) -> tuple[Finding, bool]:
@@ -127,7 +147,9 @@ def _commands(server: Address) -> tuple[Finding, bool]:
     if lacks_patterns(_refusal(server, "PSUBSCRIBE", channel + "*")):
         text = "no PSUBSCRIBE, so a channel's name does not vouch for its sender; give all nodes and clients a --secret-file"
         return Finding("commands", "warning", text), False
-    optional = "; no CLIENT REPLY, which only saves replies" if _refusal(server, "CLIENT", "REPLY", "ON") else ", CLIENT REPLY"
+    optional = (
+        "; no CLIENT REPLY, which only saves replies" if _refusal(server, "CLIENT", "REPLY", "ON") else ", CLIENT REPLY"
+    )
     return Finding("commands", "ok", f"PUBLISH, SUBSCRIBE, PSUBSCRIBE{optional}"), True
 
 
@@ -145,12 +167,18 @@ def _round_trip(server: Address) -> Finding:
                 listener.read_response()
             except (redis.RedisError, OSError) as error:
                 advice = "check that the address leads to one server, and not to several"
-                return Finding("round trip", "failed", f"what is published does not arrive ({explain_failure(error, listener)}); {advice}")
+                return Finding(
+                    "round trip",
+                    "failed",
+                    f"what is published does not arrive ({explain_failure(error, listener)}); {advice}",
+                )
             times.append(time.monotonic() - sent_at)
     seconds = statistics.median(times)
     text = f"{seconds * 1000:.1f} ms"
     if seconds > _FAR_SECONDS:
-        return Finding("round trip", "warning", f"{text}; raise election_timeout_seconds, or run the nodes nearer to the server")
+        return Finding(
+            "round trip", "warning", f"{text}; raise election_timeout_seconds, or run the nodes nearer to the server"
+        )
     return Finding("round trip", "ok", text)
 
 
@@ -162,7 +190,8 @@ def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> F
     targets = (*sorted(BROADCAST_TARGETS), node, node + LEARNER_SUFFIX, client) if node else (client,)
     patterns = map(channels.incoming, targets)
     tries: list[tuple[str | bytes, ...]] = [
-        ("PSUBSCRIBE", glob_pattern(pattern)) if has_patterns else ("SUBSCRIBE", pattern.removesuffix("*")) for pattern in patterns
+        ("PSUBSCRIBE", glob_pattern(pattern)) if has_patterns else ("SUBSCRIBE", pattern.removesuffix("*"))
+        for pattern in patterns
     ]
     tries += [("SUBSCRIBE", channels.json_channel(PROPOSE))] if node else []
     senders = filter(None, (node, client)) if has_patterns else ("",)
@@ -170,8 +199,14 @@ def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> F
     for command, channel, *payload in tries:
         if refusal := _refusal(server, command, channel, *payload):
             name = channel.decode() if isinstance(channel, bytes) else channel
-            return Finding("channels", "failed", f"{command!s} {name}: {refusal}; docs/security.md has an ACL that works")
-    return Finding("channels", "ok", f"those of node {node} and of a client" if node else "those of a client; give --name to try a node's")
+            return Finding(
+                "channels", "failed", f"{command!s} {name}: {refusal}; docs/security.md has an ACL that works"
+            )
+    return Finding(
+        "channels",
+        "ok",
+        f"those of node {node} and of a client" if node else "those of a client; give --name to try a node's",
+    )
 
 
 # ---- what the server tells of itself ---------------------------------------------------------------------------------------------
@@ -183,7 +218,11 @@ def _facts(server: Address) -> dict[str, str]:
     for command in ("INFO", "CONFIG GET maxclients", "CONFIG GET client-output-buffer-limit", f"CONFIG GET {_UNCOUNTED_SIZE}", "HELLO 2"):
         with suppress(TransportDownError):
             reply = _ask_once(server, *command.split())
-            words = [word for line in reply.splitlines() for word in line.partition(b":")[::2]] if isinstance(reply, bytes) else reply
+            words = (
+                [word for line in reply.splitlines() for word in line.partition(b":")[::2]]
+                if isinstance(reply, bytes)
+                else reply
+            )
             pairs = zip(words[::2], words[1::2], strict=False) if isinstance(words, list) else ()
             facts |= {_text(name): _text(value) for name, value in pairs}
     return facts
@@ -203,7 +242,9 @@ def _role(facts: dict[str, str]) -> Finding:
     if "role" not in facts:
         return Finding("role", "unknown", f"{_NOT_TOLD}; make sure that it is no replica")
     if facts["role"] in ("replica", "slave"):
-        return Finding("role", "failed", "a replica, so what is published here does not reach its primary; use the primary")
+        return Finding(
+            "role", "failed", "a replica, so what is published here does not reach its primary; use the primary"
+        )
     return Finding("role", "ok", "a primary")
 
 
@@ -224,7 +265,9 @@ def _memory(facts: dict[str, str]) -> Finding:
         return Finding("memory", "unknown", _NOT_TOLD)
     text = f"{used / _MIB:.0f} MiB are used, of {f'{limit / _MIB:.0f}' if limit else 'no limit'}"
     if limit and used > limit * _FULL_SHARE:
-        return Finding("memory", "warning", f"{text}; a full server may refuse new subscribers, so free some or raise maxmemory")
+        return Finding(
+            "memory", "warning", f"{text}; a full server may refuse new subscribers, so free some or raise maxmemory"
+        )
     return Finding("memory", "ok", text)
 
 
@@ -235,7 +278,6 @@ def _buffer(facts: dict[str, str]) -> Finding:
         return Finding("buffer", "unknown", f"{_NOT_TOLD}; {need}")
     if 0 < (limit := int(found[1])) < _BUFFER_BYTES:
         return Finding("buffer", "warning", f"a subscriber is cut off when it is {limit / _MIB:g} MiB behind; {need}")
-    if limit and (uncounted_bytes := _number(facts, _UNCOUNTED_SIZE)):
-        danger = f"the limit may miss messages of {uncounted_bytes} bytes or more, so a frozen subscriber can fill the server's memory"
-        return Finding("buffer", "warning", f"{danger}; set {_UNCOUNTED_SIZE} to 0")
-    return Finding("buffer", "ok", f"a subscriber may be {limit / _MIB:g} MiB behind" if limit else "no limit for subscribers")
+    return Finding(
+        "buffer", "ok", f"a subscriber may be {limit / _MIB:g} MiB behind" if limit else "no limit for subscribers"
+    )

@@ -10,7 +10,9 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.storage.cluster_id import ID_RELEASE
 
 TROUBLE_KINDS = ("disk_low", "sync_slow", "clock_apart", "redis_lost")
-HALF_RESTORED = "a restore is not finished, so writes are rejected and reads see a part: wait for it, or run redpaxos restore again"
+HALF_RESTORED = (
+    "a restore is not finished, so writes are rejected and reads see a part: wait for it, or run redpaxos restore again"
+)
 
 _BEHIND_SLOTS = 1000
 # A node that has listened for so long has heard the leader, or refused it, if there is one.
@@ -61,14 +63,21 @@ class Health:
         """The verdict with its reasons."""
         if not self.reports:
             return f"no node answers: check that one is running, and {CHECK_NAME_AND_SECRET}"
-        notes = (self._summary(), self.awaiting_admission(self.reports), _other_versions(self.reports), self.last_reserve())
+        notes = (
+            self._summary(),
+            self.awaiting_admission(self.reports),
+            _other_versions(self.reports),
+            self.last_reserve(),
+        )
         return self._other_clusters() or self._different_members() or "; ".join(filter(None, notes))
 
     def _summary(self) -> str:
         answers = f"{len(self._acceptors)} of {len(self.members)} acceptors answer"
         if not self.quorum:
             is_enough = len(self._acceptors) >= self._needed_count
-            return f"no quorum: {answers}" if is_enough else f"no quorum: only {answers}, {self._needed_count} are needed"
+            return (
+                f"no quorum: {answers}" if is_enough else f"no quorum: only {answers}, {self._needed_count} are needed"
+            )
         if self.ballot is None:
             last = _names(report.leader for report in self.reports if report.leader)
             notes = (last and f"the last known leader was {last}", _missing_state(self.reports))
@@ -88,14 +97,19 @@ class Health:
 
     def _other_clusters(self) -> str:
         """Say which nodes of another cluster have this one's name; empty if none is heard. A new client might get either cluster."""
-        heard = {node: other for report in self.reports if report.cluster_id for node, other in report.other_clusters.items()}
+        heard = {
+            node: other for report in self.reports if report.cluster_id for node, other in report.other_clusters.items()
+        }
         if not (others := _names(other for other in heard.values() if other != self.cluster_id)):
             return ""
         return f"two clusters have this name: {self.cluster_id}, and {others} with {_names(heard)}; stop one, or give it another name"
 
     def _different_members(self) -> str:
         """Say which nodes have which members, if they differ. Then two majorities may have no node in common."""
-        lists = {report.members: _names(other.node for other in self.reports if other.members == report.members) for report in self.reports}
+        lists = {
+            report.members: _names(other.node for other in self.reports if other.members == report.members)
+            for report in self.reports
+        }
         if len(lists) < 2:
             return ""
         latest = max(self.reports, key=lambda report: report.membership.number)
@@ -112,17 +126,29 @@ class Health:
                 return f"first start: {report.node} founds no cluster, because {reason}"
         waiting: dict[str, list[str]] = {}
         for report in (report for report in reports if report.awaits_admission):
-            silent, needed = {*report.members} - {report.node, *report.acquainted}, report.acquaintances_needed - len(report.acquainted)
-            waiting.setdefault(_names(silent) if needed >= len(silent) else f"{needed} of {_names(silent)}", []).append(report.node)
-        clauses = [f"{_names(nodes)} {'wait' if len(nodes) > 1 else 'waits'} for {awaited}" for awaited, nodes in waiting.items()]
+            silent, needed = (
+                {*report.members} - {report.node, *report.acquainted},
+                report.acquaintances_needed - len(report.acquainted),
+            )
+            waiting.setdefault(_names(silent) if needed >= len(silent) else f"{needed} of {_names(silent)}", []).append(
+                report.node
+            )
+        clauses = [
+            f"{_names(nodes)} {'wait' if len(nodes) > 1 else 'waits'} for {awaited}"
+            for awaited, nodes in waiting.items()
+        ]
         label = "new member" if any(report.membership.number for report in reports) else "first start"
         advice = self.without_acceptor() or "if one of these has stopped, its last line says what to do"
         return f"{label}: {', and '.join(clauses)}; {advice}" if clauses else ""
 
     def without_acceptor(self) -> str:
         """Name the members that run without an acceptor; empty if there are none."""
-        names = _names(report.node for report in self.reports if report.node in self.members and "acceptor" not in report.actors)
-        return names and f"--members may name only acceptors, but there is none on {names}: correct --members or --roles"
+        names = _names(
+            report.node for report in self.reports if report.node in self.members and "acceptor" not in report.actors
+        )
+        return (
+            names and f"--members may name only acceptors, but there is none on {names}: correct --members or --roles"
+        )
 
     def release_line(self) -> str:
         """Say as which release the cluster runs, and why not as a later one that some node has."""
@@ -158,7 +184,9 @@ class Health:
         if own.release < self.release:
             return f"it is of release {own.release}, and the cluster runs as release {self.release}: upgrade it"
         if sum(report.node in self.members for report in refusing) >= self._needed_count:
-            return f"{_names(report.node for report in refusing)} refuse its messages: {refusing[0].refused_members[name]}"
+            return (
+                f"{_names(report.node for report in refusing)} refuse its messages: {refusing[0].refused_members[name]}"
+            )
         if own.is_mute:
             return "it hears others, but its own messages do not arrive: check in ACL LOG if it may publish"
         # Without a leader, the nodes from which it could catch up may be those that wait to be started.
@@ -179,7 +207,11 @@ class Health:
         """Say why a node that knows no leader is not ready; empty if there may be no leader to know."""
         if own.refused_leader:
             return f"it refuses the messages of the leader {own.refused_leader}"
-        if own.leader == "" and own.refused_members and len({*own.members} - own.refused_members.keys()) < self._needed_count:
+        if (
+            own.leader == ""
+            and own.refused_members
+            and len({*own.members} - own.refused_members.keys()) < self._needed_count
+        ):
             return f"it has no quorum, because it refuses {_names(own.refused_members)}: {max(own.refused_members.values())}"
         if own.leader == "" and self.leader:
             return f"it does not hear the leader {self.leader}: if that lasts, check that they share a Redis server"
@@ -209,7 +241,10 @@ class Health:
         counts = Counter((report.membership.number, report.members) for report in self._acceptors or self.reports)
         _, members = max(counts, key=lambda key: (key[0], counts[key]), default=(0, ()))
         reasons = {name: self._why_missing(name, members) for name in members}
-        reasons |= {name: f"it waits on a new disk; if the old one is gone for good, run member replace {name}" for name in waiting}
+        reasons |= {
+            name: f"it waits on a new disk; if the old one is gone for good, run member replace {name}"
+            for name in waiting
+        }
         return {name: reasons[name] for name in members if reasons[name]}
 
     def _why_missing(self, name: str, members: tuple[str, ...]) -> str:
@@ -228,7 +263,11 @@ class Health:
             return self.why_not_ready(name)
         if own.members != members:
             return f"it counts the members {','.join(own.members)}, and others {','.join(members)}"
-        deaf = _names(report.node for report in others if report.awaits_admission and name not in (report.node, *report.acquainted))
+        deaf = _names(
+            report.node
+            for report in others
+            if report.awaits_admission and name not in (report.node, *report.acquainted)
+        )
         if deaf and not own.membership.number:
             return f"it answers here, but has not answered {deaf}; if that lasts, check their Redis servers and ACL LOG"
         return ""
@@ -243,7 +282,9 @@ class Health:
     def troubles(self) -> list[Trouble]:
         """Return the early warnings: at most one of each kind for each node."""
         usual_time = median([report.time for report in self.reports if report.time is not None] or [0.0])
-        return [Trouble(report.node, kind, text) for report in self.reports for kind, text in _troubles(report, usual_time)]
+        return [
+            Trouble(report.node, kind, text) for report in self.reports for kind, text in _troubles(report, usual_time)
+        ]
 
 
 def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
@@ -251,7 +292,10 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
         yield "clock_apart", f"its clock is {abs(ahead):.0f} s {'ahead' if ahead > 0 else 'behind'}: check NTP"
     free = report.disk_free_bytes
     if free is not None and free < min(_PLENTY_BYTES, max(_FREE_BYTES, (report.disk_bytes or 0) * _FREE_SHARE)):
-        yield "disk_low", f"its disk has {free / 1e6:,.0f} MB left, and the node stops when it is full: make room, or trim the log"
+        yield (
+            "disk_low",
+            f"its disk has {free / 1e6:,.0f} MB left, and the node stops when it is full: make room, or trim the log",
+        )
     if report.reconnected_lately:
         yield "redis_lost", f"it lost a connection to Redis lately: {report.loss or 'its log says why'}"
     usual = max((syncs.median_seconds for syncs in report.syncs.values()), default=0)
@@ -263,11 +307,15 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
 def _why_not_founding(report: Report) -> str:
     """Say why a new store waits although other members may have registered it; empty if nothing else keeps it."""
     if report.given_cluster_id and not report.cluster_id:
-        return f"no cluster with its id {report.given_cluster_id} answers: start that cluster, or leave out --cluster-id"
+        return (
+            f"no cluster with its id {report.given_cluster_id} answers: start that cluster, or leave out --cluster-id"
+        )
     if report.cluster_id and len(report.acquainted) >= report.acquaintances_needed:
         return f"it has heard cluster {report.cluster_id}, which has not admitted it: to found a new one, empty its directory"
     if report.other_clusters and not report.cluster_id:
-        return f"one with this name already runs on {_names(report.other_clusters)}: stop that one, or choose another name"
+        return (
+            f"one with this name already runs on {_names(report.other_clusters)}: stop that one, or choose another name"
+        )
     return ""
 
 

@@ -65,7 +65,12 @@ class Observer:
                 for name in names
             ],
             "tables": [
-                _table("Nodes", _NODE_NOTE, _NODE_COLUMNS, [node_row(health, name, _NODE_COLUMNS, grouping=",") for name in names]),
+                _table(
+                    "Nodes",
+                    _NODE_NOTE,
+                    _NODE_COLUMNS,
+                    [node_row(health, name, _NODE_COLUMNS, grouping=",") for name in names],
+                ),
                 _leader_table(health.reports),
                 locks,
             ],
@@ -86,7 +91,10 @@ class Observer:
         now, ordered = time.monotonic(), sorted(locks, key=lambda lock: (-len(lock[1]), lock[1][0].token))
         holders = [(name, claims[0].token) for name, claims in ordered]
         self._first_seen = {holder: self._first_seen.get(holder, now) for holder in holders}
-        rows = [_lock_row(name, claims, now - self._first_seen[name, claims[0].token]) for name, claims in ordered[:_LOCK_COUNT]]
+        rows = [
+            _lock_row(name, claims, now - self._first_seen[name, claims[0].token])
+            for name, claims in ordered[:_LOCK_COUNT]
+        ]
         shown = f", of which {_LOCK_COUNT:,} are listed" if len(ordered) > _LOCK_COUNT else ""
         note = f"{len(ordered):,} held{shown}. Those with the most waiters come first. If one is held for too long, its holder may hang."
         return _table("Locks", note if ordered else "None is held.", _LOCK_COLUMNS, rows)
@@ -103,7 +111,15 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
     """Return the row of a node. `blank` stands for what the node does not tell, and `grouping` separates thousands."""
     if (report := health.nodes.get(name)) is None:
         return [name, "no answer", *[""] * (len(columns) - 2)]
-    hindrance = "stalled" if report.silent_actors else "waiting" if report.awaits_admission else "restoring" if report.lacks_state else ""
+    hindrance = (
+        "stalled"
+        if report.silent_actors
+        else "waiting"
+        if report.awaits_admission
+        else "restoring"
+        if report.lacks_state
+        else ""
+    )
     place = "leads" if name == health.leader else "no leader" if report.leader == "" or not health.leader else "follows"
     # Clients wait for the acceptor's syncs, so these count.
     syncs = next(iter(report.syncs.values()), Syncs())
@@ -119,7 +135,9 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
         "revision": report.revision,
         "waiting": report.waiting,
         "refused": sum(report.refused.values()) or None,
-        "sync": f"{syncs.median_seconds * 1000:.1f} / {syncs.longest_seconds * 1000:.0f} ms" if syncs.longest_seconds else None,
+        "sync": f"{syncs.median_seconds * 1000:.1f} / {syncs.longest_seconds * 1000:.0f} ms"
+        if syncs.longest_seconds
+        else None,
         "disk free": _size(report.disk_free_bytes),
         "memory": _size(report.memory_bytes),
         "release": report.release,
@@ -135,7 +153,10 @@ def _table(title: str, note: str, columns: tuple[str, ...], rows: list[list[str]
 def _leader_table(reports: list[Report]) -> Table:
     """Return the last changes of leader, as the node that has seen the most remembers them."""
     seer = max(reports, key=lambda report: report.leader_change_count or 0, default=Report(""))
-    rows = [[f"{_duration(change.seconds_ago)} ago", change.leader, change.cause] for change in seer.leader_changes[::-1][:_CHANGE_COUNT]]
+    rows = [
+        [f"{_duration(change.seconds_ago)} ago", change.leader, change.cause]
+        for change in seer.leader_changes[::-1][:_CHANGE_COUNT]
+    ]
     note = f"As {seer.node} has seen them since its start." if rows else "No node has seen a leader."
     return _table("Changes of leader", note, ("when", "leader", "why"), rows)
 
@@ -156,9 +177,18 @@ def _unreachable(reports: list[Report]) -> Iterator[str]:
 
 def _duration(seconds: float) -> str:
     """Return a time in the largest unit that it has two of, rounded down."""
-    unit, length = next(((unit, length) for unit, length in (("days", 86400), ("h", 3600), ("min", 60)) if seconds >= 2 * length), ("s", 1))
+    unit, length = next(
+        ((unit, length) for unit, length in (("days", 86400), ("h", 3600), ("min", 60)) if seconds >= 2 * length),
+        ("s", 1),
+    )
     return f"{seconds // length:.0f} {unit}"
 
 
 def _size(size_bytes: int | None) -> str:
-    return "" if size_bytes is None else f"{size_bytes / 1e9:,.1f} GB" if size_bytes >= 1e9 else f"{size_bytes / 1e6:.0f} MB"
+    return (
+        ""
+        if size_bytes is None
+        else f"{size_bytes / 1e9:,.1f} GB"
+        if size_bytes >= 1e9
+        else f"{size_bytes / 1e6:.0f} MB"
+    )

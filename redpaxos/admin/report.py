@@ -133,9 +133,17 @@ class Report(Struct, frozen=True):
 
     def as_json(self) -> dict[str, Any]:
         """Return the node as `status -o json` shows it. An actor that did not answer is None."""
-        actors = {kind: {key: value for key, value in raw.items() if key not in _OF_NODE} for kind, raw in self.answers.items()}
+        actors = {
+            kind: {key: value for key, value in raw.items() if key not in _OF_NODE}
+            for kind, raw in self.answers.items()
+        }
         servers = [msgspec.to_builtins(server) for server in self.servers]
-        return {"node": self.node, "members": list(self.members), "actors": dict.fromkeys(self.actors) | actors, "servers": servers}
+        return {
+            "node": self.node,
+            "members": list(self.members),
+            "actors": dict.fromkeys(self.actors) | actors,
+            "servers": servers,
+        }
 
 
 def read_reports(answers: Iterable[RawReport]) -> list[Report]:
@@ -172,7 +180,10 @@ def _servers(of_actors: list[list[dict[str, Any]]]) -> list[Server]:
     for server in views:
         sent[server["address"]] += server.get("sent", 0)
         problems[server["address"]] = problems.get(server["address"]) or server.get("problem", "")
-    states = {address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby" for address, count in sent.items()}
+    states = {
+        address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby"
+        for address, count in sent.items()
+    }
     found = []
     for address, problem in problems.items():
         if problem:

@@ -61,7 +61,11 @@ The command line overrides the environment, and the environment overrides the fi
 @click.group(
     cls=OneLineGroup,
     epilog=_EPILOG,
-    context_settings={"help_option_names": ["-h", "--help"], "auto_envvar_prefix": "REDPAXOS", "max_content_width": 100},
+    context_settings={
+        "help_option_names": ["-h", "--help"],
+        "auto_envvar_prefix": "REDPAXOS",
+        "max_content_width": 100,
+    },
 )
 @click.version_option(__version__, message="%(prog)s %(version)s")
 def cli() -> None:

@@ -104,7 +104,9 @@ class Supervised:
             left = deadline - time.monotonic()
             if left <= 0:
                 if self._child.returncode is not None:
-                    self._say_once(f"{self._command[0]} has ended, but left processes running; the lock is held until they end")
+                    self._say_once(
+                        f"{self._command[0]} has ended, but left processes running; the lock is held until they end"
+                    )
                 return None
             if self._child.returncode is None:
                 with suppress(subprocess.TimeoutExpired):
@@ -160,7 +162,10 @@ class Supervised:
         if self._is_starting:
             self._delayed_signals.append(number)
         elif (
-            self._child is None or self._child.returncode is not None or number not in _TYPED_SIGNALS or foreground_group() != os.getpgrp()
+            self._child is None
+            or self._child.returncode is not None
+            or number not in _TYPED_SIGNALS
+            or foreground_group() != os.getpgrp()
         ):
             self._forward(number)
 
@@ -264,7 +269,9 @@ class Watchdog:
             try:
                 self._directory = tempfile.TemporaryDirectory(prefix="redpaxos-watchdog-")
             except OSError as error:
-                raise click.BadParameter(f"cannot make a file to touch: {error.strerror}", param_hint="--watchdog") from error
+                raise click.BadParameter(
+                    f"cannot make a file to touch: {error.strerror}", param_hint="--watchdog"
+                ) from error
             self._file = os.path.join(self._directory.name, "touched")
         return self
 

@@ -62,12 +62,18 @@ class OneLineGroup(click.Group):
             code = ExitCode.NOT_WRITTEN
         sys.exit(int(code))
 
-    def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command, or name the groups that have one of this name."""
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:
-            groups = [name for name, group in self.commands.items() if isinstance(group, click.Group) and group.get_command(ctx, args[0])]
+            groups = [
+                name
+                for name, group in self.commands.items()
+                if isinstance(group, click.Group) and group.get_command(ctx, args[0])
+            ]
             meant = [f"{name} {args[0]}" for name in groups] or _OF_ETCDCTL.get(args[0])
             if not meant:
                 raise
@@ -98,7 +104,14 @@ class OneLineGroup(click.Group):
 def exit_code_of(error: Exception) -> ExitCode | None:
     """Return the exit code for an exception of the library, or None for any other, which is a bug."""
     from redpaxos.actors.storage.base import StorageError
-    from redpaxos.errors import LockLostError, NodeFailedError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
+    from redpaxos.errors import (
+        LockLostError,
+        NodeFailedError,
+        NotDoneError,
+        OutcomeUnknownError,
+        RedpaxosError,
+        RejectedError,
+    )
     from redpaxos.paxos.errors import ConfigurationError
     from redpaxos.transport.base import TransportError, TransportUrlError
 
@@ -140,7 +153,9 @@ def _in_one_line(error: Exception) -> str:
 def _usage_line(error: click.ClickException) -> str:
     """Return the message of a usage error, with the help page to read."""
     place = place_in_file(error) if isinstance(error, click.BadParameter) else ""
-    line = shortened(" ".join((f"{place}: {error.message}" if place else error.format_message()).split()), _USAGE_CHARACTERS)
+    line = shortened(
+        " ".join((f"{place}: {error.message}" if place else error.format_message()).split()), _USAGE_CHARACTERS
+    )
     if isinstance(error, click.NoSuchOption) and error.option_name.lstrip("-.")[:1].isdigit():
         line = f"{line.rstrip('.')} (write -- before a value that begins with a dash)"
     context = getattr(error, "ctx", None)
@@ -148,7 +163,11 @@ def _usage_line(error: click.ClickException) -> str:
         line = f"{line.rstrip('.')} (options follow the command)"
     if context is None:
         return line
-    return f"{line} See {context.command_path} --help" if line.endswith("?") else f"{line.rstrip('.')}; see {context.command_path} --help"
+    return (
+        f"{line} See {context.command_path} --help"
+        if line.endswith("?")
+        else f"{line.rstrip('.')}; see {context.command_path} --help"
+    )
 
 
 def _discard(stream: TextIO) -> None:

@@ -14,7 +14,9 @@ from redpaxos.text import decode_text, read_all, shortened, trimmed
 _LIKE_JSON = re.compile(r"""[\s\u200b\ufeff']*[{\["]""")
 # What editors, exports and chats put around JSON: spaces, comments, and the fences of Markdown.
 # Atomic groups, because possessive quantifiers on groups match wrongly before Python 3.11.5.
-_AROUND = r"(?>(?:[\s\u200b\ufeff]|(?://|#)[^\r\n]*|/\*.*?\*/|<!--.*?-->|(?:```+|~~~+) ?(?i:json[c5]?|[a-z]+(?=\s))?|`)*)"
+_AROUND = (
+    r"(?>(?:[\s\u200b\ufeff]|(?://|#)[^\r\n]*|/\*.*?\*/|<!--.*?-->|(?:```+|~~~+) ?(?i:json[c5]?|[a-z]+(?=\s))?|`)*)"
+)
 _WRAPPING = re.compile(_AROUND, re.DOTALL)
 _FIRST_KEY = re.compile(rf'(?>(?:\[{_AROUND})*)\{{{_AROUND}"', re.DOTALL)
 
@@ -34,7 +36,11 @@ def bytes_of(argument: str, standard_input: BinaryIO, *, name: str) -> bytes:
 def text_of(argument: str, standard_input: BinaryIO, *, name: str) -> str:
     """Return the text of the argument `name`, or that of standard input if the argument is `-`. Both lose their last line end."""
     try:
-        text = decode_text(bytes_of(argument, standard_input, name=name)).removesuffix("\n") if argument == "-" else argument
+        text = (
+            decode_text(bytes_of(argument, standard_input, name=name)).removesuffix("\n")
+            if argument == "-"
+            else argument
+        )
     except ValueError as error:
         raise click.BadParameter(f"cannot read standard input: {error}", param_hint=name) from error
     try:

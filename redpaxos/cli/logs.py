@@ -44,7 +44,9 @@ class _TextLines(logging.Formatter):
         return printable(super().formatMessage(record))
 
     def format(self, record: logging.LogRecord) -> str:
-        return printable(super().format(record), keep="\n") + (f" (repeated: {record.count})" if hasattr(record, "count") else "")
+        return printable(super().format(record), keep="\n") + (
+            f" (repeated: {record.count})" if hasattr(record, "count") else ""
+        )
 
 
 class FoldingHandler(logging.StreamHandler[TextIO]):

@@ -81,7 +81,9 @@ class Cluster(NamedTuple):
         except TransportError as error:
             transport.close()
             # Advice comes after a semicolon. Other errors than this one are answers of Redis.
-            needs_advice = isinstance(error, TransportDownError) and "; " not in str(error) and ": the login " not in str(error)
+            needs_advice = (
+                isinstance(error, TransportDownError) and "; " not in str(error) and ": the login " not in str(error)
+            )
             advice = "check that Redis is running at that address (--redis)"
             if self.login_command and str(error).endswith("not connected yet"):
                 advice = "Redis or the --login-command may be slow, so allow a longer --timeout"
@@ -118,7 +120,9 @@ class Name(Text):
         """Return the name, or fail if it has what other systems put around text."""
         text = super().convert(value, param, ctx)
         if text != trimmed(text):
-            self.fail(f"{text!a} has a byte order mark or a Windows line end, which would make it another name", param, ctx)
+            self.fail(
+                f"{text!a} has a byte order mark or a Windows line end, which would make it another name", param, ctx
+            )
         return text
 
 
@@ -196,7 +200,9 @@ def with_cluster(command: Command) -> Command:
     """Add the options that name a cluster; the command gets them as one argument `cluster`."""
 
     @env_option("--cluster", "cluster_name", required=True, metavar="NAME", help="Name of the cluster.")
-    @env_option("--cluster-id", default="", metavar="ID", help="Trust only the cluster with this id, which status shows.")
+    @env_option(
+        "--cluster-id", default="", metavar="ID", help="Trust only the cluster with this id, which status shows."
+    )
     @env_option(
         "--redis",
         type=Urls(),
@@ -243,7 +249,9 @@ def with_cluster(command: Command) -> Command:
 
 def login_options(command: Command) -> Command:
     """Add --login-file and --login-command."""
-    file_help = "File with the password for Redis, or with a user and a password on two lines. It may change at any time."
+    file_help = (
+        "File with the password for Redis, or with a user and a password on two lines. It may change at any time."
+    )
     command_help = "Command that prints what --login-file would contain. It runs without a shell."
     command = env_option("--login-command", default="", metavar="COMMAND", help=command_help)(command)
     return env_option("--login-file", default="", metavar="FILE", help=file_help)(command)
@@ -332,7 +340,9 @@ class SynonymGroup(click.Group):
         """Return the command with this name or synonym."""
         return self.commands.get(cmd_name) or self.commands.get(_SYNONYMS.get(cmd_name, ""))
 
-    def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
         """Run the command under its own name, so that it reads its own environment variables."""
         _, command, rest = super().resolve_command(ctx, args)
         return None if command is None else command.name, command, rest

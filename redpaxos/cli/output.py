@@ -58,7 +58,11 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
     name = decree_name(group)
     if as_json:
         record = {"group": group, "slot": decision.slot, "revision": decision.revision, "id": decision.id or None}
-        record |= {"value": Raw(decision.json), "ballot": decision.ballot} | ({"decree": name} if name else {}) | {"mine": decision.mine}
+        record |= (
+            {"value": Raw(decision.json), "ballot": decision.ballot}
+            | ({"decree": name} if name else {})
+            | {"mine": decision.mine}
+        )
         print_json(record)
         return
     value, ballot = decision.json.decode(), f"ballot {ballot_text(decision.ballot)}"

@@ -64,7 +64,9 @@ class BackgroundFile(io.RawIOBase):
             self._dropped_count += 1
             return len(text)
         if self._dropped_count:
-            self._waiting.put(b"redpaxos: nobody read this output, and %d lines were dropped here\n" % self._dropped_count)
+            self._waiting.put(
+                b"redpaxos: nobody read this output, and %d lines were dropped here\n" % self._dropped_count
+            )
             self._dropped_count = 0
         self._waiting.put(text)
         return len(text)

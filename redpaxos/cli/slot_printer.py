@@ -46,11 +46,21 @@ class SlotPrinter:
         for action in logged.actions:
             match action:
                 case LoggedCommand(revision, command_id, value):
-                    yield {"kind": "value", "revision": revision or None, "id": command_id or None, "value": msgspec.Raw(value)}
+                    yield {
+                        "kind": "value",
+                        "revision": revision or None,
+                        "id": command_id or None,
+                        "value": msgspec.Raw(value),
+                    }
                 case OpenSession(client, _, expiry):
                     if self._opened_count is not None:
                         self._opened_count += 1
-                    yield {"kind": "open", "session": self._opened_count, "client": client, "expiry_seconds": expiry / 1000}
+                    yield {
+                        "kind": "open",
+                        "session": self._opened_count,
+                        "client": client,
+                        "expiry_seconds": expiry / 1000,
+                    }
                 case CloseSession(session):
                     yield {"kind": "close", "session": session}
                 case ExpireSession(session):
@@ -79,8 +89,14 @@ def _operation_text(machine: str, command: Any) -> str:
 
 def _operations(operations: Operations) -> Iterator[dict[str, Any]]:
     for number, body in enumerate(operations.bodies, operations.number):
-        record = {"kind": "operation" if operations.machine else "keep-alive", "session": operations.session, "number": number}
-        yield record | ({"machine": operations.machine, "command": _command(operations.machine, body)} if operations.machine else {})
+        record = {
+            "kind": "operation" if operations.machine else "keep-alive",
+            "session": operations.session,
+            "number": number,
+        }
+        yield record | (
+            {"machine": operations.machine, "command": _command(operations.machine, body)} if operations.machine else {}
+        )
 
 
 def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
@@ -98,11 +114,16 @@ def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
             place = f"revision {revision}" if revision else "its id was already in the log"
             return bytes(value).decode(), [place, *([f"id {command_id}"] if command_id else [])]
         case {"kind": "open", "session": session, "client": client, "expiry_seconds": seconds}:
-            return f"open a session for {client}", [*([f"session {session}"] if session else []), f"ends after {seconds:g} s of silence"]
+            return f"open a session for {client}", [
+                *([f"session {session}"] if session else []),
+                f"ends after {seconds:g} s of silence",
+            ]
         case {"kind": "operation", "session": session, "number": number, "machine": machine, "command": command}:
             return _operation_text(machine, command), [f"session {session}, number {number}"]
         case _:
-            return {"close": "close the session", "keep-alive": "keep the session alive"}[record["kind"]], [f"session {record['session']}"]
+            return {"close": "close the session", "keep-alive": "keep the session alive"}[record["kind"]], [
+                f"session {record['session']}"
+            ]
 
 
 def _arguments(command: Any) -> str:
@@ -150,7 +171,12 @@ def _key_value_command(command: kv.KeyValueCommand) -> Any:
         case kv.Delete(key, prefix):
             return ["delete-prefix" if prefix else "delete", key]
         case kv.CompareAndSet(key, revision, value, ephemeral):
-            return ["cas-ephemeral" if ephemeral else "cas", key, revision, None if value is None else _text_or_base64(value)]
+            return [
+                "cas-ephemeral" if ephemeral else "cas",
+                key,
+                revision,
+                None if value is None else _text_or_base64(value),
+            ]
         case kv.Expiring(write, ttl):
             return [*_key_value_command(write), {"ttl": int(ttl) if ttl.is_integer() else ttl}]
         case kv.Restore(backup, step, keys):
@@ -158,7 +184,12 @@ def _key_value_command(command: kv.KeyValueCommand) -> Any:
         case kv.Add(key, amount):
             return ["add", key, amount]
         case kv.ClaimFree(kv.Free(first, end, limit), holder):
-            return ["claim", first, *([] if end is None else [end]), {"limit": limit, "holder": _text_or_base64(holder)}]
+            return [
+                "claim",
+                first,
+                *([] if end is None else [end]),
+                {"limit": limit, "holder": _text_or_base64(holder)},
+            ]
         case kv.Get(key):
             return ["get", key]
         case kv.Range(first, end):

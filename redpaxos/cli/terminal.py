@@ -31,7 +31,14 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
             try:
                 overview = observer.overview(client, timeout)
             except NotDoneError as error:
-                overview = {"cluster": cluster, "well": False, "line": str(error), "facts": [], "warnings": [], "tables": []}
+                overview = {
+                    "cluster": cluster,
+                    "well": False,
+                    "line": str(error),
+                    "facts": [],
+                    "warnings": [],
+                    "tables": [],
+                }
             if as_json:
                 print_json(overview)
             else:

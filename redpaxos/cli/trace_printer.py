@@ -45,7 +45,9 @@ class Selection(NamedTuple):
         )
 
 
-def print_trace(cluster: Cluster, selection: Selection, *, count: int | None, form: Literal["lines", "ladder", "json"]) -> None:
+def print_trace(
+    cluster: Cluster, selection: Selection, *, count: int | None, form: Literal["lines", "ladder", "json"]
+) -> None:
     """Print the selected events, until `count` are printed. Raises NotDoneError if Redis is unreachable at the start."""
     channels = Channels(cluster.name)
     if selection.node is not None:
@@ -68,7 +70,9 @@ def print_trace(cluster: Cluster, selection: Selection, *, count: int | None, fo
                 print_line(event.line())
 
 
-def _selected(listener: Listener, notices: "_Notices", selection: Selection, count: int | None) -> Iterator[ProtocolEvent | None]:
+def _selected(
+    listener: Listener, notices: "_Notices", selection: Selection, count: int | None
+) -> Iterator[ProtocolEvent | None]:
     """Yield the selected events, and None a few times in a second."""
     taken_count, check_at = 0, 0.0
     while True:
@@ -96,7 +100,9 @@ def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder
         for event in events:
             if event is not None:
                 rows.append(event)
-            if len(rows) >= _ROW_COUNT or (event is None and rows and abs(time.time() - rows[-1].time) > _PAUSE_SECONDS):
+            if len(rows) >= _ROW_COUNT or (
+                event is None and rows and abs(time.time() - rows[-1].time) > _PAUSE_SECONDS
+            ):
                 draw()
     finally:
         draw()
@@ -128,8 +134,13 @@ class _Notices:
         problems = {kind: f"skipping frames ({example}){_advice(kind)}" for kind, example in listener.refusals.items()}
         if not stats.connected:
             problems["connection"] = f"{stats.problem}; trying again"
-        elif not (problems or listener.decoder.audiences[EVERYONE]) and time.monotonic() > self._began_at + _SILENT_SECONDS:
-            problems["silence"] = f"no node of cluster {self._cluster} was heard yet; compare --cluster and --redis with the nodes'"
+        elif (
+            not (problems or listener.decoder.audiences[EVERYONE])
+            and time.monotonic() > self._began_at + _SILENT_SECONDS
+        ):
+            problems["silence"] = (
+                f"no node of cluster {self._cluster} was heard yet; compare --cluster and --redis with the nodes'"
+            )
         for kind in problems.keys() - self._said:
             say(problems[kind])
         if stats.gaps > self._gap_count:

@@ -36,7 +36,9 @@ _REMEMBERED_COUNT = 20_000
 class EventDecoder:
     """Decodes the frames of one cluster, in the order in which they were heard."""
 
-    def __init__(self, cluster: str, secret: Secret = b"", cluster_id: str = "", operation: DescribeOperation | None = None) -> None:
+    def __init__(
+        self, cluster: str, secret: Secret = b"", cluster_id: str = "", operation: DescribeOperation | None = None
+    ) -> None:
         """With `cluster_id`, frames of other clusters of this name are refused. `operation` describes a state machine's operation."""
         self.audiences: dict[str, set[str]] = {name: set() for name in BROADCAST_TARGETS}  # The nodes that were heard.
         self._codec = Codec(cluster, secret)
@@ -58,7 +60,9 @@ class EventDecoder:
             return []  # Clients have no store, and no message of Paxos is without a number.
         if not self._duplicates.is_fresh(f"{channel} {envelope.store_id}", envelope.incarnation, envelope.sequence):
             return []
-        self._note_node(envelope.source, ACCEPTORS if envelope.store == "acceptor" or _is_handed_over(target) else LEARNERS)
+        self._note_node(
+            envelope.source, ACCEPTORS if envelope.store == "acceptor" or _is_handed_over(target) else LEARNERS
+        )
         heard = (self._event(time, envelope.source, target.partition("/")[0], letter) for letter in envelope.letters)
         return [each for event in heard if event is not None for each in (*self._infer(event, envelope, target), event)]
 
@@ -76,7 +80,12 @@ class EventDecoder:
                 reported = tuple(ReportedVote(vote.slot, vote.ballot, self._text(vote.value)) for vote in votes)
                 return event("promise", ballot=ballot, slot=first_slot, votes=reported)
             case Accept(ballot, slot, value) | Decided(ballot, slot, value) as message:
-                return event("accept" if isinstance(message, Accept) else "chosen", ballot=ballot, slot=slot, value=self._text(value))
+                return event(
+                    "accept" if isinstance(message, Accept) else "chosen",
+                    ballot=ballot,
+                    slot=slot,
+                    value=self._text(value),
+                )
             case Accepted(ballot, first_slot, last_slot):
                 return event("accepted", ballot=ballot, slot=first_slot, last_slot=last_slot)
             case Nack(ballot, promised):
@@ -94,11 +103,19 @@ class EventDecoder:
     def _infer(self, event: ProtocolEvent, envelope: Envelope, target: str) -> Iterator[ProtocolEvent]:
         """Yield the answers of the sender's own acceptor that this event shows, and remember those that it asks for."""
         node, group, ballot = event.source, event.group, event.ballot
-        answer = partial(ProtocolEvent, source=node, target=node, group=group, ballot=ballot, slot=event.slot, inferred=True)
+        answer = partial(
+            ProtocolEvent, source=node, target=node, group=group, ballot=ballot, slot=event.slot, inferred=True
+        )
         if event.kind in ("promise", "accepted", "refused"):
-            _remember(self._promised, (group, node), max(event.promised or ballot, self._promised.get((group, node), ZERO)))
+            _remember(
+                self._promised, (group, node), max(event.promised or ballot, self._promised.get((group, node), ZERO))
+            )
             for vote in event.votes:
-                if (own := self._unheard.pop((group, vote.ballot, vote.slot), None) if vote.ballot.node == node else None) is not None:
+                if (
+                    own := self._unheard.pop((group, vote.ballot, vote.slot), None)
+                    if vote.ballot.node == node
+                    else None
+                ) is not None:
                     yield replace(own, time=event.time)
             if node == ballot.node:
                 self._unheard.pop((group, ballot, None), None)
@@ -107,14 +124,20 @@ class EventDecoder:
         elif event.kind in ("accept", "heartbeat"):
             yield from self._take_unheard(event, None)
             if _is_handed_over(target):
-                _remember(self._unheard, (group, ballot, event.slot), answer(event.time, "accepted", last_slot=event.slot))
+                _remember(
+                    self._unheard, (group, ballot, event.slot), answer(event.time, "accepted", last_slot=event.slot)
+                )
         elif event.kind == "chosen":
             yield from self._take_unheard(event, event.slot)
 
     def _take_unheard(self, event: ProtocolEvent, slot: int | None) -> Iterator[ProtocolEvent]:
         answer = self._unheard.pop((event.group, event.ballot, slot), None)
         has_acceptor = event.source in self.audiences[ACCEPTORS]
-        if answer is not None and has_acceptor and self._promised.get((event.group, event.source), ZERO) <= event.ballot:
+        if (
+            answer is not None
+            and has_acceptor
+            and self._promised.get((event.group, event.source), ZERO) <= event.ballot
+        ):
             yield replace(answer, time=event.time)
 
 

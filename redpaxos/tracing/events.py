@@ -11,7 +11,9 @@ from redpaxos.paxos.groups import LOG, decree_name
 from redpaxos.text import printable, shortened
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Row, describe_ballot, draw
 
-EventKind = Literal["prepare", "promise", "accept", "accepted", "refused", "chosen", "heartbeat", "echo", "confirm", "confirmed"]
+EventKind = Literal[
+    "prepare", "promise", "accept", "accepted", "refused", "chosen", "heartbeat", "echo", "confirm", "confirmed"
+]
 
 HEARTBEATS: frozenset[EventKind] = frozenset(("heartbeat", "echo", "confirm", "confirmed"))
 """These only check who leads: all the time, and for each linearizable read."""
@@ -52,9 +54,25 @@ class ProtocolEvent(Struct, frozen=True):
 
     def as_json(self) -> dict[str, Any]:
         """Return the keys of `redpaxos trace -o json`. Those that do not apply to the kind are left out."""
-        record = {"time": round(self.time, 6), "kind": self.kind, "from": self.source, "to": self.target, "group": self.group}
-        votes = [{"slot": vote.slot, "ballot": vote.ballot, "value": vote.value} for vote in self.votes] if self.kind == "promise" else None
-        more = {"slot": self.slot, "last_slot": self.last_slot, "value": self.value, "promised": self.promised, "votes": votes}
+        record = {
+            "time": round(self.time, 6),
+            "kind": self.kind,
+            "from": self.source,
+            "to": self.target,
+            "group": self.group,
+        }
+        votes = (
+            [{"slot": vote.slot, "ballot": vote.ballot, "value": vote.value} for vote in self.votes]
+            if self.kind == "promise"
+            else None
+        )
+        more = {
+            "slot": self.slot,
+            "last_slot": self.last_slot,
+            "value": self.value,
+            "promised": self.promised,
+            "votes": votes,
+        }
         given = {key: value for key, value in more.items() if value is not None}
         return record | {"ballot": self.ballot} | given | {"inferred": self.inferred}
 
@@ -82,7 +100,9 @@ class ProtocolEvent(Struct, frozen=True):
 
     def _place(self, *, names_group: bool) -> str:
         if self.group != LOG:
-            return shortened(f"decree {name}" if (name := decree_name(self.group)) else self.group) if names_group else ""
+            return (
+                shortened(f"decree {name}" if (name := decree_name(self.group)) else self.group) if names_group else ""
+            )
         if self.slot is None:
             return ""
         if self.kind in ("prepare", "promise"):
@@ -105,4 +125,6 @@ def draw_events(events: Sequence[ProtocolEvent], audiences: Mapping[str, Collect
         actors.update((event.source, *targets))
     # Those that only propose stand on the left, as in the textbooks.
     proposers = {event.ballot.node for event in events} - set(audiences["acceptors"])
-    return draw(sorted(actors, key=lambda name: (name not in proposers, name not in audiences["acceptors"], name)), rows)
+    return draw(
+        sorted(actors, key=lambda name: (name not in proposers, name not in audiences["acceptors"], name)), rows
+    )

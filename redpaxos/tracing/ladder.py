@@ -177,7 +177,9 @@ def describe(message: Message) -> str:
         case AskChosen():
             return f"AskChosen from slot {message.first_slot}"
         case ChosenPage():
-            values = ", ".join(f"{slot}: {describe_value(value)}" for slot, (_, value) in enumerate(message.values, message.first_slot))
+            values = ", ".join(
+                f"{slot}: {describe_value(value)}" for slot, (_, value) in enumerate(message.values, message.first_slot)
+            )
             return f"ChosenPage ({values})" if values else "ChosenPage empty"
         case AskVotes():
             return f"AskVotes slot {_slots(message.first_slot, message.last_slot)}"
@@ -227,7 +229,9 @@ def _action(action: Action, operation: DescribeOperation | None = None) -> str:
         case OpenSession():
             return f"open {action.client.removeprefix(CLIENT_PREFIX)}"
         case Operations() if operation and action.machine and action.bodies:
-            return operation(action.machine, action.bodies[0]) + (f" and {len(action.bodies) - 1} more" if action.bodies[1:] else "")
+            return operation(action.machine, action.bodies[0]) + (
+                f" and {len(action.bodies) - 1} more" if action.bodies[1:] else ""
+            )
         case Operations():
             last = f"-{action.end_number - 1}" if len(action.bodies) > 1 else ""
             return f"operation {action.session}.{action.number}{last}"

@@ -75,7 +75,13 @@ class _Copy(NamedTuple):
 
 
 def back_up_directories(
-    directories: Sequence[Path], cluster: str, path: Path | BinaryIO, *, cluster_id: str = "", force: bool = False, machines: Machines = ()
+    directories: Sequence[Path],
+    cluster: str,
+    path: Path | BinaryIO,
+    *,
+    cluster_id: str = "",
+    force: bool = False,
+    machines: Machines = (),
 ) -> tuple[Header, Summary]:
     """Write a backup of all that the directories of stopped nodes have together, and return what it has. They are not changed.
 
@@ -88,14 +94,20 @@ def back_up_directories(
         raise RejectedError("name at least one directory")
     with ExitStack() as stack:
         try:
-            scratch = stack.enter_context(scratch_in(path.parent if isinstance(path, Path) else Path(tempfile.gettempdir())))
+            scratch = stack.enter_context(
+                scratch_in(path.parent if isinstance(path, Path) else Path(tempfile.gettempdir()))
+            )
         except OSError as error:
-            raise NotDoneError(f"cannot write {path if isinstance(path, Path) else 'temporary files'}: {error.strerror}") from error
+            raise NotDoneError(
+                f"cannot write {path if isinstance(path, Path) else 'temporary files'}: {error.strerror}"
+            ) from error
         copies = [copy for directory in directories for copy in _open_copies(directory, scratch, cluster, stack)]
         cluster_id = _common_id(copies, cluster_id)
         _check_one_history(copies)
         try:
-            empty = stack.enter_context(closing(SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node)))
+            empty = stack.enter_context(
+                closing(SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node))
+            )
             return save(_Merged(copies, empty, cluster_id, machines), cluster, path, force=force)
         except StorageError as error:
             raise NotDoneError(f"cannot use the copies of the directories: {error}") from error
@@ -120,7 +132,9 @@ def _open_copy(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -
     if not found:
         return None
     try:
-        acceptor, log = (stack.enter_context(closing(SqliteStorage.open(place / name, cluster="", node=""))) for name in _STORES)
+        acceptor, log = (
+            stack.enter_context(closing(SqliteStorage.open(place / name, cluster="", node=""))) for name in _STORES
+        )
     except StorageError as error:
         text = str(error).replace(str(place), str(directory))
         if isinstance(error, StoreDamagedError):
@@ -146,9 +160,13 @@ def _copy_stores(directory: Path, scratch: Path) -> Path:
                 if file.name.startswith(_STORES) and file.is_file():
                     shutil.copyfile(file, place / file.name)
     except BlockingIOError as error:
-        raise RejectedError(f"{directory} is in use: stop its node, or back up the running cluster without --data-dir") from error
+        raise RejectedError(
+            f"{directory} is in use: stop its node, or back up the running cluster without --data-dir"
+        ) from error
     except OSError as error:
-        raise NotDoneError(f"cannot copy {error.filename or directory} to {scratch.parent}: {error.strerror}") from error
+        raise NotDoneError(
+            f"cannot copy {error.filename or directory} to {scratch.parent}: {error.strerror}"
+        ) from error
     return place
 
 
@@ -159,7 +177,9 @@ def _common_id(copies: Sequence[_Copy], given: str) -> str:
     if len(found) > 1:
         raise RejectedError(f"the stores are of different histories ({listed}): back up each by itself")
     if given and given not in found:
-        raise RejectedError(f"{listed or 'no directory has a cluster id'}, expected {given}: name other directories, or leave out the id")
+        raise RejectedError(
+            f"{listed or 'no directory has a cluster id'}, expected {given}: name other directories, or leave out the id"
+        )
     return next(iter(found), "")
 
 
@@ -168,7 +188,9 @@ def _check_one_history(copies: Sequence[_Copy]) -> None:
     for one, other in combinations(copies, 2):
         slot = min(one.end_slot, other.end_slot) - 1
         if len({_untrimmed_part(learned) for copy in (one, other) if (learned := copy.learned(slot))}) > 1:
-            raise RejectedError(f"{one.directory} and {other.directory} are of different histories: back up each by itself")
+            raise RejectedError(
+                f"{one.directory} and {other.directory} are of different histories: back up each by itself"
+            )
 
 
 def _untrimmed_part(learned: Learned) -> Batch:
@@ -196,10 +218,14 @@ class _Merged(State):
             if replica.next_slot < max(copy.end_slot, copy.acceptor.truncated(LOG)):
                 why = snapshots[copy].problem or "it has no snapshot that covers them"
                 advice = "add the directory of another node, or leave this one out to save an earlier state"
-                raise RejectedError(f"{copy.directory} has dropped the slots from {replica.next_slot} on, and {why}: {advice}")
+                raise RejectedError(
+                    f"{copy.directory} has dropped the slots from {replica.next_slot} on, and {why}: {advice}"
+                )
         # A running replica frees these bit by bit, and begins no backup until it has.
         self._keys.free_leftovers(self._keys.leftover_count())
-        self._handler = BackupHandler(NodeContext(newest.node, Quorum(frozenset(), 0, 0), machines=machines), log, replica)
+        self._handler = BackupHandler(
+            NodeContext(newest.node, Quorum(frozenset(), 0, 0), machines=machines), log, replica
+        )
         self.stopped_nodes = tuple(sorted({copy.node for copy in copies}))
         super().__init__(newest.node, cluster_id, has_quorum=False)
         self.moment = replace(self.moment, machines=tuple(sorted(self._machines - {KEY_VALUE, LOADER, ""})))
@@ -239,7 +265,9 @@ class _Merged(State):
         for body in (body for run in runs if run.machine == LOADER for body in run.bodies):
             with suppress(msgspec.MsgspecError):
                 self._machines.add(msgspec.msgpack.decode(body, type=LoadPiece).machine)
-        return replace(batch, actions=tuple(action for action in batch.actions if not isinstance(action, MajorityDigest)))
+        return replace(
+            batch, actions=tuple(action for action in batch.actions if not isinstance(action, MajorityDigest))
+        )
 
     def _ask(self, request: ReadBackup) -> BackupPage:
         page = self._handler.handle("", request).send[0].message

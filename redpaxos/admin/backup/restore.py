@@ -58,7 +58,11 @@ def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> lis
 
     Beside a restored cluster they are a second history: each lock can have a holder in both.
     """
-    return [report.node for report in read_reports(former.status(timeout=timeout)) if header.cluster_id in ("", report.cluster_id)]
+    return [
+        report.node
+        for report in read_reports(former.status(timeout=timeout))
+        if header.cluster_id in ("", report.cluster_id)
+    ]
 
 
 def revision_after(header: Header, now_seconds: float) -> int:
@@ -76,7 +80,9 @@ def _progress(cluster: Source, backup: BackupFile) -> Restoration:
     """Return how far this backup is restored. Raises RejectedError if the cluster has other data."""
     moment = cluster.moment
     if lacking := [name for name in backup.header.machines if name not in moment.machines]:
-        raise RejectedError(f"the backup has state machines that the nodes lack ({', '.join(lacking)}): start every node with --machines")
+        raise RejectedError(
+            f"the backup has state machines that the nodes lack ({', '.join(lacking)}): start every node with --machines"
+        )
     if moment.restoration is not None and moment.restoration.backup == backup.checksum:
         return moment.restoration
     found = {
@@ -89,7 +95,9 @@ def _progress(cluster: Source, backup: BackupFile) -> Restoration:
     if kinds := [kind for kind, some in found.items() if some]:
         is_own = cluster.cluster_id and cluster.cluster_id == backup.header.cluster_id
         which = "the backup's own cluster still answers, and" if is_own else "the cluster"
-        raise RejectedError(f"{which} has other data ({', '.join(kinds)}): restore into a new one, with a new name and new directories")
+        raise RejectedError(
+            f"{which} has other data ({', '.join(kinds)}): restore into a new one, with a new name and new directories"
+        )
     return Restoration(backup.checksum)
 
 
@@ -105,7 +113,9 @@ class _Loader:
         checksum, step = self._backup.checksum, 0
         self._execute(Restore(checksum, step, revision=revision_after(self._backup.header, time.time())))
         pieces = (piece for key in self._backup.records(KeyRecord) for piece in _pieces(key))
-        for step, keys in enumerate(in_pages(pieces, lambda key: len(key.key.encode()) + len(key.value) + _KEY_BYTES, _STEP_BYTES), 1):
+        for step, keys in enumerate(
+            in_pages(pieces, lambda key: len(key.key.encode()) + len(key.value) + _KEY_BYTES, _STEP_BYTES), 1
+        ):
             if step >= done_count:
                 self._execute(Restore(checksum, step, keys))
         self._load_machines()
@@ -133,7 +143,9 @@ class _Loader:
         end = begin = self._append(0, ())
         entries = (entry for entry in self._backup.records(EntryRecord) if entry.revision >= begin)
         first = begin
-        for commands in in_pages((Command(entry.id, entry.json.encode()) for entry in entries), action_size, _STEP_BYTES):
+        for commands in in_pages(
+            (Command(entry.id, entry.json.encode()) for entry in entries), action_size, _STEP_BYTES
+        ):
             while end < first + len(commands):
                 end = self._append(end, commands[end - first :])
             first += len(commands)
@@ -169,13 +181,22 @@ class _Loader:
             forget_decrees(thread_of(self._client), names, self._client.status(timeout=self._timeout), self._timeout)
 
     def _decide(self, decree: DecreeRecord) -> None:
-        self._client.carry_out(decree_group(decree.name), decree.id, Command(decree.id, (decree.json or "").encode()), self._timeout)
+        self._client.carry_out(
+            decree_group(decree.name), decree.id, Command(decree.id, (decree.json or "").encode()), self._timeout
+        )
 
 
 def _pieces(key: KeyRecord) -> Iterator[SavedKey]:
     """Split a key's value, since the largest that a cluster allows would not fit into a command together with its revisions."""
     for begin in range(0, len(key.value) or 1, _PIECE_BYTES):
-        yield SavedKey(key.key, key.value[begin : begin + _PIECE_BYTES], key.revision, key.created, key.version, key.ttl_milliseconds)
+        yield SavedKey(
+            key.key,
+            key.value[begin : begin + _PIECE_BYTES],
+            key.revision,
+            key.created,
+            key.version,
+            key.ttl_milliseconds,
+        )
 
 
 def _verify(cluster: Source, backup: BackupFile) -> None:
@@ -204,4 +225,6 @@ def _verify_log(cluster: Source, backup: BackupFile) -> None:
 
 
 def _differs(where: str) -> RejectedError:
-    return RejectedError(f"the cluster differs from the backup at {where}: stop its clients, and restore into a new cluster")
+    return RejectedError(
+        f"the cluster differs from the backup at {where}: stop its clients, and restore into a new cluster"
+    )

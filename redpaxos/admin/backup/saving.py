@@ -80,7 +80,11 @@ class State(ABC):
             revision = max(revision, page.first_id_revision)
             if revision < end and not (page.entries and page.entries[0].revision == revision):
                 raise NotDoneError(f"node {self.node} does not have revision {revision} of the log: try again")
-            yield from (EntryRecord(entry.revision, entry.id, entry.value.decode()) for entry in page.entries if entry.revision < end)
+            yield from (
+                EntryRecord(entry.revision, entry.id, entry.value.decode())
+                for entry in page.entries
+                if entry.revision < end
+            )
             revision += len(page.entries)
         summary.entries = end - summary.first_revision
 
@@ -111,7 +115,9 @@ def save(state: State, cluster: str, target: Path | BinaryIO, *, force: bool) ->
     """Write a state to a file or a stream, and return what the backup has."""
     moment = state.moment
     if moment.restoration is not None and not moment.restoration.is_done:
-        raise RejectedError("the cluster has only a part of its data, because a restore is not finished: run redpaxos restore again")
+        raise RejectedError(
+            "the cluster has only a part of its data, because a restore is not finished: run redpaxos restore again"
+        )
     images = state.images()
     header = Header(
         format=FORMAT if images else 1,
@@ -129,7 +135,9 @@ def save(state: State, cluster: str, target: Path | BinaryIO, *, force: bool) ->
         stopped_nodes=state.stopped_nodes,
         unconfirmed_slot_count=state.unconfirmed_slot_count,
     )
-    records: Iterator[Record] = chain([header], state.saved_keys(), _pieces(images), state.entries(), state.decrees(), [state.summary])
+    records: Iterator[Record] = chain(
+        [header], state.saved_keys(), _pieces(images), state.entries(), state.decrees(), [state.summary]
+    )
     if not isinstance(target, Path):
         write_records(target, records)
     elif force:
@@ -143,7 +151,9 @@ def _pieces(images: dict[str, Image]) -> Iterator[MachineRecord]:
     for name, image in images.items():
         encoded = msgspec.msgpack.encode(image)
         for number, begin in enumerate(range(0, len(encoded), _PIECE_BYTES)):
-            yield MachineRecord(name, number, encoded[begin : begin + _PIECE_BYTES], begin + _PIECE_BYTES >= len(encoded))
+            yield MachineRecord(
+                name, number, encoded[begin : begin + _PIECE_BYTES], begin + _PIECE_BYTES >= len(encoded)
+            )
 
 
 def has_content(path: Path) -> bool:
@@ -177,9 +187,19 @@ def _why_kept(former: Header, header: Header) -> str:
         return f"it is of another history: its cluster had the id {former.cluster_id!r}, and this one has {header.cluster_id or 'none'}"
     if lost := [name for name in former.machines if name not in header.machines]:
         return f"it has the state machine {lost[0]!r}, and the new backup does not"
-    reached = [("key revision", former.key_revision, header.key_revision), ("log revision", former.log_revision, header.log_revision)]
+    reached = [
+        ("key revision", former.key_revision, header.key_revision),
+        ("log revision", former.log_revision, header.log_revision),
+    ]
     reached += [("slot", former.slot, header.slot)] if former.cluster_id else []
-    return next((f"it is later: it has {what} {then}, and the new backup only {now}" for what, then, now in reached if then > now), "")
+    return next(
+        (
+            f"it is later: it has {what} {then}, and the new backup only {now}"
+            for what, then, now in reached
+            if then > now
+        ),
+        "",
+    )
 
 
 def _more_decrees(file: BinaryIO, summary: Summary) -> str:
@@ -189,7 +209,10 @@ def _more_decrees(file: BinaryIO, summary: Summary) -> str:
     except RejectedError:
         # A damaged file cannot be restored, and its header has allowed to replace it.
         return ""
-    then, now = former.decrees + former.forgotten_decrees - former.unconfirmed_decrees, summary.decrees + summary.forgotten_decrees
+    then, now = (
+        former.decrees + former.forgotten_decrees - former.unconfirmed_decrees,
+        summary.decrees + summary.forgotten_decrees,
+    )
     return f"it is later: it has {then} decrees, and the new backup only {now}" if then > now else ""
 
 

@@ -25,10 +25,14 @@ ATTEMPT_SECONDS = 1.0
 _STATUS_SECONDS = 2.0
 
 
-def ask(client: Client, node: str, request: ReadBackup | ReadDecrees | LoadLog, timeout: float, target: str = "") -> BackupPage:
+def ask(
+    client: Client, node: str, request: ReadBackup | ReadDecrees | LoadLog, timeout: float, target: str = ""
+) -> BackupPage:
     """Send a request under a new number to a node, or to `target`, until the node answers. Raises NotDoneError if it does not."""
     thread, numbered = thread_of(client), replace(request, number=secrets.randbits(60))
-    ask_node = partial(thread.engine.connection.ask, accept=lambda source, _: source == node, repeat_seconds=ATTEMPT_SECONDS)
+    ask_node = partial(
+        thread.engine.connection.ask, accept=lambda source, _: source == node, repeat_seconds=ATTEMPT_SECONDS
+    )
     match thread.run(lambda: ask_node(target or node, numbered, thread.engine.loop.now + timeout)):
         case _, BackupPage() as page:
             return page
@@ -59,9 +63,13 @@ class Source(State):
             reports = read_reports(self._client.status(timeout=min(self._timeout, _STATUS_SECONDS)))
             replicas = [report for report in reports if report.has_state]
             if able := [report for report in replicas if report.release > 1]:
-                return max(able, key=lambda report: (report.cluster_id == self._client.cluster_id, report.slots, report.leads))
+                return max(
+                    able, key=lambda report: (report.cluster_id == self._client.cluster_id, report.slots, report.leads)
+                )
             if replicas:
-                raise RejectedError("nodes of release 1 know no backups: start them with this release, on the same directories")
+                raise RejectedError(
+                    "nodes of release 1 know no backups: start them with this release, on the same directories"
+                )
             if time.monotonic() >= deadline:
                 why = thread_of(self._client).why_silent()
                 raise NotDoneError(f"no node that has the data answered within {self._timeout} s: {why}")
@@ -72,7 +80,9 @@ class Source(State):
             self._client.kv.ls(limit=0, node=node, timeout=self._timeout)
         except NotDoneError as error:
             if needs_quorum:
-                raise NotDoneError(f"no quorum answered within {self._timeout} s: redpaxos status shows which nodes do not") from error
+                raise NotDoneError(
+                    f"no quorum answered within {self._timeout} s: redpaxos status shows which nodes do not"
+                ) from error
             return False
         return True
 
@@ -113,11 +123,19 @@ class Source(State):
                 if decree.command is None:
                     yield DecreeRecord(decree.name, "", None)
                 else:
-                    yield DecreeRecord(decree.name, decree.command.id, decree.command.value.decode(), target == ACCEPTORS)
+                    yield DecreeRecord(
+                        decree.name, decree.command.id, decree.command.value.decode(), target == ACCEPTORS
+                    )
 
 
 def take_backup(
-    client: Client, cluster: str, path: Path | BinaryIO, *, needs_quorum: bool = False, force: bool = False, timeout: float = 10.0
+    client: Client,
+    cluster: str,
+    path: Path | BinaryIO,
+    *,
+    needs_quorum: bool = False,
+    force: bool = False,
+    timeout: float = 10.0,
 ) -> tuple[Header, Summary]:
     """Write a backup of a running cluster to a file or a stream, and return what it has.
 

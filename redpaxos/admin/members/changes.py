@@ -41,7 +41,9 @@ def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: f
         missing = sorted({*wanted.members} - {name} - voters(reports))
         if len(missing) > len(wanted.members) - 1 - wanted.transfer_count:
             # Otherwise new members would wait for each other.
-            raise NotDoneError(f"one of {', '.join(missing)} must run and vote first: new members join one after the other")
+            raise NotDoneError(
+                f"one of {', '.join(missing)} must run and vote first: new members join one after the other"
+            )
         _require_release(client, wanted, f"a member under the name {name} again", {lost}, timeout)
         return wanted
 
@@ -118,7 +120,9 @@ def decided_members(client: Client, reports: Reports, deadline: float) -> Member
         raise NotDoneError(f"{count}: start the others; {NEW_CLUSTER_ADVICE}")
     refreshing = {report.node for report in reports if report.refreshing}
     if not members.quorum.accepted(voting - refreshing):
-        raise NotDoneError(f"after the last removal, {', '.join(sorted(refreshing))} must first read the votes of the others")
+        raise NotDoneError(
+            f"after the last removal, {', '.join(sorted(refreshing))} must first read the votes of the others"
+        )
     while (later := _decided(client, members, None, deadline)) is not None:
         members = later
     return members
@@ -135,7 +139,10 @@ def announce(client: Client, members: Membership) -> None:
 
 
 def _change(
-    client: Client, is_done: Callable[[Membership], bool], propose: Callable[[Membership, Reports], Membership], timeout: float
+    client: Client,
+    is_done: Callable[[Membership], bool],
+    propose: Callable[[Membership, Reports], Membership],
+    timeout: float,
 ) -> Membership:
     """Propose members until the change is done. Other changes may take numbers meanwhile."""
     deadline = time.monotonic() + timeout

@@ -24,7 +24,14 @@ _TELL_SECONDS = 1.0
 class MemberCommand:
     """One command of an operator. Repeating it does what is left."""
 
-    def __init__(self, client: Client, timeout: float, *, insists: bool = False, tell: Callable[[str], None] = lambda reason: None) -> None:
+    def __init__(
+        self,
+        client: Client,
+        timeout: float,
+        *,
+        insists: bool = False,
+        tell: Callable[[str], None] = lambda reason: None,
+    ) -> None:
         """`tell` gets each reason for which the command waits for more than a moment, once."""
         self._tell = tell
         self._client = client
@@ -130,7 +137,9 @@ class MemberCommand:
                         self._tell(str(error))
                     time.sleep(_PAUSE_SECONDS)
                 elif self._has_begun:
-                    raise OutcomeUnknownError(f"{error}; it may be partly done: see member list, and repeat the command", "") from error
+                    raise OutcomeUnknownError(
+                        f"{error}; it may be partly done: see member list, and repeat the command", ""
+                    ) from error
                 else:
                     raise
 

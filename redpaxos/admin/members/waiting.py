@@ -45,7 +45,9 @@ class WaitingNode:
                 answer = Letter(_WAITING, RegisterStore(store.store_id))
                 sender = store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation
                 target = self._channels.outgoing(Channels.sender(channel), store.node)
-                self._transport.publish(target, self._codec.encode(Envelope(*sender, next(self._numbers), (answer,)), target))
+                self._transport.publish(
+                    target, self._codec.encode(Envelope(*sender, next(self._numbers), (answer,)), target)
+                )
                 self.is_asked.set()
 
 

@@ -22,7 +22,9 @@ import click
 
 from redpaxos.cli.options import Command, Text, output_option, timeout_option, with_cluster
 
-node_option = click.option("--node", type=Text(), default="", metavar="NAME", help="Read from this node.  [default: any node]")
+node_option = click.option(
+    "--node", type=Text(), default="", metavar="NAME", help="Read from this node.  [default: any node]"
+)
 
 
 def client_options(timeout: float = 10.0) -> Callable[[Command], Command]:

@@ -26,8 +26,12 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 
 @click.command(short_help="Write the keys, the log and the decrees to FILE.")
 @click.argument("file", type=click.Path(dir_okay=False, readable=False, allow_dash=True))
-@click.option("--require-quorum", is_flag=True, help="Exit with 4 if there is no quorum, instead of saving what one node has.")
-@click.option("--force", is_flag=True, help="Replace FILE even if it is a later backup, another cluster's, or no backup at all.")
+@click.option(
+    "--require-quorum", is_flag=True, help="Exit with 4 if there is no quorum, instead of saving what one node has."
+)
+@click.option(
+    "--force", is_flag=True, help="Replace FILE even if it is a later backup, another cluster's, or no backup at all."
+)
 # Neither a variable nor the configuration file sets this: a scheduled job often shares both with a running node.
 @click.option(
     "--data-dir",
@@ -71,10 +75,14 @@ def backup(
     with _cleaning_up_at_signals(), ExitStack() as stack:
         target = stack.enter_context(_standard_output()) if file == "-" else Path(file)
         if directories:
-            header, summary = back_up_directories(directories, cluster.name, target, cluster_id=cluster.id, force=force, machines=machines)
+            header, summary = back_up_directories(
+                directories, cluster.name, target, cluster_id=cluster.id, force=force, machines=machines
+            )
         else:
             client = stack.enter_context(cluster.connect())
-            header, summary = take_backup(client, cluster.name, target, needs_quorum=require_quorum, force=force, timeout=timeout)
+            header, summary = take_backup(
+                client, cluster.name, target, needs_quorum=require_quorum, force=force, timeout=timeout
+            )
     with redirect_stdout(sys.stderr if file == "-" else sys.stdout):
         _report("saved", header, summary, as_json=as_json)
 

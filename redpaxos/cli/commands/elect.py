@@ -21,9 +21,17 @@ if TYPE_CHECKING:
 @click.argument("name", type=Name(may_be_empty=False))
 @click.argument("holder", type=Text(may_be_empty=False), required=False)
 @click.option("-l", "--listen", is_flag=True, help="Do not campaign: print who leads, now and at each change.")
-@click.option("--ttl", type=Seconds(), default=10.0, show_default=True, help="Another candidate leads if this one is silent for this long.")
+@click.option(
+    "--ttl",
+    type=Seconds(),
+    default=10.0,
+    show_default=True,
+    help="Another candidate leads if this one is silent for this long.",
+)
 @client_options()
-def elect(*, name: str, holder: str | None, listen: bool, ttl: float, cluster: Cluster, timeout: float, as_json: bool) -> None:
+def elect(
+    *, name: str, holder: str | None, listen: bool, ttl: float, cluster: Cluster, timeout: float, as_json: bool
+) -> None:
     """Campaign as HOLDER in the election NAME. Print one line when elected, and lead until SIGTERM or Ctrl-C.
 
     The election is the lock NAME, so `redpaxos lock` and `cluster.lead()` in Python take part in it too. If leadership is lost, this exits

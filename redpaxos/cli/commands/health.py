@@ -33,7 +33,11 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
                 line = str(error)
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_well = seconds is not None and not verdict.is_half_restored
-        line = "; ".join(filter(None, (line, *verdict.absences(), verdict.last_reserve()))) if is_well or verdict.well else verdict.line
+        line = (
+            "; ".join(filter(None, (line, *verdict.absences(), verdict.last_reserve())))
+            if is_well or verdict.well
+            else verdict.line
+        )
     except NotDoneError as error:
         line = str(error)
     if as_json:
@@ -49,11 +53,17 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
 @click.argument("urls", nargs=-1, metavar="[URL]...")
 @env_option("--redis", type=Urls(), multiple=True, metavar="URL", help="The server to try if no URL is given.")
 @login_options
-@env_option("--cluster", "cluster_name", default="", metavar="NAME", help="Also check that this cluster's channels may be used.")
-@env_option("--name", "node_name", default="", metavar="NODE", help="Check this node's channels too, and not only a client's.")
+@env_option(
+    "--cluster", "cluster_name", default="", metavar="NAME", help="Also check that this cluster's channels may be used."
+)
+@env_option(
+    "--name", "node_name", default="", metavar="NODE", help="Check this node's channels too, and not only a client's."
+)
 @config_option
 @output_option
-def doctor(*, urls: tuple[str, ...], redis: tuple[str, ...], cluster_name: str, node_name: str, as_json: bool, **login: str) -> int:
+def doctor(
+    *, urls: tuple[str, ...], redis: tuple[str, ...], cluster_name: str, node_name: str, as_json: bool, **login: str
+) -> int:
     """Check a Redis server, and say what to correct. Exits with 4 if a node could not use it.
 
     It prints one line each for TLS, the login, the commands, the round trip, the channels, the server's role and its limits.

@@ -40,7 +40,11 @@ Each list has at most 128 entries. Exits with 3 if a condition did not hold.
 """
 
 _node_option = click.option(
-    "--node", type=Text(), default="", metavar="NAME", help="Read from this node.  [default: the leader if linearizable, or any node]"
+    "--node",
+    type=Text(),
+    default="",
+    metavar="NAME",
+    help="Read from this node.  [default: the leader if linearizable, or any node]",
 )
 _previous_option = click.option("--previous", is_flag=True, help="Also print the former value of the key.")
 _ttl_option = click.option(
@@ -74,7 +78,9 @@ def kv() -> None:
 @_node_option
 @_consistency_option
 @client_options()
-def get(*, key: str, prefix: bool, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool) -> int:
+def get(
+    *, key: str, prefix: bool, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool
+) -> int:
     """Print the value of KEY. Exits with 3 if there is no such key."""
     if prefix:
         _print_items(cluster, key, consistency, node, timeout, as_json=as_json)
@@ -98,7 +104,9 @@ def ls(*, prefix: str, node: str, consistency: "Consistency", cluster: Cluster, 
     _print_items(cluster, prefix, consistency, node, timeout, as_json=as_json)
 
 
-def _print_items(cluster: Cluster, prefix: str, consistency: "Consistency", node: str, timeout: float, *, as_json: bool) -> None:
+def _print_items(
+    cluster: Cluster, prefix: str, consistency: "Consistency", node: str, timeout: float, *, as_json: bool
+) -> None:
     with cluster.connect() as client:
         for item in client.kv.items(prefix, consistency=consistency, node=node, timeout=timeout):
             _print_item(item, as_json=as_json, with_key=True)
@@ -110,7 +118,9 @@ def _print_items(cluster: Cluster, prefix: str, consistency: "Consistency", node
 @_ttl_option
 @_previous_option
 @client_options()
-def put(*, key: str, value: str, ttl: float | None, previous: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
+def put(
+    *, key: str, value: str, ttl: float | None, previous: bool, cluster: Cluster, timeout: float, as_json: bool
+) -> None:
     """Write VALUE to KEY, and print the revision of the write.
 
     Use - to read VALUE from standard input. If it is text, its last line end is removed, and `kv get` adds one again. Other data is stored
@@ -119,18 +129,30 @@ def put(*, key: str, value: str, ttl: float | None, previous: bool, cluster: Clu
     content = _bytes_of(value)
     with cluster.connect() as client:
         written = client.kv.put(key, content, previous=previous, ttl=ttl, timeout=timeout)
-    _print_written({"revision": written.revision}, str(written.revision), written.previous, asked=previous, as_json=as_json)
+    _print_written(
+        {"revision": written.revision}, str(written.revision), written.previous, asked=previous, as_json=as_json
+    )
 
 
 @kv.command(short_help="Write VALUE to KEY if the key is still at --revision.")
 @click.argument("key", type=Text())
 @click.argument("value", required=False)
-@click.option("--revision", type=Position(first=0), required=True, help="Revision that KEY must have; 0 if it must not exist.")
+@click.option(
+    "--revision", type=Position(first=0), required=True, help="Revision that KEY must have; 0 if it must not exist."
+)
 @click.option("--delete", is_flag=True, help="Delete KEY instead of writing a VALUE.")
 @_ttl_option
 @client_options()
 def cas(
-    *, key: str, value: str | None, revision: int, delete: bool, ttl: float | None, cluster: Cluster, timeout: float, as_json: bool
+    *,
+    key: str,
+    value: str | None,
+    revision: int,
+    delete: bool,
+    ttl: float | None,
+    cluster: Cluster,
+    timeout: float,
+    as_json: bool,
 ) -> int:
     """Write VALUE to KEY if the key is still at --revision (compare and set). Exits with 3 if it is not."""
     if delete == (value is not None):
@@ -144,7 +166,11 @@ def cas(
     if swap.succeeded or as_json:
         print_result(record, str(swap.revision), as_json=as_json)
     if not swap.succeeded:
-        say(f"{key} was last written at revision {swap.current.revision}" if swap.current is not None else f"there is no key {key}")
+        say(
+            f"{key} was last written at revision {swap.current.revision}"
+            if swap.current is not None
+            else f"there is no key {key}"
+        )
     return ExitCode.DONE if swap.succeeded else ExitCode.NO
 
 
@@ -156,9 +182,15 @@ def cas(
 def delete(*, key: str, prefix: bool, previous: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Delete KEY, and print how many keys were deleted."""
     if prefix and previous:
-        raise click.UsageError("--previous works for a single key only; to see the values of several, use redpaxos kv ls first")
+        raise click.UsageError(
+            "--previous works for a single key only; to see the values of several, use redpaxos kv ls first"
+        )
     with cluster.connect() as client:
-        deleted = client.kv.delete_prefix(key, timeout=timeout) if prefix else client.kv.delete(key, previous=previous, timeout=timeout)
+        deleted = (
+            client.kv.delete_prefix(key, timeout=timeout)
+            if prefix
+            else client.kv.delete(key, previous=previous, timeout=timeout)
+        )
     record = {"revision": deleted.revision, "count": deleted.count}
     _print_written(record, str(deleted.count), deleted.previous, asked=previous, as_json=as_json)
 
@@ -177,8 +209,16 @@ def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) ->
 
 @kv.command(short_help="Print every change to keys that begin with PREFIX.")
 @click.argument("prefix", type=Text(), default="")
-@click.option("--prefix", "is_prefix", is_flag=True, expose_value=False, help="Has no effect, because a watch always takes a prefix.")
-@click.option("--from-revision", type=Position(), metavar="REVISION", help="First revision.  [default: the next change]")
+@click.option(
+    "--prefix",
+    "is_prefix",
+    is_flag=True,
+    expose_value=False,
+    help="Has no effect, because a watch always takes a prefix.",
+)
+@click.option(
+    "--from-revision", type=Position(), metavar="REVISION", help="First revision.  [default: the next change]"
+)
 @node_option
 @with_cluster
 @output_option
@@ -210,7 +250,9 @@ def _bytes_of(value: str) -> bytes:
     """Return the bytes of an argument, or for - those of standard input; text loses the line end that editors and shells add."""
     content = bytes_of(value, sys.stdin.buffer, name="VALUE")
     if is_marked(content):
-        say("VALUE begins with a byte order mark, and is stored with it; if it is text, write it again without the mark")
+        say(
+            "VALUE begins with a byte order mark, and is stored with it; if it is text, write it again without the mark"
+        )
     if value != "-":
         return content.removesuffix(b"\r")  # The shell's "$(cat FILE)" removes only a part of a Windows line end.
     return re.sub(rb"\r?\n\Z", b"", content) if _is_text(content) else content
@@ -239,7 +281,11 @@ def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation
             if len(entries) > _TXN_COUNT:
                 raise ValueError(f"{name!r} has {len(entries)} entries, at most {_TXN_COUNT} are allowed")
         conditions = [_condition(*words) for words in found.get("if", [])]
-        return conditions, [_operation(*words) for words in found.get("then", [])], [_operation(*words) for words in found.get("else", [])]
+        return (
+            conditions,
+            [_operation(*words) for words in found.get("then", [])],
+            [_operation(*words) for words in found.get("else", [])],
+        )
     except (msgspec.MsgspecError, RecursionError) as error:
         shape = "expected a JSON object whose if, then and else are lists of lists of words"
         syntax = why_not_json(text.encode())
@@ -254,7 +300,9 @@ def _condition(*words: Any) -> "Condition":
     match words:
         case ["value", str(key), "=" | "!=" | "<" | ">" as relation, str(operand)]:
             return Condition(key, Subject.VALUE, relation, operand.encode())
-        case ["revision" | "version" as subject, str(key), "=" | "!=" | "<" | ">" as relation, int(number)] if abs(number) < 2**62:
+        case ["revision" | "version" as subject, str(key), "=" | "!=" | "<" | ">" as relation, int(number)] if (
+            abs(number) < 2**62
+        ):
             return Condition(key, Subject[subject.upper()], relation, number)
         case _:
             examples = '["version", "key", ">", 0] or ["value", "key", "=", "text"]'
@@ -317,7 +365,9 @@ def _print_branch(branch: "Branch", operations: "list[Operation]", *, as_json: b
         results = [_result_record(result) for result in branch.results]
         print_json({"succeeded": branch.succeeded, "revision": branch.revision, "results": results})
         return
-    print_line(f"{'the conditions held' if branch.succeeded else 'a condition did not hold'}; revision {branch.revision}")
+    print_line(
+        f"{'the conditions held' if branch.succeeded else 'a condition did not hold'}; revision {branch.revision}"
+    )
     for operation, result in zip(operations, branch.results, strict=True):
         _print_outcome(operation, result)
 

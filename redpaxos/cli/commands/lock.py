@@ -64,7 +64,9 @@ class RunCommand(click.Command):
 
     def _split(self, ctx: click.Context, args: list[str]) -> tuple[list[str], list[str]]:
         """Split the arguments behind their leading options."""
-        parser = click.Command(None, params=[each for each in self.params if isinstance(each, click.Option)]).make_parser(ctx)
+        parser = click.Command(
+            None, params=[each for each in self.params if isinstance(each, click.Option)]
+        ).make_parser(ctx)
         parser.allow_interspersed_args = False
         count = len(args) - len(parser.parse_args(list(args))[1])
         return args[:count], args[count:]
@@ -73,8 +75,20 @@ class RunCommand(click.Command):
 @lock.command(cls=RunCommand, short_help="Run COMMAND while holding the lock NAME.")
 @click.argument("name", type=Name(may_be_empty=False))
 @click.argument("command", nargs=-1, metavar="COMMAND...", type=click.Path())
-@click.option("--holder", type=Text(), default="", metavar="TEXT", help="Name of the holder in `lock ls`.  [default: host and process]")
-@click.option("--ttl", type=Seconds(), default=10.0, show_default=True, help="Others get the lock if this process is silent for this long.")
+@click.option(
+    "--holder",
+    type=Text(),
+    default="",
+    metavar="TEXT",
+    help="Name of the holder in `lock ls`.  [default: host and process]",
+)
+@click.option(
+    "--ttl",
+    type=Seconds(),
+    default=10.0,
+    show_default=True,
+    help="Others get the lock if this process is silent for this long.",
+)
 @click.option(
     "--wait",
     type=Seconds(may_be_zero=True),
@@ -120,7 +134,9 @@ def run(
     redpaxos.celery:Scheduler does that. If no sign comes in time, redpaxos stops COMMAND, releases the lock and exits with 5.
     """
     if not command:
-        raise click.UsageError("Missing argument 'COMMAND'. To hold a lock until Ctrl-C, use redpaxos elect NAME HOLDER")
+        raise click.UsageError(
+            "Missing argument 'COMMAND'. To hold a lock until Ctrl-C, use redpaxos elect NAME HOLDER"
+        )
     if shutil.which(command[0]) is None:
         found = shutil.which(command[0], os.F_OK)
         reason = f"{found!r} is not executable" if found else f"there is no command {command[0]!r}"
@@ -170,7 +186,9 @@ def _acquire(held: "Lock", wait: float, timeout: float) -> bool:
     return is_acquired
 
 
-def run_held(held: "Lock", ttl: float, command: Supervised, watchdog: Watchdog | None = None, **environment: str) -> tuple[int, bool]:
+def run_held(
+    held: "Lock", ttl: float, command: Supervised, watchdog: Watchdog | None = None, **environment: str
+) -> tuple[int, bool]:
     """Run the command. Return its exit code, and whether the lock was certainly held until it ended.
 
     Raises NotDoneError if the command was not started, and LockLostError if it had to be stopped.
@@ -187,7 +205,9 @@ def run_held(held: "Lock", ttl: float, command: Supervised, watchdog: Watchdog |
     is_lost = False
     reason = ""
     try:
-        while (code := command.wait(min(confirmed_at + ttl * _ASK - time.monotonic(), watchdog.seconds_left()))) is None:
+        while (
+            code := command.wait(min(confirmed_at + ttl * _ASK - time.monotonic(), watchdog.seconds_left()))
+        ) is None:
             if watchdog.seconds_left() <= 0:
                 say(f"the command is stopped, because it gave no sign of life for {watchdog.seconds:g} s")
                 command.end(min(_END_SECONDS, confirmed_at + ttl * _KILL - time.monotonic()))

@@ -30,7 +30,13 @@ def log() -> None:
 
 
 @log.command()
-@click.option("--from", "from_revision", type=Position(), metavar="REVISION", help="First revision.  [default: the first that is kept]")
+@click.option(
+    "--from",
+    "from_revision",
+    type=Position(),
+    metavar="REVISION",
+    help="First revision.  [default: the first that is kept]",
+)
 @node_option
 @client_options()
 def show(*, from_revision: int | None, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
@@ -43,7 +49,13 @@ def show(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
 
 
 @log.command(short_help="Print the end of the log, and then new values as they come.")
-@click.option("--from", "from_revision", type=Position(), metavar="REVISION", help=f"First revision.  [default: the last {_TAIL_COUNT}]")
+@click.option(
+    "--from",
+    "from_revision",
+    type=Position(),
+    metavar="REVISION",
+    help=f"First revision.  [default: the last {_TAIL_COUNT}]",
+)
 @node_option
 @client_options()
 def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
@@ -53,13 +65,22 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
     """
     with cluster.connect() as client:
         first = from_revision or max(
-            client.first_revision(node=node, timeout=timeout), client.end_revision(node=node, timeout=timeout) - _TAIL_COUNT
+            client.first_revision(node=node, timeout=timeout),
+            client.end_revision(node=node, timeout=timeout) - _TAIL_COUNT,
         )
         _print_log(client, first, node=node, follow=True, timeout=timeout, as_json=as_json)
 
 
 @log.command(short_help="Print every slot of the log, with the actions of sessions.")
-@click.option("--from", "from_slot", type=Position("slot", first=0), default=0, show_default=True, metavar="SLOT", help="First slot.")
+@click.option(
+    "--from",
+    "from_slot",
+    type=Position("slot", first=0),
+    default=0,
+    show_default=True,
+    metavar="SLOT",
+    help="First slot.",
+)
 @click.option("--follow", is_flag=True, help="Print new slots as they come, until Ctrl-C.")
 @node_option
 @client_options()
@@ -73,7 +94,9 @@ def slots(*, from_slot: int, follow: bool, node: str, cluster: Cluster, timeout:
     printer = SlotPrinter(from_slot, as_json=as_json)
     with cluster.connect() as client:
         if from_slot > 0 and from_slot > (end := client.end_slot(node=node, timeout=timeout)):
-            say(f"the log ends before slot {end}{f' on {node}' if node else ''}, so slot {from_slot} does not exist yet")
+            say(
+                f"the log ends before slot {end}{f' on {node}' if node else ''}, so slot {from_slot} does not exist yet"
+            )
         read = partial(client.slots, follow=follow, node=node, timeout=timeout)
         for logged in patiently(read, from_slot, lambda logged: logged.slot) if follow else read(from_slot):
             printer.show(logged)
@@ -97,7 +120,9 @@ def _print_log(client: "Client", from_revision: int, *, node: str, follow: bool,
     from redpaxos.paxos.groups import LOG
 
     if from_revision > 1 and from_revision > (end := client.end_revision(node=node, timeout=timeout)):
-        say(f"the log ends at revision {end - 1}{f' on {node}' if node else ''}, so revision {from_revision} does not exist yet")
+        say(
+            f"the log ends at revision {end - 1}{f' on {node}' if node else ''}, so revision {from_revision} does not exist yet"
+        )
     read = partial(client.entries, follow=follow, node=node, timeout=timeout)
     for entry in patiently(read, from_revision, lambda entry: entry.revision) if follow else read(from_revision):
         print_entry(LOG, entry, as_json=as_json)

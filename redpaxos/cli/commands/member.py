@@ -17,7 +17,9 @@ if TYPE_CHECKING:
     Change = Callable[[MemberCommand], Membership]
 
 _CHANGE_SECONDS = 30.0
-_force_option = click.option("--force", is_flag=True, help="Allow an even number of members, which is no safer than one member fewer.")
+_force_option = click.option(
+    "--force", is_flag=True, help="Allow an even number of members, which is no safer than one member fewer."
+)
 
 
 @click.group()
@@ -72,10 +74,19 @@ def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_j
 
     First start NEW on an empty directory, with --waits. Leave out NEW if the new node has the name OLD too.
     """
-    _carry_out(lambda command: command.replace(old, new or old), (old, new or old), cluster, timeout, insists=False, as_json=as_json)
+    _carry_out(
+        lambda command: command.replace(old, new or old),
+        (old, new or old),
+        cluster,
+        timeout,
+        insists=False,
+        as_json=as_json,
+    )
 
 
-def _carry_out(change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, insists: bool, as_json: bool) -> None:
+def _carry_out(
+    change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, insists: bool, as_json: bool
+) -> None:
     from redpaxos.actors.channels import check_name
     from redpaxos.admin.members.changes import member_states
     from redpaxos.admin.members.steps import MemberCommand
@@ -83,11 +94,15 @@ def _carry_out(change: "Change", names: tuple[str, ...], cluster: Cluster, timeo
     for name in names:
         check_name("node", name)
     with cluster.connect() as client:
-        command = MemberCommand(client, timeout, insists=insists, tell=lambda reason: say(f"trying for up to {timeout:g} s: {reason}"))
+        command = MemberCommand(
+            client, timeout, insists=insists, tell=lambda reason: say(f"trying for up to {timeout:g} s: {reason}")
+        )
         members = change(command)
     states = member_states(members, command.reports)
     notes = "".join(f"; {name} {state}" for name, state in states.items() if state not in ("leads", "votes"))
-    print_result(_record(cluster, members) | {"states": states}, f"the members are {members.shown}{notes}", as_json=as_json)
+    print_result(
+        _record(cluster, members) | {"states": states}, f"the members are {members.shown}{notes}", as_json=as_json
+    )
 
 
 def _record(cluster: Cluster, members: "Membership") -> dict[str, Any]:

@@ -58,7 +58,9 @@ def node() -> None:
     metavar="NAMES",
     help="All nodes whose acceptors vote, such as n1,n2,n3; the same on every node.",
 )
-@env_option("--roles", default="acceptor,proposer,learner", callback=split_names, metavar="ROLES", help="Roles of this node.")
+@env_option(
+    "--roles", default="acceptor,proposer,learner", callback=split_names, metavar="ROLES", help="Roles of this node."
+)
 @env_option(
     "--data-dir",
     type=FilePath(),
@@ -85,18 +87,41 @@ def node() -> None:
     help="The available node with the highest priority leads. A node with 0 never leads.",
 )
 @env_option(
-    "--replaces", default="", metavar="MEMBER", help="Take the place of this member, whose disk is lost. It may be this node's own name."
+    "--replaces",
+    default="",
+    metavar="MEMBER",
+    help="Take the place of this member, whose disk is lost. It may be this node's own name.",
 )
 @env_option("--joins", is_flag=True, help="Join a running cluster as an additional member.")
 @env_option("--waits", is_flag=True, help="On an empty directory, wait for `redpaxos member add` or `member replace`.")
-@env_option("--rejoins", is_flag=True, help="On an empty directory, replace the member of this name, whose disk is lost.")
-@env_option("--http", default="", metavar="HOST:PORT", help="Serve a status page, /metrics, /live and /ready: read-only, with no password.")
-@env_option("--log-format", type=click.Choice(["text", "json"]), default="text", help="Log as text, or as one JSON object per line.")
+@env_option(
+    "--rejoins", is_flag=True, help="On an empty directory, replace the member of this name, whose disk is lost."
+)
+@env_option(
+    "--http",
+    default="",
+    metavar="HOST:PORT",
+    help="Serve a status page, /metrics, /live and /ready: read-only, with no password.",
+)
+@env_option(
+    "--log-format",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    help="Log as text, or as one JSON object per line.",
+)
 @with_cluster
 @output_option
 @click.pass_context
 def run(
-    context: click.Context, /, *, node_name: str, data_dir: str | None, log_format: str, cluster: Cluster, as_json: bool, **options: Any
+    context: click.Context,
+    /,
+    *,
+    node_name: str,
+    data_dir: str | None,
+    log_format: str,
+    cluster: Cluster,
+    as_json: bool,
+    **options: Any,
 ) -> int:
     """Run the node NAME until SIGTERM or Ctrl-C. It then stops within about a second, and a leader transfers leadership first.
 
@@ -113,7 +138,9 @@ def run(
     context.call_on_close(handler.end_bursts)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     logging.getLogger("pykka").addFilter(_is_unexplained)
-    handler.addFilter(lambda record: record.msg != STOPS or log_format == "json")  # The last line of the output says the same.
+    handler.addFilter(
+        lambda record: record.msg != STOPS or log_format == "json"
+    )  # The last line of the output says the same.
     options |= {
         "name": node_name,
         "cluster": cluster.name,
@@ -171,7 +198,14 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
     from redpaxos.paxos.joining.peers import PeerStoreMismatchError
     from redpaxos.transport.base import TransportError
 
-    explained = TransportError | StorageError | PeerStoreMismatchError | OldCopyError | ConflictingStoresError | StateDiffersError
+    explained = (
+        TransportError
+        | StorageError
+        | PeerStoreMismatchError
+        | OldCopyError
+        | ConflictingStoresError
+        | StateDiffersError
+    )
     return not (record.exc_info and isinstance(record.exc_info[1], explained))
 
 
@@ -179,7 +213,12 @@ def _handle_signals(running: "Node") -> None:
     """Let the node leave on a signal to stop, and ignore those meant for other programs. Without a terminal, SIGHUP is one of these."""
 
     def leave(number: int) -> None:
-        _log.info("node %s stops, because it got %s", running.config.name, signal.Signals(number).name, extra={"event": "stopping"})
+        _log.info(
+            "node %s stops, because it got %s",
+            running.config.name,
+            signal.Signals(number).name,
+            extra={"event": "stopping"},
+        )
         running.leave()
 
     for number in _OTHER_SIGNALS if foreground_group() is not None else (*_OTHER_SIGNALS, signal.SIGHUP):
@@ -189,4 +228,6 @@ def _handle_signals(running: "Node") -> None:
         # Under nohup the node outlives its terminal.
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
             # Leaving needs its own thread, because the interrupted one may hold a lock that it needs.
-            signal.signal(number, lambda got, _: threading.Thread(target=leave, args=(got,), name="redpaxos-stop").start())
+            signal.signal(
+                number, lambda got, _: threading.Thread(target=leave, args=(got,), name="redpaxos-stop").start()
+            )

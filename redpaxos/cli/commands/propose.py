@@ -14,10 +14,14 @@ from redpaxos.cli.options import Cluster, Name
 from redpaxos.cli.output import print_decision
 from redpaxos.errors import IdUsedError, UndecidedError
 
-_ID_HELP = "Id of this request, which is executed only once. If the outcome is unknown, repeat the request with the same id."
+_ID_HELP = (
+    "Id of this request, which is executed only once. If the outcome is unknown, repeat the request with the same id."
+)
 
 _id_option = click.option("--id", "request_id", type=Name(may_be_empty=False), metavar="ID", help=_ID_HELP)
-_string_option = click.option("--string", "as_string", is_flag=True, help="Send VALUE as a string, even if it looks like JSON.")
+_string_option = click.option(
+    "--string", "as_string", is_flag=True, help="Send VALUE as a string, even if it looks like JSON."
+)
 
 
 @click.command()
@@ -25,7 +29,9 @@ _string_option = click.option("--string", "as_string", is_flag=True, help="Send 
 @_id_option
 @_string_option
 @client_options()
-def propose(*, value: str, request_id: str | None, as_string: bool, cluster: Cluster, timeout: float, as_json: bool) -> int:
+def propose(
+    *, value: str, request_id: str | None, as_string: bool, cluster: Cluster, timeout: float, as_json: bool
+) -> int:
     """Append VALUE to the log, and print its revision.
 
     VALUE is sent as JSON if it is valid JSON, and otherwise as a string: 42 is a number, '"42"' and hello are strings. Unless you add
@@ -66,7 +72,9 @@ def _repeatable(request_id: str) -> Iterator[None]:
 @click.argument("value", required=False)
 @_id_option
 @_string_option
-@click.option("--mine", is_flag=True, help="Exit with 3 unless VALUE won, as proposed now or earlier with the same --id.")
+@click.option(
+    "--mine", is_flag=True, help="Exit with 3 unless VALUE won, as proposed now or earlier with the same --id."
+)
 @client_options()
 def decide(
     *,

@@ -15,17 +15,25 @@ def demo(in_process: bool, keep: bool) -> int:
     Exits with 1 if anything goes wrong.
     """
     if in_process and keep:
-        raise click.UsageError("--keep does not work with --in-process, whose nodes cannot be reached from another terminal")
+        raise click.UsageError(
+            "--keep does not work with --in-process, whose nodes cannot be reached from another terminal"
+        )
     from redpaxos.cli.demo import run
 
     return run(in_process=in_process, keep=keep)
 
 
 @click.command(short_help="Print the messages of Paxos as the nodes send them.")
-@click.option("--decree", type=Text(may_be_empty=False), metavar="NAME", help="Only the messages that decide this decree.")
-@click.option("--slot", type=Position("slot", first=0), metavar="SLOT", help="Only the messages that decide this slot of the log.")
+@click.option(
+    "--decree", type=Text(may_be_empty=False), metavar="NAME", help="Only the messages that decide this decree."
+)
+@click.option(
+    "--slot", type=Position("slot", first=0), metavar="SLOT", help="Only the messages that decide this slot of the log."
+)
 @click.option("--node", type=Text(may_be_empty=False), metavar="NAME", help="Only the messages from and to this node.")
-@click.option("--heartbeats", is_flag=True, help="Also the messages that only check who leads, as a linearizable read does.")
+@click.option(
+    "--heartbeats", is_flag=True, help="Also the messages that only check who leads, as a linearizable read does."
+)
 @click.option("--ladder", is_flag=True, help="Draw a column for each node and an arrow for each message.")
 @click.option("--count", type=click.IntRange(min=1), metavar="N", help="End after N messages.  [default: at Ctrl-C]")
 @with_cluster
@@ -47,11 +55,16 @@ def trace(
     The command only listens, so it shows nothing from before its start. It needs the cluster's secret, if there is one.
     """
     if decree is not None and slot is not None:
-        raise click.UsageError("--slot is a slot of the log, and a decree is not in the log: give only one of --decree and --slot")
+        raise click.UsageError(
+            "--slot is a slot of the log, and a decree is not in the log: give only one of --decree and --slot"
+        )
     if ladder and as_json:
         raise click.UsageError("--ladder draws text: leave it out, or give -o text")
     from redpaxos.cli.trace_printer import Selection, print_trace
 
     print_trace(
-        cluster, Selection(decree, slot, node, heartbeats), count=count, form="json" if as_json else "ladder" if ladder else "lines"
+        cluster,
+        Selection(decree, slot, node, heartbeats),
+        count=count,
+        form="json" if as_json else "ladder" if ladder else "lines",
     )

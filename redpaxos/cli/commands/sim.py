@@ -38,7 +38,9 @@ _scheduler_option = click.option(
 
 
 _page_option = click.option(
-    "--page", type=_FILE, help="Write an HTML page to this file, with the results that clients got and any that are not linearizable."
+    "--page",
+    type=_FILE,
+    help="Write an HTML page to this file, with the results that clients got and any that are not linearizable.",
 )
 
 
@@ -53,7 +55,9 @@ def sim() -> None:
 @sim.command()
 @_seed_option("First seed; the following runs count up from it.")
 @_scheduler_option
-@click.option("--runs", type=click.IntRange(min=1), default=100, show_default=True, help="Number of runs, each with its own seed.")
+@click.option(
+    "--runs", type=click.IntRange(min=1), default=100, show_default=True, help="Number of runs, each with its own seed."
+)
 @click.option("--jobs", type=click.IntRange(min=1), help="Number of processes.  [default: one for each core]")
 @click.option("--resume", type=_FILE, help="Save the progress to this file, and continue from it if it exists.")
 @output_option
@@ -89,7 +93,9 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
     else:
         _print_summary(campaign.summary, campaign.scheduler)
     if code is ExitCode.INTERRUPTED:
-        options = f"--resume {resume}" if resume is not None else f"--seed {campaign.next_seed} --runs {len(campaign.seeds)}"
+        options = (
+            f"--resume {resume}" if resume is not None else f"--seed {campaign.next_seed} --runs {len(campaign.seeds)}"
+        )
         click.echo(f"interrupted; continue with: redpaxos sim run --scheduler {campaign.scheduler} {options}", err=True)
         return code
     return ExitCode.NO if campaign.summary.violations else ExitCode.DONE
@@ -113,7 +119,9 @@ def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path |
 
     given = click.get_current_context().get_parameter_source
     if plan is not None and ParameterSource.COMMANDLINE in (given("seed"), given("scheduler")):
-        raise click.BadParameter("a plan has its own seed and scheduler: leave out --seed and --scheduler", param_hint="--plan")
+        raise click.BadParameter(
+            "a plan has its own seed and scheduler: leave out --seed and --scheduler", param_hint="--plan"
+        )
     result = run_plan(seed, scheduler=scheduler, plan=None if plan is None else _load_plan(plan))
     if trace:
         for line in result.trace.lines():
@@ -128,8 +136,16 @@ def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path |
 @sim.command(short_help="Reduce a failing run to the few messages that make it fail.")
 @_seed_option("Seed that fails.")
 @_scheduler_option
-@click.option("--budget", type=click.IntRange(min=1), default=6000, show_default=True, help="Limit of runs to try; 6000 take a minute.")
-@click.option("--save", type=_FILE, help="Write the plan of the reduced run to this file, for `redpaxos sim replay --plan`.")
+@click.option(
+    "--budget",
+    type=click.IntRange(min=1),
+    default=6000,
+    show_default=True,
+    help="Limit of runs to try; 6000 take a minute.",
+)
+@click.option(
+    "--save", type=_FILE, help="Write the plan of the reduced run to this file, for `redpaxos sim replay --plan`."
+)
 @_page_option
 def shrink(*, seed: int, scheduler: str, budget: int, save: Path | None, page: Path | None) -> int:
     """Find the smallest run that violates the same invariant, and draw its messages.
@@ -149,7 +165,9 @@ def shrink(*, seed: int, scheduler: str, budget: int, save: Path | None, page: P
     minimizer = Minimizer(failing, run_count=budget)
     small = minimizer.minimize()
     click.echo(picture(small))
-    click.echo(f"reduced {len(failing.carried)} messages to {len(small.carried)} in {minimizer.run_count} runs", err=True)
+    click.echo(
+        f"reduced {len(failing.carried)} messages to {len(small.carried)} in {minimizer.run_count} runs", err=True
+    )
     if save is not None:
         _write(save, msgspec.json.format(msgspec.json.encode(small.plan)), "--save")
     _write_page(page, small)
@@ -163,7 +181,9 @@ def _load_plan(path: Path) -> "Plan":
     try:
         return struct_from_json(decode_text(read_file(path)).encode(), Plan)
     except ValueError as error:
-        raise click.BadParameter(f"{path} is not a plan of `redpaxos sim shrink`: {error}", param_hint="--plan") from error
+        raise click.BadParameter(
+            f"{path} is not a plan of `redpaxos sim shrink`: {error}", param_hint="--plan"
+        ) from error
     except OSError as error:
         raise click.BadParameter(f"cannot read {path}: {error.strerror}", param_hint="--plan") from error
 
@@ -202,7 +222,9 @@ def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
 
         def advance(part: "Totals") -> None:
             speed = bars.tasks[task].finished_speed or bars.tasks[task].speed or 0.0
-            bars.update(task, advance=part.run_count, rate=f"{speed:.0f} runs/s, {len(campaign.summary.violations)} violations")
+            bars.update(
+                task, advance=part.run_count, rate=f"{speed:.0f} runs/s, {len(campaign.summary.violations)} violations"
+            )
 
         yield advance
 

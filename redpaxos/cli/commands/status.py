@@ -22,11 +22,17 @@ _COLOURS = {"leading": "green", "waiting": "yellow", "restoring": "yellow", "sta
 
 @click.command()
 @click.option("--node", type=Text(), default="", metavar="NAME", help="Show only this node.")
-@click.option("--check", is_flag=True, help="Health check of one node: exits with 4 if it is not healthy. Takes at most 5 s.")
+@click.option(
+    "--check", is_flag=True, help="Health check of one node: exits with 4 if it is not healthy. Takes at most 5 s."
+)
 @env_option("--name", "node_name", type=Text(), metavar="NAME", help="Node for --check, unless --node names one.")
-@click.option("--watch", is_flag=True, help="Keep the view up to date, with changes of leader and the locks, until Ctrl-C.")
+@click.option(
+    "--watch", is_flag=True, help="Keep the view up to date, with changes of leader and the locks, until Ctrl-C."
+)
 @client_options(timeout=1.0)
-def status(*, node: str, check: bool, watch: bool, node_name: str | None, cluster: Cluster, timeout: float, as_json: bool) -> int:
+def status(
+    *, node: str, check: bool, watch: bool, node_name: str | None, cluster: Cluster, timeout: float, as_json: bool
+) -> int:
     """Show the state of every node, and whether the cluster works.
 
     Exits with 4 if no node leads, the acceptors that answer are not a quorum, nodes have different members, or a restore is not finished.
@@ -43,7 +49,11 @@ def status(*, node: str, check: bool, watch: bool, node_name: str | None, cluste
         if not (checked := node or node_name):
             raise click.UsageError("--check needs the node's name: add --node NAME or set REDPAXOS_NAME")
         return _check(cluster, checked, as_json=as_json)
-    return _show_node(cluster, node, timeout, as_json=as_json) if node else _show_cluster(cluster, timeout, as_json=as_json)
+    return (
+        _show_node(cluster, node, timeout, as_json=as_json)
+        if node
+        else _show_cluster(cluster, timeout, as_json=as_json)
+    )
 
 
 def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
@@ -59,7 +69,10 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         print_json(
             {
                 "cluster": cluster.name,
-                **{key: getattr(health, key) for key in ("cluster_id", "well", "leader", "ballot", "quorum", "line", "members")},
+                **{
+                    key: getattr(health, key)
+                    for key in ("cluster_id", "well", "leader", "ballot", "quorum", "line", "members")
+                },
                 "silent": [name for name in health.members if name not in health.nodes],
                 "missing": health.missing(waiting),
                 "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
@@ -99,7 +112,9 @@ def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) ->
         if problem := health.why_unhealthy(node):
             print_line(problem)
     if not health.reports:
-        say(f"node {node} of cluster {cluster.name} does not answer: check that it is running, and {CHECK_NAME_AND_SECRET}")
+        say(
+            f"node {node} of cluster {cluster.name} does not answer: check that it is running, and {CHECK_NAME_AND_SECRET}"
+        )
     return ExitCode.DONE if health.reports else ExitCode.NOT_DONE
 
 
@@ -136,7 +151,9 @@ def _print_table(health: "Health", names: list[str]) -> None:
         print_line(*parts[:-1])
     for report in health.reports:
         if report.refused:
-            print_line(f"{report.node} refused: {', '.join(f'{kind} {count}' for kind, count in sorted(report.refused.items()))}")
+            print_line(
+                f"{report.node} refused: {', '.join(f'{kind} {count}' for kind, count in sorted(report.refused.items()))}"
+            )
     for trouble in health.troubles():
         print_line((f"warning: {trouble.node}: {trouble.text}", "yellow"), err=True)
     if any(len(report.servers) > 1 for report in health.reports):

@@ -52,7 +52,9 @@ def _make_stage(*, in_process: bool) -> Stage:
     except ModuleNotFoundError as error:
         if error.name != "fakeredis":
             raise
-        raise DemoError(f"the demo in one process needs fakeredis: {sys.executable} -m pip install fakeredis") from error
+        raise DemoError(
+            f"the demo in one process needs fakeredis: {sys.executable} -m pip install fakeredis"
+        ) from error
     return InProcessStage()
 
 

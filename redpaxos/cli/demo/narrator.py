@@ -10,7 +10,14 @@ from rich.console import Console
 from rich.markup import escape
 from rich.text import Text
 
-_COLOURS = {"n1": "cyan", "n2": "magenta", "n3": "yellow", "alice": "bright_blue", "bob": "bright_red", "redis": "white"}
+_COLOURS = {
+    "n1": "cyan",
+    "n2": "magenta",
+    "n3": "yellow",
+    "alice": "bright_blue",
+    "bob": "bright_red",
+    "redis": "white",
+}
 _WIDTH = 78
 _NAME_WIDTH = 7
 
@@ -80,7 +87,9 @@ class Narrator:
 
     def failed(self, reason: str) -> None:
         """Print to standard error which check has failed."""
-        Console(stderr=True, highlight=False, soft_wrap=True).print(f"\n  [bold red]✗ The demo failed:[/] {escape(reason)}")
+        Console(stderr=True, highlight=False, soft_wrap=True).print(
+            f"\n  [bold red]✗ The demo failed:[/] {escape(reason)}"
+        )
 
     def gone(self) -> None:
         """Print that the cluster of `--keep` has ended."""

@@ -27,11 +27,16 @@ class ProcessStage(Stage):
         self._servers = [self.enter_context(EmbeddedServer()) for _ in range(2)]
         # The nodes stop first, because they need the servers for an orderly stop.
         self.callback(self._stop_nodes)
-        self.servers, self.redis = [server.url for server in self._servers], self.enter_context(self._servers[-1].client())
+        self.servers, self.redis = (
+            [server.url for server in self._servers],
+            self.enter_context(self._servers[-1].client()),
+        )
         urls = json.dumps(self.servers, ensure_ascii=False)
         self._config.write_text(f'cluster = "{CLUSTER}"\nmembers = {json.dumps(NODES)}\nredis = {urls}\n')
         about = self.redis.info("server")
-        version = f"Valkey {about['valkey_version']}" if "valkey_version" in about else f"Redis {about['redis_version']}"
+        version = (
+            f"Valkey {about['valkey_version']}" if "valkey_version" in about else f"Redis {about['redis_version']}"
+        )
         return [f"{version}, process {server.pid}" for server in self._servers]
 
     def kill_server(self) -> str:
@@ -81,7 +86,10 @@ class ProcessStage(Stage):
         return [
             (f"{program} log tail --config {self._config}", "print every value that is chosen"),
             (propose, "propose a value"),
-            (f"{program} status --config {self._config}", f"see which node leads; then kill -9 one of {nodes}, and look again"),
+            (
+                f"{program} status --config {self._config}",
+                f"see which node leads; then kill -9 one of {nodes}, and look again",
+            ),
         ]
 
     def _log(self, node: str) -> Path:

@@ -49,7 +49,9 @@ class Story:
     def tell(self) -> None:
         """Run all chapters. Raises DemoError if a check fails."""
         began = time.monotonic()
-        self._narrator.title("redpaxos demo", "Three nodes agree, lose their leader and continue. Everything here really happens.")
+        self._narrator.title(
+            "redpaxos demo", "Three nodes agree, lose their leader and continue. Everything here really happens."
+        )
         self._narrator.chapter("Redis and three nodes")
         for server in self._stage.open():
             self._narrator.about("redis", f"{server}: carries the messages, stores no data")
@@ -75,7 +77,9 @@ class Story:
         began = time.monotonic()
         health = self._await_leader(among=NODES)
         ballot = ballot_text(health.ballot) if health.ballot is not None else "?"
-        self._narrator.event(health.leader, f"leads: a majority promised it ballot {ballot} ({time.monotonic() - began:.1f} s)")
+        self._narrator.event(
+            health.leader, f"leads: a majority promised it ballot {ballot} ({time.monotonic() - began:.1f} s)"
+        )
 
     def _decide_colour(self) -> Message:
         """Let two clients propose different values for one decree, and check that both get the value that won."""
@@ -83,13 +87,17 @@ class Story:
         self._narrator.say(f"They publish on the channel {_PROPOSE}, as redis-cli could:")
         proposed = {"alice": "blue", "bob": "red"}
         proposals = {person: [{"decree": _DECREE, "value": value}] for person, value in proposed.items()}
-        heard = self._publish_until(proposals, lambda: [message for message in self._heard if message.get("decree") == _DECREE])
+        heard = self._publish_until(
+            proposals, lambda: [message for message in self._heard if message.get("decree") == _DECREE]
+        )
         self._narrator.say(f"The cluster announces the winner on the channel {_CHOSEN}:")
         self._narrator.decided(heard[0])
         for person, value in proposed.items():
             answer = self._client.decide(_DECREE, value)
             if (answer.value, list(answer.ballot)) != (heard[0]["value"], heard[0]["ballot"]):
-                raise DemoError(f"{person} got {answer.value!r} for {_DECREE}, but the cluster announced {heard[0]['value']!r}")
+                raise DemoError(
+                    f"{person} got {answer.value!r} for {_DECREE}, but the cluster announced {heard[0]['value']!r}"
+                )
             self._narrator.about(person, f"proposes {value} again, and gets the answer: it is {answer.value}")
         return heard[0]
 
@@ -122,7 +130,9 @@ class Story:
         self._append(alice=["alice 3", "alice 4"], bob=["bob 3", "bob 4"])
         took = time.monotonic() - began
         others = tuple(node for node in NODES if node != leader)
-        self._narrator.event(self._await_leader(among=others).leader, f"leads; all four values were chosen {took:.1f} s after the kill")
+        self._narrator.event(
+            self._await_leader(among=others).leader, f"leads; all four values were chosen {took:.1f} s after the kill"
+        )
         return leader
 
     def _bring_back(self, node: str) -> None:
@@ -132,14 +142,19 @@ class Story:
         began = time.monotonic()
         self._narrator.about(node, f"{self._stage.start(node)}, with its former disk")
         self._await(f"{node} to catch up", [node], lambda: self._end_revision_of(node) >= end_revision)
-        self._narrator.event(node, f"has all {end_revision - 1} revisions again ({time.monotonic() - began:.1f} s after its start)")
+        self._narrator.event(
+            node, f"has all {end_revision - 1} revisions again ({time.monotonic() - began:.1f} s after its start)"
+        )
 
     def _compare(self, winner: Message) -> None:
         """Check that all nodes have the same log, byte by byte, and that the decree has kept its value."""
         self._narrator.chapter("Do they agree?")
         self._narrator.say("The whole log, read from each node separately:")
         logs = {node: list(self._client.entries(node=node)) for node in NODES}
-        digests = {node: sha256(b"\n".join(chosen_text(LOG, entry) for entry in entries)).hexdigest() for node, entries in logs.items()}
+        digests = {
+            node: sha256(b"\n".join(chosen_text(LOG, entry) for entry in entries)).hexdigest()
+            for node, entries in logs.items()
+        }
         for node in NODES:
             self._narrator.log_of(node, len(logs[node]), digests[node], agrees=digests[node] == digests[NODES[0]])
         if len(set(digests.values())) != 1:
@@ -150,19 +165,27 @@ class Story:
         colour = self._client.decision(_DECREE)
         if colour.value != winner["value"]:
             raise DemoError(f"{_DECREE} has changed from {winner['value']!r} to {colour.value!r}")
-        self._narrator.say(f"Each of the {len(ids)} proposals is in the log once, and {_DECREE} is still {colour.value}.")
+        self._narrator.say(
+            f"Each of the {len(ids)} proposals is in the log once, and {_DECREE} is still {colour.value}."
+        )
 
     # ---- proposals ---------------------------------------------------------------------------------------------------------------
 
     def _append(self, **values: Sequence[str]) -> None:
         """Let both clients publish their values at the same time, and print the chosen values in the order of the log."""
-        proposals = {person: [{"value": value, "id": value.replace(" ", "-")} for value in own] for person, own in values.items()}
+        proposals = {
+            person: [{"value": value, "id": value.replace(" ", "-")} for value in own] for person, own in values.items()
+        }
         ids = {proposal["id"] for own in proposals.values() for proposal in own}
         self._proposed += sorted(ids)
 
         def chosen() -> list[Message]:
-            found = {message["id"]: message for message in self._heard if message["group"] == LOG and message["id"] in ids}
-            return sorted(found.values(), key=lambda message: int(message["revision"])) if len(found) == len(ids) else []
+            found = {
+                message["id"]: message for message in self._heard if message["group"] == LOG and message["id"] in ids
+            }
+            return (
+                sorted(found.values(), key=lambda message: int(message["revision"])) if len(found) == len(ids) else []
+            )
 
         for message in self._publish_until(proposals, chosen):
             self._narrator.chosen(message)
@@ -178,7 +201,9 @@ class Story:
                 people.map(partial(self._publish, threading.Barrier(len(proposals))), proposals.values())
             if heard := self._poll(look, _AGAIN_SECONDS):
                 return heard
-            self._narrator.say("Some results are missing, so all proposals are published again. Each is executed only once.")
+            self._narrator.say(
+                "Some results are missing, so all proposals are published again. Each is executed only once."
+            )
         rejected = f"; rejected: {self._rejections[-1]}" if self._rejections else ""
         raise DemoError(f"not all proposals were chosen within {_DEADLINE_SECONDS} s{rejected}")
 
