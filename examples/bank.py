@@ -6,7 +6,8 @@ Start Redis, and then each of these in a terminal of its own:
     python bank.py app2
     python bank.py app3
 
-Type lines such as `deposit ann 100`, `transfer ann bob 30` or `balance bob` into any of them. REDPAXOS_REDIS names another Redis.
+Type lines such as `deposit ann 100`, `transfer ann bob 30` or `balance bob` into any of them. REDPAXOS_REDIS names
+another Redis.
 """
 
 import sys

@@ -16,7 +16,10 @@ has_proposed = {name: threading.Event() for name in WISHES}
 
 
 class SlowTransport(MemoryTransport):
-    """Holds back a proposer's value until the other has sent its own. Without this, the quicker one often wins unopposed."""
+    """Holds back a proposer's value until the other has sent its own.
+
+    Without this, the quicker one often wins unopposed.
+    """
 
     def publish(self, channel: str, payload: bytes) -> None:
         """Publish a message, but let an `accept` wait for its rival."""

@@ -1,4 +1,7 @@
-"""Test against three real nodes, without a server: `pip install pytest fakeredis`, then `pytest test_with_fakeredis.py`."""
+"""Test against three real nodes, without a server.
+
+Run `pip install pytest fakeredis`, then `pytest test_with_fakeredis.py`.
+"""
 
 import json
 

@@ -6,7 +6,8 @@
     redpaxos.serve("n1", transport=transport, cluster="demo", members=["n1", "n2", "n3"])
     redpaxos.connect(transport=transport, cluster="demo")
 
-Every endpoint receives every payload, and redpaxos drops those of other channels. That is simple, and suits a few clients.
+Every endpoint receives every payload, and redpaxos drops those of other channels. That is simple, and suits a few
+clients.
 """
 
 import sys
@@ -18,12 +19,16 @@ import zmq
 class ZeroMQTransport:
     def __init__(self, inlet, outlet):
         self._context = zmq.Context()
-        self._context.linger, self._context.sndhwm, self._context.rcvhwm = 0, 100_000, 100_000
-        self._out, self._in = self._context.socket(zmq.PUSH), self._context.socket(zmq.SUB)
+        self._context.linger = 0
+        self._context.sndhwm = 100_000
+        self._context.rcvhwm = 100_000
+        self._out = self._context.socket(zmq.PUSH)
+        self._in = self._context.socket(zmq.SUB)
         self._out.connect(inlet)
         self._in.connect(outlet)
         self._in.subscribe(b"")
-        self._subscribers, self._is_closed = [], False
+        self._subscribers = []
+        self._is_closed = False
         # ZeroMQ connects in the background, so wait for an echo. Without a broker, go on after five seconds.
         for _ in range(500):
             self.publish("", b"")
@@ -45,7 +50,10 @@ class ZeroMQTransport:
 
     def _receive(self):
         while not self._is_closed:
-            if self._in.poll(20) and (frames := self._in.recv_multipart())[0]:
+            if not self._in.poll(20):
+                continue
+            frames = self._in.recv_multipart()
+            if frames[0]:  # The first frame is the channel, and an echo has none.
                 for deliver in self._subscribers:
                     deliver(*frames)
         self._context.destroy()
@@ -55,7 +63,8 @@ def run_broker(inlet, outlet):
     """Pass all that arrives at the inlet on to the outlet. A port `*` stands for a free one."""
     context = zmq.Context()
     context.sndhwm = 100_000
-    source, sink = context.socket(zmq.PULL), context.socket(zmq.PUB)
+    source = context.socket(zmq.PULL)
+    sink = context.socket(zmq.PUB)
     source.bind(inlet)
     sink.bind(outlet)
     print(source.last_endpoint.decode(), sink.last_endpoint.decode(), flush=True)

@@ -118,34 +118,46 @@ def connect(
 ) -> "Client":
     """Return a client of a cluster. Close it when done, or use it in a `with`.
 
-    - `url` is the Redis that the cluster uses: redis://, rediss://, valkey://, valkeys://, unix://, sentinel:// or sentinels://, or a
-      client of redis-py or valkey-py, whose settings are copied. It may be unreachable at first. Of a list, any one that works suffices.
-    - `cluster` is the cluster's name, and `secret` its secret, if it has one: the bytes of the file, whose last line end does not count.
-    - `timeout` is how many seconds a call waits for the cluster, unless the call has a `timeout` of its own. The default is 10.
-    - `cluster_id` is the id that `redpaxos status` shows. The client trusts only that cluster; by default, the first that answers.
+    - `url` is the Redis that the cluster uses: redis://, rediss://, valkey://, valkeys://, unix://, sentinel:// or
+      sentinels://, or a client of redis-py or valkey-py, whose settings are copied. It may be unreachable at first. Of
+      a list, any one that works suffices.
+    - `cluster` is the cluster's name, and `secret` its secret, if it has one: the bytes of the file, whose last line
+      end does not count.
+    - `timeout` is how many seconds a call waits for the cluster, unless the call has a `timeout` of its own. The
+      default is 10.
+    - `cluster_id` is the id that `redpaxos status` shows. The client trusts only that cluster; by default, the first
+      that answers.
     - `second_secret` is accepted too, but signs nothing. Use it to change the secret without downtime.
-    - `login_file` holds a password for Redis that changes, or `login_command` prints one. A user's name may precede it on its own line.
-    - `transport` replaces Redis and `url`: a transport of your own, which the client closes, or a function that opens one.
+    - `login_file` holds a password for Redis that changes, or `login_command` prints one. A user's name may precede it
+      on its own line.
+    - `transport` replaces Redis and `url`: a transport of your own, which the client closes, or a function that opens
+      one.
 
-    Unless you pass `cluster` with `url` or `transport`, the missing arguments are found as the command line finds them: in
-    REDPAXOS_REDIS, REDPAXOS_CLUSTER, REDPAXOS_SECRET_FILE and the other variables, and then in the file that REDPAXOS_CONFIG names::
+    Unless you pass `cluster` with `url` or `transport`, the missing arguments are found as the command line finds them:
+    in REDPAXOS_REDIS, REDPAXOS_CLUSTER, REDPAXOS_SECRET_FILE and the other variables, and then in the file that
+    REDPAXOS_CONFIG names::
 
         with redpaxos.connect() as cluster:
             cluster.kv.put("greeting", "hello")
 
-    A forked process cannot use the client, and has to connect itself. Raises AddressError if the URL, the name or the environment is
-    invalid, RejectedError if the secret or the timeout is, and NotDoneError if an ACL of Redis refuses the client's channel.
+    A forked process cannot use the client, and has to connect itself. Raises AddressError if the URL, the name or the
+    environment is invalid, RejectedError if the secret or the timeout is, and NotDoneError if an ACL of Redis refuses
+    the client's channel.
     """
     from redpaxos.client.environment import Target
     from redpaxos.config import read_options, with_arguments
 
     if url is not None and transport is not None:
         raise AddressError("give either a URL or a transport")
-    # A program that names both may use another cluster than its environment, whose secret and login must not apply then.
-    options = read_options() if (url is None and transport is None) or cluster is None else {}
+    # A program that names both the servers and the cluster may use another cluster than its environment does. The
+    # environment's secret and login must not apply then.
+    names_servers = url is not None or transport is not None
+    options = {} if names_servers and cluster is not None else read_options()
     given = {"second_secret": second_secret, "login_file": login_file, "login_command": login_command}
     target = Target.find(with_arguments(options, given), url, cluster, secret, timeout)
-    return (target if cluster_id is None else target._replace(cluster_id=cluster_id)).connect(transport)
+    if cluster_id is not None:
+        target = target._replace(cluster_id=cluster_id)
+    return target.connect(transport)
 
 
 _OWN_CONNECT = connect  # Programs' tests replace `connect`, and `once` then has to use theirs.

@@ -1,10 +1,11 @@
 """Start the proposers, acceptors and learners of textbook Paxos by hand, as Pykka actors in one process.
 
-They are the actors of real nodes, each with one role, on a network of your choice and with storage in memory. Together they decide one
-value, once. Use them for learning, teaching and tests. A cluster that has to survive its processes needs nodes (redpaxos.node).
+They are the actors of real nodes, each with one role, on a network of your choice and with storage in memory. Together
+they decide one value, once. Use them for learning, teaching and tests. A cluster that has to survive its processes
+needs nodes (redpaxos.node).
 
-Start all acceptors first. They vote only after they have met each other, so that none can have lost an earlier vote. From then on any
-majority is enough.
+Start all acceptors first. They vote only after they have met each other, so that none can have lost an earlier vote.
+From then on any majority is enough.
 
 A name is text or a number. A number gets the first letter of its role, so acceptor 1 is a1, and proposer 1 is p1.
 
@@ -17,7 +18,8 @@ A name is text or a number. A number gets the first letter of its role, so accep
 ...     recording.wait_for("chosen").value
 True
 '"Hello, Paxos!"'
->>> list(dict.fromkeys(event.kind for event in recording.events))  # print(recording) or print(recording.ladder()) shows them all.
+>>> # print(recording) or print(recording.ladder()) shows all events.
+>>> list(dict.fromkeys(event.kind for event in recording.events))
 ['prepare', 'promise', 'accept', 'accepted', 'chosen']
 >>> bob.propose("Hello, Raft!").value, learner.value(timeout=10)
 ('Hello, Paxos!', 'Hello, Paxos!')
@@ -48,12 +50,16 @@ from redpaxos.transport.open import open_transport
 
 _DECREE = "value"
 # A recording ends after this pause between events, or at the latest after the longer time.
-_QUIET_SECONDS, _ENDING_SECONDS = 0.1, 2.0
+_QUIET_SECONDS = 0.1
+_ENDING_SECONDS = 2.0
 
 
 @dataclass(frozen=True)
 class Network:
-    """A network of members; each call returns one more endpoint. Members of two networks never hear each other, even on one server."""
+    """A network of members; each call returns one more endpoint.
+
+    Members of two networks never hear each other, even on one server.
+    """
 
     connect: Callable[[], Transport]
     cluster: str = field(default_factory=lambda: f"textbook-{secrets.token_hex(6)}")
@@ -62,17 +68,22 @@ class Network:
         return self.connect()
 
     def record(self) -> "Recording":
-        """Record the protocol from now on, as `redpaxos trace` shows it. Call stop() on the result when done, or use it in a `with`."""
+        """Record the protocol from now on, as `redpaxos trace` shows it.
+
+        Call stop() on the result when done, or use it in a `with`.
+        """
         return Recording(self)
 
 
 class Recording:
     """The messages that the actors of a network have sent to decide their value. print() shows one line for each.
 
-    `network.record()` makes one. Its events have the fields of `redpaxos trace -o json`, with `source` and `target` for from and to.
+    `network.record()` makes one. Its events have the fields of `redpaxos trace -o json`, with `source` and `target` for
+    from and to.
 
     >>> network = memory_network()
-    >>> with network.record() as recording, Acceptor.start(network, 1, [1]), Proposer.start(network, 1, [1]) as proposer:
+    >>> recording = network.record()
+    >>> with recording, Acceptor.start(network, 1, [1]), Proposer.start(network, 1, [1]) as proposer:
     ...     _ = proposer.propose("blue")
     ...     print(recording.wait_for("accept").label(names_group=False))
     accept 1.p1 "blue"
@@ -105,21 +116,33 @@ class Recording:
         return draw_events(self.events, self._listener.decoder.audiences)
 
     def wait_for(self, kind: EventKind, *, timeout: float = 10.0) -> ProtocolEvent:
-        """Return the first event of a kind, such as "chosen". Raises TimeoutError if there is none within `timeout` seconds."""
+        """Return the first event of a kind, such as "chosen".
+
+        Raises TimeoutError if there is none within `timeout` seconds.
+        """
         deadline = time.monotonic() + timeout
-        while (found := next((event for event in self.events if event.kind == kind), None)) is None:
-            if (left_seconds := deadline - time.monotonic()) <= 0:
+        while True:
+            for event in self.events:
+                if event.kind == kind:
+                    return event
+            left_seconds = deadline - time.monotonic()
+            if left_seconds <= 0:
                 raise TimeoutError(f"no {kind!r} was recorded within {timeout:g} s")
             self._read(left_seconds)
-        return found
 
     def stop(self) -> None:
         """Wait a moment for the messages that are under way, and end the recording; idempotent. The events stay."""
         if self._is_stopped:
             return
-        self._is_stopped, count, deadline = True, -1, time.monotonic() + _ENDING_SECONDS
-        while count < (count := len(self.events)) and time.monotonic() < deadline:
+        self._is_stopped = True
+        deadline = time.monotonic() + _ENDING_SECONDS
+        count = len(self.events)
+        while time.monotonic() < deadline:
             time.sleep(_QUIET_SECONDS)
+            former_count = count
+            count = len(self.events)
+            if count == former_count:
+                break
         self._transport.close()
 
     def _read(self, timeout: float) -> bool:
@@ -155,7 +178,10 @@ class Member:
 
     @classmethod
     def start(cls, network: Network, name: str | int, acceptors: Iterable["str | int | Acceptor"]) -> Self:
-        """Start the actor `name`. `acceptors` has all acceptors, or their names. Raises AddressError if a name is invalid."""
+        """Start the actor `name`.
+
+        `acceptors` has all acceptors, or their names. Raises AddressError if a name is invalid.
+        """
         members = tuple(each.name if isinstance(each, Acceptor) else _name(each, Acceptor.role) for each in acceptors)
         config = NodeConfig(_name(name, cls.role), network.cluster, members, (cls.role,))
         try:
@@ -208,7 +234,8 @@ class Proposer(_MemberWithClient):
     def propose(self, value: Any, *, timeout: float = 10.0) -> Decision:
         """Propose a JSON value, and return the value that was chosen. `mine` of the result says whether it is this one.
 
-        Raises NotDoneError if the proposal failed, mostly for lack of a quorum, and OutcomeUnknownError if the value may still be chosen.
+        Raises NotDoneError if the proposal failed, mostly for lack of a quorum, and OutcomeUnknownError if the value
+        may still be chosen.
         """
         return self._client.decide(_DECREE, value, timeout=timeout)
 

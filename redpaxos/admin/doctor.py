@@ -66,10 +66,19 @@ def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
         yield from (judge(facts) for judge in (_role, _connections, _memory, _buffer))
     except TransportDownError as error:
         reason = str(error)
-        check = "TLS" if _ABOUT_TLS.search(reason) else "login" if _ABOUT_LOGIN.search(reason) else "connection"
+        check = _failed_check(reason)
         yield Finding(check, "failed", reason if "; " in reason else f"{reason}; {_ADVICE[check]}")
     finally:
         finder.turn_to_next()
+
+
+def _failed_check(reason: str) -> str:
+    """Return the check to which the reason for a failed connection belongs."""
+    if _ABOUT_TLS.search(reason):
+        return "TLS"
+    if _ABOUT_LOGIN.search(reason):
+        return "login"
+    return "connection"
 
 
 def _ask_once(server: Address, *command: str | bytes) -> Any:
@@ -90,7 +99,7 @@ def _private_channel() -> str:
     return HEARTBEAT_PREFIX + secrets.token_hex(8)
 
 
-# ---- what a node does ------------------------------------------------------------------------------------------------------------
+# ---- what a node does ------------------------------------------------------------------------------------------------
 
 
 def _access(server: Address) -> list[Finding]:
@@ -100,41 +109,32 @@ def _access(server: Address) -> list[Finding]:
     ask(connection, "PUBLISH", _private_channel(), b"")
     tls = _tls(connection._sock, server.settings)  # noqa: SLF001 - redis-py has no public way to it.
     close(connection)
+    return [tls, _login(server)]
+
+
+def _login(server: Address) -> Finding:
+    """Say where the login comes from that the server has accepted."""
     if server.login is not None:
-        return [tls, Finding("login", "ok", f"accepted, from {server.login.name}")]
+        return Finding("login", "ok", f"accepted, from {server.login.name}")
     if server.settings.get("password"):
-        return [
-            tls,
-            Finding(
-                "login", "ok", "accepted, from the URL; if the password expires, use --login-file or --login-command"
-            ),
-        ]
-    return [
-        tls,
-        Finding(
-            "login", "warning", "none is needed, so anyone who reaches the server can forge votes; use --secret-file"
-        ),
-    ]
+        text = "accepted, from the URL; if the password expires, use --login-file or --login-command"
+        return Finding("login", "ok", text)
+    text = "none is needed, so anyone who reaches the server can forge votes; use --secret-file"
+    return Finding("login", "warning", text)
 
 
 def _tls(socket: Any, settings: dict[str, Any]) -> Finding:
+    """Say whether TLS protects a connection, and whether that matters."""
     if not isinstance(socket, ssl.SSLSocket):
         if "path" in settings or socket.getsockname()[0] in ("127.0.0.1", "::1"):
             return Finding("TLS", "ok", "none, and the server is on this host")
-        return Finding(
-            "TLS", "warning", "none, so the network sees passwords and values; use rediss:// if the server offers it"
-        )
+        text = "none, so the network sees passwords and values; use rediss:// if the server offers it"
+        return Finding("TLS", "warning", text)
     if not socket.context.check_hostname:
-        return Finding(
-            "TLS",
-            "warning",
-            f"{socket.version()}, but the server's name is not verified; trust its issuer with ?ssl_ca_certs=",
-        )
-    return Finding(
-        "TLS",
-        "ok",
-        f"{socket.version()}, and the certificate is valid until {(socket.getpeercert() or {}).get('notAfter')}",
-    )
+        text = f"{socket.version()}, but the server's name is not verified; trust its issuer with ?ssl_ca_certs="
+        return Finding("TLS", "warning", text)
+    certificate = socket.getpeercert() or {}
+    return Finding("TLS", "ok", f"{socket.version()}, and the certificate is valid until {certificate.get('notAfter')}")
 
 
 def _commands(server: Address) -> tuple[Finding, bool]:
@@ -145,7 +145,10 @@ def _commands(server: Address) -> tuple[Finding, bool]:
             advice = "" if is_full(refusal) else f"; allow +{command[0].lower()} and &{HEARTBEAT_PREFIX}*"
             return Finding("commands", "failed", f"{command[0]}: {refusal}{advice}"), False
     if lacks_patterns(_refusal(server, "PSUBSCRIBE", channel + "*")):
-        text = "no PSUBSCRIBE, so a channel's name does not vouch for its sender; give all nodes and clients a --secret-file"
+        text = (
+            "no PSUBSCRIBE, so a channel's name does not vouch for its sender; "
+            "give all nodes and clients a --secret-file"
+        )
         return Finding("commands", "warning", text), False
     optional = (
         "; no CLIENT REPLY, which only saves replies" if _refusal(server, "CLIENT", "REPLY", "ON") else ", CLIENT REPLY"
@@ -155,10 +158,13 @@ def _commands(server: Address) -> tuple[Finding, bool]:
 
 def _round_trip(server: Address) -> Finding:
     """Return how long a payload takes from one connection to another."""
-    channel, times = _private_channel(), []
+    channel = _private_channel()
+    times = []
     with ExitStack() as opened:
-        opened.callback(close, listener := connect(server))
-        opened.callback(close, writer := connect(server))
+        listener = connect(server)
+        opened.callback(close, listener)
+        writer = connect(server)
+        opened.callback(close, writer)
         ask(listener, "SUBSCRIBE", channel)
         for _ in range(_TRIP_COUNT):
             sent_at = time.monotonic()
@@ -167,18 +173,14 @@ def _round_trip(server: Address) -> Finding:
                 listener.read_response()
             except (redis.RedisError, OSError) as error:
                 advice = "check that the address leads to one server, and not to several"
-                return Finding(
-                    "round trip",
-                    "failed",
-                    f"what is published does not arrive ({explain_failure(error, listener)}); {advice}",
-                )
+                text = f"what is published does not arrive ({explain_failure(error, listener)}); {advice}"
+                return Finding("round trip", "failed", text)
             times.append(time.monotonic() - sent_at)
     seconds = statistics.median(times)
     text = f"{seconds * 1000:.1f} ms"
     if seconds > _FAR_SECONDS:
-        return Finding(
-            "round trip", "warning", f"{text}; raise election_timeout_seconds, or run the nodes nearer to the server"
-        )
+        advice = "raise election_timeout_seconds, or run the nodes nearer to the server"
+        return Finding("round trip", "warning", f"{text}; {advice}")
     return Finding("round trip", "ok", text)
 
 
@@ -186,30 +188,36 @@ def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> F
     """Return whether the cluster's channels are allowed: a node's, or without `node` a client's."""
     if not cluster:
         return Finding("channels", "unknown", "give --cluster, and --name for a node")
-    channels, client = Channels(cluster), CLIENT_PREFIX + secrets.token_hex(6)
-    targets = (*sorted(BROADCAST_TARGETS), node, node + LEARNER_SUFFIX, client) if node else (client,)
-    patterns = map(channels.incoming, targets)
-    tries: list[tuple[str | bytes, ...]] = [
-        ("PSUBSCRIBE", glob_pattern(pattern)) if has_patterns else ("SUBSCRIBE", pattern.removesuffix("*"))
-        for pattern in patterns
-    ]
-    tries += [("SUBSCRIBE", channels.json_channel(PROPOSE))] if node else []
-    senders = filter(None, (node, client)) if has_patterns else ("",)
-    tries += [("PUBLISH", channels.outgoing(client, sender), "") for sender in senders]
-    for command, channel, *payload in tries:
+    for command, channel, *payload in _channel_commands(Channels(cluster), node, has_patterns):
         if refusal := _refusal(server, command, channel, *payload):
-            name = channel.decode() if isinstance(channel, bytes) else channel
-            return Finding(
-                "channels", "failed", f"{command!s} {name}: {refusal}; docs/security.md has an ACL that works"
-            )
-    return Finding(
-        "channels",
-        "ok",
-        f"those of node {node} and of a client" if node else "those of a client; give --name to try a node's",
-    )
+            text = f"{command!s} {_text(channel)}: {refusal}; docs/security.md has an ACL that works"
+            return Finding("channels", "failed", text)
+    if node:
+        return Finding("channels", "ok", f"those of node {node} and of a client")
+    return Finding("channels", "ok", "those of a client; give --name to try a node's")
 
 
-# ---- what the server tells of itself ---------------------------------------------------------------------------------------------
+def _channel_commands(channels: Channels, node: str, has_patterns: bool) -> Iterator[tuple[str | bytes, ...]]:
+    """Yield the subscriptions and publications of a client and, if one is named, of a node.
+
+    The publications go to a client with a random name, so that no node hears them.
+    """
+    client = CLIENT_PREFIX + secrets.token_hex(6)
+    targets = (*sorted(BROADCAST_TARGETS), node, node + LEARNER_SUFFIX, client) if node else (client,)
+    for pattern in map(channels.incoming, targets):
+        if has_patterns:
+            yield "PSUBSCRIBE", glob_pattern(pattern)
+        else:
+            yield "SUBSCRIBE", pattern.removesuffix("*")
+    if node:
+        yield "SUBSCRIBE", channels.json_channel(PROPOSE)
+    # Without PSUBSCRIBE, a channel's name has no sender.
+    senders = filter(None, (node, client)) if has_patterns else ("",)
+    for sender in senders:
+        yield "PUBLISH", channels.outgoing(client, sender), ""
+
+
+# ---- what the server tells of itself ---------------------------------------------------------------------------------
 
 
 def _facts(server: Address) -> dict[str, str]:
@@ -217,15 +225,18 @@ def _facts(server: Address) -> dict[str, str]:
     facts: dict[str, str] = {}
     for command in ("INFO", "CONFIG GET maxclients", "CONFIG GET client-output-buffer-limit", f"CONFIG GET {_UNCOUNTED_SIZE}", "HELLO 2"):
         with suppress(TransportDownError):
-            reply = _ask_once(server, *command.split())
-            words = (
-                [word for line in reply.splitlines() for word in line.partition(b":")[::2]]
-                if isinstance(reply, bytes)
-                else reply
-            )
-            pairs = zip(words[::2], words[1::2], strict=False) if isinstance(words, list) else ()
-            facts |= {_text(name): _text(value) for name, value in pairs}
+            facts |= _fields(_ask_once(server, *command.split()))
     return facts
+
+
+def _fields(reply: Any) -> dict[str, str]:
+    """Return the fields of a reply: INFO has lines of `name:value`, and the others a list of names and values."""
+    if isinstance(reply, bytes):
+        lines = (line.partition(b":") for line in reply.splitlines())
+        return {_text(name): _text(value) for name, _, value in lines}
+    if isinstance(reply, list):
+        return {_text(name): _text(value) for name, value in zip(reply[::2], reply[1::2], strict=False)}
+    return {}  # The server has refused the command.
 
 
 def _text(word: object) -> str:
@@ -237,19 +248,21 @@ def _number(facts: dict[str, str], name: str) -> int | None:
 
 
 def _role(facts: dict[str, str]) -> Finding:
+    """Say whether the server is a primary, as it has to be."""
     if "cluster" in (facts.get("mode"), facts.get("redis_mode")):
         return Finding("role", "ok", "a node of a Redis Cluster; name two or three of its nodes")
     if "role" not in facts:
         return Finding("role", "unknown", f"{_NOT_TOLD}; make sure that it is no replica")
     if facts["role"] in ("replica", "slave"):
-        return Finding(
-            "role", "failed", "a replica, so what is published here does not reach its primary; use the primary"
-        )
+        text = "a replica, so what is published here does not reach its primary; use the primary"
+        return Finding("role", "failed", text)
     return Finding("role", "ok", "a primary")
 
 
 def _connections(facts: dict[str, str]) -> Finding:
-    limit, used = _number(facts, "maxclients"), _number(facts, "connected_clients")
+    """Say whether the server allows enough further connections for three nodes and a client."""
+    limit = _number(facts, "maxclients")
+    used = _number(facts, "connected_clients")
     need = f"three nodes need {_CONNECTION_COUNT}, and each client 2"
     if limit is None or used is None:
         return Finding("connections", "unknown", f"{_NOT_TOLD}; {need}")
@@ -260,24 +273,28 @@ def _connections(facts: dict[str, str]) -> Finding:
 
 
 def _memory(facts: dict[str, str]) -> Finding:
-    limit, used = _number(facts, "maxmemory"), _number(facts, "used_memory")
+    """Say whether the server is nearly at its memory limit."""
+    limit = _number(facts, "maxmemory")
+    used = _number(facts, "used_memory")
     if limit is None or used is None:
         return Finding("memory", "unknown", _NOT_TOLD)
-    text = f"{used / _MIB:.0f} MiB are used, of {f'{limit / _MIB:.0f}' if limit else 'no limit'}"
+    limit_text = f"{limit / _MIB:.0f}" if limit else "no limit"
+    text = f"{used / _MIB:.0f} MiB are used, of {limit_text}"
     if limit and used > limit * _FULL_SHARE:
-        return Finding(
-            "memory", "warning", f"{text}; a full server may refuse new subscribers, so free some or raise maxmemory"
-        )
+        advice = "a full server may refuse new subscribers, so free some or raise maxmemory"
+        return Finding("memory", "warning", f"{text}; {advice}")
     return Finding("memory", "ok", text)
 
 
 def _buffer(facts: dict[str, str]) -> Finding:
+    """Say whether a subscriber may fall far enough behind before the server cuts it off."""
     found = re.search(r"pubsub (\d+)", facts.get("client-output-buffer-limit", ""))
     need = f"client-output-buffer-limit for pubsub should be {_BUFFER_BYTES // _MIB} MiB or more"
     if found is None:
         return Finding("buffer", "unknown", f"{_NOT_TOLD}; {need}")
-    if 0 < (limit := int(found[1])) < _BUFFER_BYTES:
+    limit = int(found[1])
+    if limit == 0:
+        return Finding("buffer", "ok", "no limit for subscribers")
+    if limit < _BUFFER_BYTES:
         return Finding("buffer", "warning", f"a subscriber is cut off when it is {limit / _MIB:g} MiB behind; {need}")
-    return Finding(
-        "buffer", "ok", f"a subscriber may be {limit / _MIB:g} MiB behind" if limit else "no limit for subscribers"
-    )
+    return Finding("buffer", "ok", f"a subscriber may be {limit / _MIB:g} MiB behind")

@@ -1,4 +1,7 @@
-"""Lay out the state of a whole cluster for the page and for `status`. Every cell of a table is text, which they show as it is."""
+"""Lay out the state of a whole cluster for the page and for `status`.
+
+Every cell of a table is text, which they show as it is.
+"""
 
 import time
 from collections.abc import Iterable, Iterator
@@ -22,7 +25,10 @@ _LOCK_COUNT = 2000
 _WAITER_COUNT = 5
 _LOCK_COLUMNS = ("lock", "holder", "token", "waiters", "held for")
 _NODE_COLUMNS = ("node", "state", "slots", "behind", "waiting", "sync", "disk free", "memory", "release", "Redis")
-_NODE_NOTE = "Slots are the steps of the log. Waiting: requests without an outcome. Sync: median and longest of the last minute's votes."
+_NODE_NOTE = (
+    "Slots are the steps of the log. Waiting: requests without an outcome. "
+    "Sync: median and longest of the last minute's votes."
+)
 
 
 class Observer:
@@ -34,16 +40,21 @@ class Observer:
         self._first_seen: dict[tuple[str, int], float] = {}
 
     def overview(self, client: Client, timeout: float = 0.5) -> dict[str, Any]:
-        """Return a verdict, warnings, figures, and tables of nodes, leaders and locks. Raises NotDoneError without Redis."""
+        """Return a verdict, warnings, figures, and tables of nodes, leaders and locks.
+
+        Raises NotDoneError without Redis.
+        """
         # `client.status()` would not wait for nodes that are no members.
         health = Health(client.reports(timeout=timeout))
-        names, troubles = sorted({*health.members, *health.nodes}), health.troubles()
+        names = sorted({*health.members, *health.nodes})
+        troubles = health.troubles()
         figures: dict[str, float] = {}
         locks = _table("Locks", "They are read only while the cluster works.", (), [])
         if health.well:
             figures, locks = self._read(client, max(timeout, _READ_SECONDS))
         facts = [health.release_line()] if health.reports else []
-        facts += [f"a linearizable read takes {figures['read_seconds'] * 1000:.1f} ms"] if figures else []
+        if figures:
+            facts.append(f"a linearizable read takes {figures['read_seconds'] * 1000:.1f} ms")
         return {
             "cluster": self._cluster,
             "well": health.well,
@@ -64,16 +75,7 @@ class Observer:
                 }
                 for name in names
             ],
-            "tables": [
-                _table(
-                    "Nodes",
-                    _NODE_NOTE,
-                    _NODE_COLUMNS,
-                    [node_row(health, name, _NODE_COLUMNS, grouping=",") for name in names],
-                ),
-                _leader_table(health.reports),
-                locks,
-            ],
+            "tables": [_node_table(health, names), _leader_table(health.reports), locks],
         }
 
     def _read(self, client: Client, timeout: float) -> tuple[dict[str, float], Table]:
@@ -88,7 +90,8 @@ class Observer:
 
     def lock_table(self, locks: Iterable[tuple[str, list[Claim]]]) -> Table:
         """Return the table of locks. Those with the most waiters come first, and then the oldest."""
-        now, ordered = time.monotonic(), sorted(locks, key=lambda lock: (-len(lock[1]), lock[1][0].token))
+        now = time.monotonic()
+        ordered = sorted(locks, key=_lock_order)
         holders = [(name, claims[0].token) for name, claims in ordered]
         self._first_seen = {holder: self._first_seen.get(holder, now) for holder in holders}
         rows = [
@@ -96,7 +99,10 @@ class Observer:
             for name, claims in ordered[:_LOCK_COUNT]
         ]
         shown = f", of which {_LOCK_COUNT:,} are listed" if len(ordered) > _LOCK_COUNT else ""
-        note = f"{len(ordered):,} held{shown}. Those with the most waiters come first. If one is held for too long, its holder may hang."
+        note = (
+            f"{len(ordered):,} held{shown}. Those with the most waiters come first. "
+            "If one is held for too long, its holder may hang."
+        )
         return _table("Locks", note if ordered else "None is held.", _LOCK_COLUMNS, rows)
 
 
@@ -109,24 +115,16 @@ def read_seconds(client: Client, timeout: float) -> float:
 
 def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str = "", grouping: str = "") -> list[str]:
     """Return the row of a node. `blank` stands for what the node does not tell, and `grouping` separates thousands."""
-    if (report := health.nodes.get(name)) is None:
+    report = health.nodes.get(name)
+    if report is None:
         return [name, "no answer", *[""] * (len(columns) - 2)]
-    hindrance = (
-        "stalled"
-        if report.silent_actors
-        else "waiting"
-        if report.awaits_admission
-        else "restoring"
-        if report.lacks_state
-        else ""
-    )
-    place = "leads" if name == health.leader else "no leader" if report.leader == "" or not health.leader else "follows"
+    hindrance = _hindrance(report)
     # Clients wait for the acceptor's syncs, so these count.
     syncs = next(iter(report.syncs.values()), Syncs())
     cells = {
         "node": name,
         "actors": ",".join(report.actors),
-        "state": hindrance or ("not ready" if place == "follows" and health.why_not_ready(name) else place),
+        "state": hindrance or _standing(health, report),
         "phase": hindrance or report.phase,
         "leader": "none" if report.leader == "" else report.leader,
         "ballot": "{}.{}".format(*report.promised) if report.promised and report.promised[0] else None,
@@ -135,33 +133,69 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
         "revision": report.revision,
         "waiting": report.waiting,
         "refused": sum(report.refused.values()) or None,
-        "sync": f"{syncs.median_seconds * 1000:.1f} / {syncs.longest_seconds * 1000:.0f} ms"
-        if syncs.longest_seconds
-        else None,
+        "sync": _sync_times(syncs),
         "disk free": _size(report.disk_free_bytes),
         "memory": _size(report.memory_bytes),
         "release": report.release,
         "Redis": ", ".join(f"{server.address} {server.state}" for server in report.servers),
     }
-    return [format(cell, grouping) if isinstance(cell := cells[column], int) else cell or blank for column in columns]
+    values = [cells[column] for column in columns]
+    return [format(value, grouping) if isinstance(value, int) else value or blank for value in values]
+
+
+def _hindrance(report: Report) -> str:
+    """Say in one word what keeps a node from taking part; empty if nothing does."""
+    if report.silent_actors:
+        return "stalled"
+    if report.awaits_admission:
+        return "waiting"
+    if report.lacks_state:
+        return "restoring"
+    return ""
+
+
+def _standing(health: Health, report: Report) -> str:
+    """Say whether a node leads or follows."""
+    if report.node == health.leader:
+        return "leads"
+    if report.leader == "" or not health.leader:
+        return "no leader"
+    return "not ready" if health.why_not_ready(report.node) else "follows"
+
+
+def _sync_times(syncs: Syncs) -> str:
+    """Return the median and the longest sync of the last minute; empty if there was none."""
+    if not syncs.longest_seconds:
+        return ""
+    return f"{syncs.median_seconds * 1000:.1f} / {syncs.longest_seconds * 1000:.0f} ms"
 
 
 def _table(title: str, note: str, columns: tuple[str, ...], rows: list[list[str]]) -> Table:
     return {"title": title, "note": note, "columns": columns, "rows": rows}
 
 
+def _node_table(health: Health, names: list[str]) -> Table:
+    rows = [node_row(health, name, _NODE_COLUMNS, grouping=",") for name in names]
+    return _table("Nodes", _NODE_NOTE, _NODE_COLUMNS, rows)
+
+
 def _leader_table(reports: list[Report]) -> Table:
     """Return the last changes of leader, as the node that has seen the most remembers them."""
-    seer = max(reports, key=lambda report: report.leader_change_count or 0, default=Report(""))
-    rows = [
-        [f"{_duration(change.seconds_ago)} ago", change.leader, change.cause]
-        for change in seer.leader_changes[::-1][:_CHANGE_COUNT]
-    ]
-    note = f"As {seer.node} has seen them since its start." if rows else "No node has seen a leader."
+    witness = max(reports, key=lambda report: report.leader_change_count or 0, default=Report(""))
+    latest = witness.leader_changes[::-1][:_CHANGE_COUNT]
+    rows = [[f"{_duration(change.seconds_ago)} ago", change.leader, change.cause] for change in latest]
+    note = f"As {witness.node} has seen them since its start." if rows else "No node has seen a leader."
     return _table("Changes of leader", note, ("when", "leader", "why"), rows)
 
 
+def _lock_order(lock: tuple[str, list[Claim]]) -> tuple[int, int]:
+    """Sort the locks with the most waiters first, and then those whose holders have the oldest tokens."""
+    _, claims = lock
+    return -len(claims), claims[0].token
+
+
 def _lock_row(name: str, claims: list[Claim], seconds: float) -> list[str]:
+    """Return the row of a lock, whose first claim is the holder's, and has been seen for `seconds`."""
     holder, *waiters = claims
     more = f" and {len(waiters) - _WAITER_COUNT} more" if len(waiters) > _WAITER_COUNT else ""
     names = ", ".join(waiter.holder for waiter in waiters[:_WAITER_COUNT])
@@ -177,18 +211,15 @@ def _unreachable(reports: list[Report]) -> Iterator[str]:
 
 def _duration(seconds: float) -> str:
     """Return a time in the largest unit that it has two of, rounded down."""
-    unit, length = next(
-        ((unit, length) for unit, length in (("days", 86400), ("h", 3600), ("min", 60)) if seconds >= 2 * length),
-        ("s", 1),
-    )
-    return f"{seconds // length:.0f} {unit}"
+    for unit, length in (("days", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds // length:.0f} {unit}"
+    return f"{seconds // 1:.0f} s"
 
 
 def _size(size_bytes: int | None) -> str:
-    return (
-        ""
-        if size_bytes is None
-        else f"{size_bytes / 1e9:,.1f} GB"
-        if size_bytes >= 1e9
-        else f"{size_bytes / 1e6:.0f} MB"
-    )
+    if size_bytes is None:
+        return ""
+    if size_bytes >= 1e9:
+        return f"{size_bytes / 1e9:,.1f} GB"
+    return f"{size_bytes / 1e6:.0f} MB"

@@ -1,7 +1,7 @@
 """Read what the actors of a node say about themselves into one typed report of that node.
 
-Only this file knows the keys of the actors' JSON. A key that a later release adds is ignored, and one that an earlier release lacks has
-its default here. None means that the node has no such role, or does not tell.
+Only this file knows the keys of the actors' JSON. A key that a later release adds is ignored, and one that an earlier
+release lacks has its default here. None means that the node has no such role, or does not tell.
 """
 
 import math
@@ -159,13 +159,15 @@ def until_complete(node: str, answers: Iterable[RawReport]) -> list[RawReport]:
     """Return the answers of one node, as soon as all its actors have answered."""
     found = []
     for raw in answers:
-        found += [raw] if raw["node"] == node else []
+        if raw["node"] == node:
+            found.append(raw)
         if any(not report.silent_actors for report in read_reports(found)):
             break
     return found
 
 
 def _report(answers: dict[str, RawReport]) -> Report:
+    """Merge the answers of one node's actors, given by kind of actor, into the node's report."""
     fields = {key: value for raw in answers.values() for key, value in raw.items()}
     for key in fields.keys() & _COMBINED:
         fields[key] = _COMBINED[key]([raw[key] for raw in answers.values() if key in raw])
@@ -174,6 +176,7 @@ def _report(answers: dict[str, RawReport]) -> Report:
 
 
 def _servers(of_actors: list[list[dict[str, Any]]]) -> list[Server]:
+    """Merge what each actor of a node says of the Redis servers into one Server for each address."""
     sent: Counter[str] = Counter()
     problems: dict[str, str] = {}
     views = [server for servers in of_actors for server in servers]
@@ -201,7 +204,7 @@ def _shortest(views: list[dict[str, Any]], address: str, key: str) -> float | No
     return min((seconds for seconds in times if seconds is not None), default=None)
 
 
-# How the values of a node's actors make one. For any other key they agree, or the proposer's counts.
+# How the values that a node's actors give for a key are combined. For other keys they agree, or the proposer's counts.
 _COMBINED: dict[str, Callable[..., Any]] = {
     "servers": _servers,
     "refused": lambda counts: dict(sum(map(Counter, counts), Counter[str]())),

@@ -53,8 +53,8 @@ Exit codes:
 130  interrupted by Ctrl-C
 141  the program that read the output has ended
 
-Options can also come from the environment variables that the help of each command names, or from a TOML file (--config).
-The command line overrides the environment, and the environment overrides the file.
+Options can also come from the environment variables that the help of each command names, or from a TOML file
+(--config). The command line overrides the environment, and the environment overrides the file.
 """
 
 
@@ -71,9 +71,9 @@ The command line overrides the environment, and the environment overrides the fi
 def cli() -> None:
     """Paxos for the Redis you already run.
 
-    Redis only carries messages. The nodes keep the data on their own disks, and agree on a log of values, on decrees (names whose value
-    is decided once), on a key-value store and on locks.
-    New here? `redpaxos demo` shows three nodes that agree, lose their leader and continue.
+    Redis only carries messages. The nodes keep the data on their own disks, and agree on a log of values, on decrees
+    (names whose value is decided once), on a key-value store and on locks. New here? `redpaxos demo` shows three nodes
+    that agree, lose their leader and continue.
     """
 
 

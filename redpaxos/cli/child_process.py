@@ -1,7 +1,8 @@
-"""Run a command as a child process: tell it how to reach the cluster, forward signals, see if it hangs, and stop all that it started.
+"""Run a command as a child process: forward signals to it, see if it hangs, and stop all that it started.
 
-A command may leave processes running when it ends: a shell script that is killed leaves the program that it was waiting for. On Linux this
-process adopts such orphans (it is a *subreaper*). It waits for them, and stops them if the command has to stop.
+A command may leave processes running when it ends: a shell script that is killed leaves the program that it was waiting
+for. On Linux this process adopts such orphans (it is a *subreaper*). It waits for them, and stops them if the command
+has to stop.
 """
 
 import ctypes
@@ -46,7 +47,10 @@ _OPEN_FILES = ("/dev/", "/proc/")
 
 
 class Supervised:
-    """Runs a command and forwards signals to it, inside a `with` statement. Before the start, a stop signal ends this process instead."""
+    """Runs a command and forwards signals to it, inside a `with` statement.
+
+    Before the command is started, a stop signal ends this process instead.
+    """
 
     def __init__(self, command: tuple[str, ...]) -> None:
         self._command = command
@@ -54,10 +58,11 @@ class Supervised:
         self._is_starting = False
         # Signals that arrived while the command was being started.
         self._delayed_signals: list[int] = []
-        # The signal for every process that is left, or 0 while none has to stop; and which process got which signal.
+        # The signal for every process that is left, or 0 while none has to stop.
         self._stop_signal = 0
+        # Pairs of a process and a signal that it has got, so that no process gets a signal at every poll.
         self._sent: set[tuple[int, int]] = set()
-        # Processes that this one has no permission to signal, and messages that were printed.
+        # Processes that this process has no permission to signal.
         self._forbidden: set[int] = set()
         self._printed: set[str] = set()
         self._former_handlers: dict[int, Any] = {}
@@ -94,7 +99,10 @@ class Supervised:
                 self._forward(number)
 
     def wait(self, seconds: float) -> int | None:
-        """Return the exit code as a shell reports it, or None if the command, or a process that it left, still runs after `seconds`."""
+        """Return the command's exit code, as a shell reports it.
+
+        Return None if the command, or a process that it left, still runs after `seconds`.
+        """
         assert self._child is not None
         deadline = time.monotonic() + seconds
         pause = _POLL_SECONDS
@@ -131,11 +139,16 @@ class Supervised:
         if self._child is None:
             return []
         running = [self._child.pid] if self._child.poll() is None else []
-        while left := set(filterfalse(_is_of_login, _children())) - self._other_children - {self._child.pid}:
-            if alive := list(filter(_is_running, left)):
+        while orphans := self._orphans(self._child.pid):
+            if alive := list(filter(_is_running, orphans)):
                 return running + alive
-            # All of these have ended, and this process has adopted the children that they left.
+            # All of these have ended. This process has adopted the children that they left, so look again.
         return running
+
+    def _orphans(self, command_pid: int) -> set[int]:
+        """Return the children of this process that it has adopted from the command."""
+        children = set(filterfalse(_is_of_login, _children()))
+        return children - self._other_children - {command_pid}
 
     def _stop_all(self, running: Iterable[int]) -> None:
         """Send the stop signal to these processes, if they have to stop."""
@@ -144,10 +157,12 @@ class Supervised:
                 self._send(process, self._stop_signal)
         if self._forbidden:
             self._say_once(
-                f"cannot stop {self._command[0]} or a process that it started, because it runs as another user: run redpaxos as that user"
+                f"cannot stop {self._command[0]} or a process that it started, because it runs as another user: "
+                "run redpaxos as that user"
             )
 
     def _send(self, process: int, number: int) -> None:
+        """Send a signal to a process, unless the process has got that signal before."""
         if (process, number) not in self._sent:
             self._sent.add((process, number))
             try:
@@ -159,17 +174,20 @@ class Supervised:
                 return
 
     def _handle(self, number: int, frame: FrameType | None = None) -> None:
+        """Handle a signal that this process has got: forward it, unless the command has got it too."""
         if self._is_starting:
             self._delayed_signals.append(number)
-        elif (
-            self._child is None
-            or self._child.returncode is not None
-            or number not in _TYPED_SIGNALS
-            or foreground_group() != os.getpgrp()
-        ):
+        elif not self._terminal_has_delivered(number):
             self._forward(number)
 
+    def _terminal_has_delivered(self, number: int) -> bool:
+        """Return whether the terminal has sent this signal, such as Ctrl-C, to the running command too."""
+        if self._child is None or self._child.returncode is not None:
+            return False
+        return number in _TYPED_SIGNALS and foreground_group() == os.getpgrp()
+
     def _forward(self, number: int) -> None:
+        """Send a signal to the command. If there is no command yet, a stop signal ends this process."""
         if self._child is None:
             if number in _STOP_SIGNALS:
                 sys.exit(_SIGNAL_CODE + number)
@@ -178,7 +196,8 @@ class Supervised:
             self._sent.discard((self._child.pid, number))
             self._send(self._child.pid, number)
         if number in _STOP_SIGNALS:
-            # When the command has ended, wait() stops what it left with SIGTERM: background jobs of a shell ignore Ctrl-C.
+            # When the command has ended, wait() stops what it left with SIGTERM: background jobs of a shell ignore
+            # Ctrl-C.
             self._stop_signal = signal.SIGTERM
             self._sent.add((self._child.pid, signal.SIGTERM))
 
@@ -199,12 +218,16 @@ def _children() -> Iterator[int]:
     for path in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):
             # The parent is the second field behind the name, which is in brackets and may itself contain any character.
-            if int(path.read_bytes().rpartition(b")")[2].split()[1]) == os.getpid():
+            fields = path.read_bytes().rpartition(b")")[2].split()
+            if int(fields[1]) == os.getpid():
                 yield int(path.parent.name)
 
 
 def _is_of_login(process: int) -> bool:
-    """Return whether a child is this process's --login-command, or an agent that it left running. Neither has to do with the lock."""
+    """Return whether a child is this process's --login-command, or an agent that the login command left running.
+
+    Neither has to do with the lock. Only these children have SERVER_VARIABLE in their environment.
+    """
     with suppress(OSError):
         return f"\0{SERVER_VARIABLE}=".encode() in b"\0" + Path(f"/proc/{process}/environ").read_bytes()
     return False
@@ -218,21 +241,25 @@ def _is_running(child: int) -> bool:
 
 
 def foreground_group() -> int | None:
-    """Return the process group to which the terminal sends the signals of its keys, such as Ctrl-C; None without a terminal."""
+    """Return the process group that gets the terminal's signals, such as Ctrl-C; None without a terminal."""
     with suppress(OSError), open(os.open(os.ctermid(), os.O_RDONLY | os.O_NOCTTY), "rb", buffering=0) as terminal:
         return os.tcgetpgrp(terminal.fileno())
     return None
 
 
 def environment_of(cluster: Cluster) -> dict[str, str]:
-    """Return the variables by which a command reaches the cluster as this process does, however it was told, and from any directory."""
+    """Return the environment variables by which a command reaches the same cluster as this process.
+
+    They cover options from any source, and their paths are absolute, because the command may change its directory.
+    """
     url = _RELATIVE_FILES.sub(lambda option: f"{option[1]}{quote(os.getcwd())}/", " ".join(cluster.redis))
     variables = {"REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": url}
     if cluster.secret:
         variables["REDPAXOS_SECRET_FILE"] = _lasting_file(cluster.secret_file, cluster.secret)
     if cluster.second_secret:
         variables["REDPAXOS_SECOND_SECRET_FILE"] = _lasting_file(cluster.second_secret_file, cluster.second_secret)
-    if isinstance(login := cluster.servers, WithLogin):
+    login = cluster.servers
+    if isinstance(login, WithLogin):
         variables |= {"REDPAXOS_LOGIN_FILE": login.file, "REDPAXOS_LOGIN_COMMAND": shlex.join(login.command)}
     if os.environ.get("REDPAXOS_CONFIG") and os.path.isfile(cluster.config_file):
         # Otherwise the command reads no configuration file, and its other options stay as they are.
@@ -241,9 +268,13 @@ def environment_of(cluster: Cluster) -> dict[str, str]:
 
 
 def _lasting_file(given: str, secret: bytes) -> str:
-    """Return the path of a file with the secret. If a pipe had it, the file is in the memory of this process."""
+    """Return the path of a file from which the command can read the secret.
+
+    A pipe can be read only once. So a secret that came from one is copied to a file in the memory of this process.
+    """
     path = os.path.abspath(given)
-    if sys.platform != "linux" or (os.path.isfile(path) and not path.startswith(_OPEN_FILES)):
+    can_be_read_again = os.path.isfile(path) and not path.startswith(_OPEN_FILES)
+    if can_be_read_again or sys.platform != "linux":
         return path
     # Some builds of Python, such as those of conda-forge, have no os.memfd_create().
     file = ctypes.CDLL(None).memfd_create(b"redpaxos-secret", _MFD_CLOEXEC)
@@ -252,7 +283,7 @@ def _lasting_file(given: str, secret: bytes) -> str:
 
 
 class Watchdog:
-    """Tells for how long a command may still be silent, inside a `with` statement. Without `seconds` it may be so for ever.
+    """Tells for how long a command may still be silent, inside a `with` statement. Without `seconds`, for ever.
 
     The command has to touch a file from time to time, as a sign of life: touch "$REDPAXOS_WATCHDOG_FILE".
     """
@@ -262,7 +293,9 @@ class Watchdog:
         self._directory: tempfile.TemporaryDirectory[str] | None = None
         self._file = ""
         self._touched_at = 0.0  # By the wall clock; 0 before the first sign.
-        self._last_sign = self._last_look = 0.0
+        # By the monotonic clock: when the command last gave a sign, and when the file was last looked at.
+        self._last_sign = 0.0
+        self._last_look = 0.0
 
     def __enter__(self) -> Self:
         if self.seconds < math.inf:
@@ -281,7 +314,8 @@ class Watchdog:
 
     def start(self) -> dict[str, str]:
         """Count from now, and return the environment variable that the command needs."""
-        self._last_sign = self._last_look = time.monotonic()
+        self._last_sign = time.monotonic()
+        self._last_look = self._last_sign
         return {"REDPAXOS_WATCHDOG_FILE": self._file} if self._file else {}
 
     def seconds_left(self) -> float:
@@ -291,7 +325,8 @@ class Watchdog:
             touched_at = os.stat(self._file).st_mtime
             if touched_at != self._touched_at:
                 # The wall clock may have been set since, but the sign came between the last look and this one.
-                self._last_sign = min(now, max(self._last_look, now - (time.time() - touched_at)))
+                age_seconds = time.time() - touched_at
+                self._last_sign = min(now, max(self._last_look, now - age_seconds))
                 self._touched_at = touched_at
         self._last_look = now
         return self._last_sign + self.seconds - now

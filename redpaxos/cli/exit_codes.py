@@ -1,4 +1,4 @@
-"""Turn the library's exceptions into exit codes, each with one line on standard error.
+"""Translate the library's exceptions into exit codes, each with one line on standard error.
 
 Commands raise these exceptions, and so choose their exit code.
 """
@@ -18,7 +18,8 @@ from redpaxos.transport.open import fill_standard_descriptors
 
 _PROGRAM = "redpaxos"
 # Only a message that quotes a large input is longer.
-_LINE_CHARACTERS, _USAGE_CHARACTERS = 1500, 600
+_LINE_CHARACTERS = 1500
+_USAGE_CHARACTERS = 600
 # Errors of a write to standard output that is a file: no space, no quota, too large, or a broken disk.
 _DISK_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 # Commands of etcdctl that have other names here.
@@ -153,23 +154,22 @@ def _in_one_line(error: Exception) -> str:
 def _usage_line(error: click.ClickException) -> str:
     """Return the message of a usage error, with the help page to read."""
     place = place_in_file(error) if isinstance(error, click.BadParameter) else ""
-    line = shortened(
-        " ".join((f"{place}: {error.message}" if place else error.format_message()).split()), _USAGE_CHARACTERS
-    )
-    if isinstance(error, click.NoSuchOption) and error.option_name.lstrip("-.")[:1].isdigit():
-        line = f"{line.rstrip('.')} (write -- before a value that begins with a dash)"
+    message = f"{place}: {error.message}" if place else error.format_message()
+    line = shortened(" ".join(message.split()), _USAGE_CHARACTERS)
     context = getattr(error, "ctx", None)
-    if isinstance(error, click.NoSuchOption) and context is not None and isinstance(context.command, click.Group):
-        line = f"{line.rstrip('.')} (options follow the command)"
+    if isinstance(error, click.NoSuchOption):
+        is_negative_number = error.option_name.lstrip("-.")[:1].isdigit()
+        if is_negative_number:
+            line = f"{line.rstrip('.')} (write -- before a value that begins with a dash)"
+        if context is not None and isinstance(context.command, click.Group):
+            line = f"{line.rstrip('.')} (options follow the command)"
     if context is None:
         return line
-    return (
-        f"{line} See {context.command_path} --help"
-        if line.endswith("?")
-        else f"{line.rstrip('.')}; see {context.command_path} --help"
-    )
+    if line.endswith("?"):
+        return f"{line} See {context.command_path} --help"
+    return f"{line.rstrip('.')}; see {context.command_path} --help"
 
 
 def _discard(stream: TextIO) -> None:
-    """Send the rest of a broken stream to /dev/null, or the interpreter would print an error when it flushes the stream at exit."""
+    """Send the rest of a broken stream to /dev/null, or Python would print an error when it flushes at exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())

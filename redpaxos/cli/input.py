@@ -34,15 +34,16 @@ def bytes_of(argument: str, standard_input: BinaryIO, *, name: str) -> bytes:
 
 
 def text_of(argument: str, standard_input: BinaryIO, *, name: str) -> str:
-    """Return the text of the argument `name`, or that of standard input if the argument is `-`. Both lose their last line end."""
-    try:
-        text = (
-            decode_text(bytes_of(argument, standard_input, name=name)).removesuffix("\n")
-            if argument == "-"
-            else argument
-        )
-    except ValueError as error:
-        raise click.BadParameter(f"cannot read standard input: {error}", param_hint=name) from error
+    """Return the text of the argument `name`, or that of standard input if the argument is `-`.
+
+    Both lose their last line end.
+    """
+    text = argument
+    if argument == "-":
+        try:
+            text = decode_text(bytes_of(argument, standard_input, name=name)).removesuffix("\n")
+        except ValueError as error:
+            raise click.BadParameter(f"cannot read standard input: {error}", param_hint=name) from error
     try:
         text.encode()
     except UnicodeEncodeError as error:
@@ -53,8 +54,8 @@ def text_of(argument: str, standard_input: BinaryIO, *, name: str) -> str:
 def value_of(argument: str, standard_input: BinaryIO, *, as_string: bool = False) -> Any:
     """Return the argument's JSON unchanged, or its text as a string if it is not JSON.
 
-    Empty text, and text that only looks like JSON, is refused: most often a file is missing, or the shell has removed a quote, and the log
-    keeps mistakes for ever.
+    Empty text, and text that only looks like JSON, is refused: most often a file is missing, or the shell has removed a
+    quote, and the log keeps mistakes for ever.
     """
     import msgspec
 
@@ -83,12 +84,19 @@ def value_of(argument: str, standard_input: BinaryIO, *, as_string: bool = False
 
 
 def _is_wrapped_json(text: str) -> bool:
-    """Return whether JSON follows a comment or a fence. A bracket is not enough, because Markdown and TOML have one there too."""
-    start = wrapping.end() if (wrapping := _WRAPPING.match(text)) else 0
+    """Return whether JSON follows a comment or a code fence.
+
+    A bracket is not enough, because Markdown and TOML have one there too. So the text has to go on with the first key
+    of an object, or with a whole JSON value that only more wrapping follows.
+    """
+    wrapping = _WRAPPING.match(text)
+    start = wrapping.end() if wrapping else 0
     if not text[:start].strip():
         return False
+    if _FIRST_KEY.match(text, start):
+        return True
     try:
         _, end = json.JSONDecoder().raw_decode(text, start)
     except (ValueError, RecursionError):
-        end = 0
-    return bool(_FIRST_KEY.match(text, start) or (end and _WRAPPING.fullmatch(text, end)))
+        return False
+    return _WRAPPING.fullmatch(text, end) is not None

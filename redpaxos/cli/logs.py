@@ -34,7 +34,9 @@ class JsonLines(logging.Formatter):
             "message": record.getMessage(),
             "count": getattr(record, "count", 1),
         }
-        return json.dumps(line | ({"traceback": self.formatException(record.exc_info)} if record.exc_info else {}))
+        if record.exc_info:
+            line["traceback"] = self.formatException(record.exc_info)
+        return json.dumps(line)
 
 
 class _TextLines(logging.Formatter):
@@ -44,13 +46,15 @@ class _TextLines(logging.Formatter):
         return printable(super().formatMessage(record))
 
     def format(self, record: logging.LogRecord) -> str:
-        return printable(super().format(record), keep="\n") + (
-            f" (repeated: {record.count})" if hasattr(record, "count") else ""
-        )
+        text = printable(super().format(record), keep="\n")
+        return f"{text} (repeated: {record.count})" if hasattr(record, "count") else text
 
 
 class FoldingHandler(logging.StreamHandler[TextIO]):
-    """Writes a warning at once. It only counts the same warning for the next seconds, and then writes it once more, with the count."""
+    """Writes a warning at once, and folds its repetitions.
+
+    For the next seconds, a *burst*, the handler only counts the same warning. Then it writes it once, with the count.
+    """
 
     def __init__(self, stream: TextIO, formatter: logging.Formatter | None = None) -> None:
         super().__init__(stream)
@@ -65,9 +69,11 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
             self.handleError(record)
 
     def _write_or_count(self, record: logging.LogRecord) -> None:
+        """Count a record that repeats a recent warning. Write any other, and begin a burst if it is a warning."""
         text = _CLIENT_NAME.sub("", record.getMessage())
         if text in self._bursts:
-            self._bursts[text] = record, self._bursts[text][1] + 1
+            _, count = self._bursts[text]
+            self._bursts[text] = (record, count + 1)
             return
         super().emit(record)
         if record.levelno >= logging.WARNING and len(self._bursts) < _TROUBLE_COUNT:
@@ -81,7 +87,8 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
         """Write each warning that was repeated, with its count."""
         assert self.lock is not None
         with self.lock:
-            bursts, self._bursts = self._bursts, {}
+            bursts = self._bursts
+            self._bursts = {}
             for record, count in bursts.values():
                 if count:
                     super().emit(logging.makeLogRecord(vars(record) | {"count": count}))

@@ -28,7 +28,8 @@ _LAST_REVISION = 2**62 - 2
 _LONGEST_SECONDS = 1e9
 _DEFAULT_REDIS = "redis://localhost:6379"
 # Keys of click's `Context.meta`: the settings of the configuration file, and its path.
-_SETTINGS, _FILE = "redpaxos.settings", "redpaxos.file"
+_SETTINGS = "redpaxos.settings"
+_FILE = "redpaxos.file"
 # Keys of the file whose parameter has another name: `name` is the node's, and not the NAME that some commands take.
 _ARGUMENTS = {"name": "node_name", "cluster": "cluster_name", "output": "as_json"}
 # `--help` lists only the names on the right.
@@ -64,7 +65,10 @@ class Cluster(NamedTuple):
         return open_transport(self.servers, wait_seconds=self.wait_seconds)
 
     def connect(self) -> "Client":
-        """Return a client of the cluster. Raises NotDoneError at once if Redis is unreachable, so that callers decide whether to wait."""
+        """Return a client of the cluster.
+
+        Raises NotDoneError at once if Redis is unreachable, so that callers decide whether to wait.
+        """
         from redpaxos.actors.channels import check_name
         from redpaxos.client import Client
         from redpaxos.config import secret_in
@@ -75,22 +79,30 @@ class Cluster(NamedTuple):
         quieten_transport()
         transport = self.open_transport()
         try:
-            if not (stats := transport.stats()).connected:
+            stats = transport.stats()
+            if not stats.connected:
                 raise TransportDownError(stats.problem)
             return Client(transport, self.name, secret=secret, cluster_id=self.id)
         except TransportError as error:
             transport.close()
-            # Advice comes after a semicolon. Other errors than this one are answers of Redis.
-            needs_advice = (
-                isinstance(error, TransportDownError) and "; " not in str(error) and ": the login " not in str(error)
-            )
-            advice = "check that Redis is running at that address (--redis)"
-            if self.login_command and str(error).endswith("not connected yet"):
-                advice = "Redis or the --login-command may be slow, so allow a longer --timeout"
-            raise NotDoneError(f"{error}; {advice}" if needs_advice else str(error)) from error
+            raise NotDoneError(self._with_advice(error)) from error
         except BaseException:
             transport.close()
             raise
+
+    def _with_advice(self, error: Exception) -> str:
+        """Return the message of a transport's error, with advice if Redis is unreachable and the message has none."""
+        from redpaxos.transport.base import TransportDownError
+
+        message = str(error)
+        is_answer_of_redis = not isinstance(error, TransportDownError)
+        # Advice comes after a semicolon, and a failed login explains itself.
+        has_advice = "; " in message or ": the login " in message
+        if is_answer_of_redis or has_advice:
+            return message
+        if self.login_command and message.endswith("not connected yet"):
+            return f"{message}; Redis or the --login-command may be slow, so allow a longer --timeout"
+        return f"{message}; check that Redis is running at that address (--redis)"
 
 
 class Text(click.types.StringParamType):
@@ -117,7 +129,7 @@ class Name(Text):
     """A name that all who use it have to write alike, such as that of a lock."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Return the name, or fail if it has what other systems put around text."""
+        """Return the name, or fail if it has a byte order mark or a Windows line end."""
         text = super().convert(value, param, ctx)
         if text != trimmed(text):
             self.fail(
@@ -175,7 +187,8 @@ class Seconds(click.types.FloatParamType):
             seconds = float(value)
         except ValueError:
             seconds = math.nan
-        if not 0 < seconds < math.inf and not (self._may_be_zero and seconds == 0):
+        is_allowed_zero = self._may_be_zero and seconds == 0
+        if not (0 < seconds < math.inf or is_allowed_zero):
             limit = "from 0 up" if self._may_be_zero else "above 0"
             self.fail(f"{value!r} is not a number of seconds {limit}, such as 2.5", param, ctx)
         return min(seconds, _LONGEST_SECONDS)
@@ -189,7 +202,10 @@ def quieten_transport() -> None:
 
 
 def env_option(*names: str, **attributes: Any) -> Callable[[Command], Command]:
-    """Declare an option that a variable can set too: REDPAXOS_DATA_DIR for --data-dir. The help shows the variable and any default."""
+    """Declare an option that a variable can set too: REDPAXOS_DATA_DIR for --data-dir.
+
+    The help shows the variable and any default.
+    """
     long_name = next(name for name in names if name.startswith("--"))
     variable = "REDPAXOS_" + long_name.removeprefix("--").replace("-", "_").upper()
     has_default = attributes.get("default") not in (None, "")
@@ -209,7 +225,8 @@ def with_cluster(command: Command) -> Command:
         multiple=True,
         default=[_DEFAULT_REDIS],
         metavar="URL",
-        help="URL of a Redis or Valkey server: redis://, valkey://, unix://, rediss:// for TLS (with ?ssl_ca_certs=FILE for your own CA), "
+        help="URL of a Redis or Valkey server: redis://, valkey://, unix://, "
+        "rediss:// for TLS (with ?ssl_ca_certs=FILE for your own CA), "
         "or sentinel://HOST:PORT,HOST:PORT/SERVICE. Repeat it for several servers, any one of which suffices.",
     )
     @login_options
@@ -223,22 +240,24 @@ def with_cluster(command: Command) -> Command:
         "--second-secret-file",
         type=FilePath(),
         metavar="FILE",
-        help="File with a second key, which is accepted but signs nothing. Use it to change the secret without downtime.",
+        help="File with a second key, which is accepted but signs nothing. "
+        "Use it to change the secret without downtime.",
     )
     @config_option
     @functools.wraps(command)
     def wrapped(*args: Any, cluster_name: str, cluster_id: str, redis: tuple[str, ...], **options: Any) -> Any:
-        first, second = options.pop("secret_file"), options.pop("second_secret_file")
+        secret_file = options.pop("secret_file")
+        second_secret_file = options.pop("second_secret_file")
         cluster = Cluster(
             name=cluster_name,
             id=cluster_id,
             redis=redis,
             login_file=options.pop("login_file"),
             login_command=options.pop("login_command"),
-            secret=_read_secret(first, "--secret-file"),
-            secret_file=first or "",
-            second_secret=_read_secret(second, "--second-secret-file"),
-            second_secret_file=second or "",
+            secret=_read_secret(secret_file, "--secret-file"),
+            secret_file=secret_file or "",
+            second_secret=_read_secret(second_secret_file, "--second-secret-file"),
+            second_secret_file=second_secret_file or "",
             config_file=click.get_current_context().meta.get(_FILE, ""),
             wait_seconds=options.get("timeout") or 0.0,
         )
@@ -301,19 +320,24 @@ def split_names(context: click.Context, parameter: click.Parameter, value: str) 
 
 
 def _load_config(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
+    """Read the file of --config, and make its values the defaults of the command's other options."""
     if value is None:
         return
     from redpaxos.config import read_config
 
     config = read_config(Path(value))
     context.default_map = {_ARGUMENTS.get(key, key): given for key, given in config.options().items()}
-    context.meta[_SETTINGS], context.meta[_FILE] = config.settings, value
+    context.meta[_SETTINGS] = config.settings
+    context.meta[_FILE] = value
 
 
 def place_in_file(error: click.BadParameter) -> str:
-    """Return the file, key and value that caused this error, or nothing if the value is not from the configuration file."""
-    context, parameter = error.ctx, error.param
-    if context is None or parameter is None or parameter.name is None:
+    """Return the configuration file, key and value that caused this error; empty if the value is from elsewhere."""
+    context = error.ctx
+    parameter = error.param
+    if context is None or parameter is None:
+        return ""
+    if parameter.name is None:
         return ""
     if context.get_parameter_source(parameter.name) is not ParameterSource.DEFAULT_MAP:
         return ""
@@ -334,7 +358,7 @@ def _read_secret(file: str | None, option: str) -> bytes:
 
 
 class SynonymGroup(click.Group):
-    """A group that also understands the words that people bring from etcdctl and redis-cli, such as `kv set` for `kv put`."""
+    """A group that also understands the words of etcdctl and redis-cli, such as `kv set` for `kv put`."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Return the command with this name or synonym."""
@@ -345,4 +369,5 @@ class SynonymGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Run the command under its own name, so that it reads its own environment variables."""
         _, command, rest = super().resolve_command(ctx, args)
-        return None if command is None else command.name, command, rest
+        name = None if command is None else command.name
+        return name, command, rest

@@ -58,14 +58,14 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
     name = decree_name(group)
     if as_json:
         record = {"group": group, "slot": decision.slot, "revision": decision.revision, "id": decision.id or None}
-        record |= (
-            {"value": Raw(decision.json), "ballot": decision.ballot}
-            | ({"decree": name} if name else {})
-            | {"mine": decision.mine}
-        )
+        record |= {"value": Raw(decision.json), "ballot": decision.ballot}
+        if name:
+            record["decree"] = name
+        record["mine"] = decision.mine
         print_json(record)
         return
-    value, ballot = decision.json.decode(), f"ballot {ballot_text(decision.ballot)}"
+    value = decision.json.decode()
+    ballot = f"ballot {ballot_text(decision.ballot)}"
     if name:
         print_value(f"{name} is ", value, ballot + (", this proposal" if decision.mine else ""))
     else:
@@ -109,7 +109,10 @@ def print_result(record: Any, text: str, *, as_json: bool) -> None:
 
 
 def _print_json_text(text: bytes) -> None:
-    """Print JSON with spaces for its line ends, which are never inside a string. A terminal gets JSON's escapes for control characters."""
+    """Print JSON with spaces for its line ends, which are never inside a string.
+
+    A terminal gets JSON's escapes for control characters.
+    """
     if sys.stdout.isatty():
         text = _CONTROLS.sub(lambda found: b"\\u%04x" % found[0][-1], text)
     click.echo(text.replace(b"\n", b" ").replace(b"\r", b" "))

@@ -1,6 +1,7 @@
 """Write standard output and standard error on threads of their own, so that nothing else waits for their readers.
 
-A log service may be away, and a terminal may be stopped. All the same a node has to vote, and `lock run` has to keep its lock.
+A log service may be away, and a terminal may be stopped. All the same a node has to vote, and `lock run` has to keep
+its lock.
 """
 
 import atexit
@@ -21,7 +22,10 @@ _EXIT_SECONDS = 0.5
 
 
 def write_in_background() -> None:
-    """Write the output of this process in the background from now on. Streams without a file, as in tests, stay as they are."""
+    """Write the output of this process in the background from now on.
+
+    Streams without a file, as in tests, stay as they are.
+    """
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         try:

@@ -41,6 +41,7 @@ class SlotPrinter:
             print_value(numbered(logged.slot), text, "  ".join([*notes, f"ballot {ballot_text(logged.ballot)}"]))
 
     def _records(self, logged: LoggedSlot) -> Iterator[dict[str, Any]]:
+        """Yield a record for each action in a slot, with the keys that `-o json` prints."""
         if not logged.actions:
             yield {"kind": "noop"}
         for action in logged.actions:
@@ -81,6 +82,7 @@ def describe_operation(machine: str, body: bytes) -> str:
 
 
 def _operation_text(machine: str, command: Any) -> str:
+    """Return the text of an operation that _command() has decoded."""
     if machine == kv.KEY_VALUE:
         return _arguments(command)
     call = None if isinstance(command, str) else describe_call(base64.b64decode(command["base64"]))
@@ -88,15 +90,14 @@ def _operation_text(machine: str, command: Any) -> str:
 
 
 def _operations(operations: Operations) -> Iterator[dict[str, Any]]:
+    """Yield a record for each of a session's operations. One without a machine only keeps the session alive."""
     for number, body in enumerate(operations.bodies, operations.number):
-        record = {
-            "kind": "operation" if operations.machine else "keep-alive",
-            "session": operations.session,
-            "number": number,
-        }
-        yield record | (
-            {"machine": operations.machine, "command": _command(operations.machine, body)} if operations.machine else {}
-        )
+        place = {"session": operations.session, "number": number}
+        if operations.machine:
+            command = _command(operations.machine, body)
+            yield {"kind": "operation", **place, "machine": operations.machine, "command": command}
+        else:
+            yield {"kind": "keep-alive", **place}
 
 
 def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
@@ -111,19 +112,19 @@ def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
         case {"kind": "finding", "audited_slot": slot}:
             return f"majority digest: most replicas have the same state after slot {slot}", []
         case {"kind": "value", "revision": revision, "id": command_id, "value": value}:
-            place = f"revision {revision}" if revision else "its id was already in the log"
-            return bytes(value).decode(), [place, *([f"id {command_id}"] if command_id else [])]
+            notes = [f"revision {revision}" if revision else "its id was already in the log"]
+            if command_id:
+                notes.append(f"id {command_id}")
+            return bytes(value).decode(), notes
         case {"kind": "open", "session": session, "client": client, "expiry_seconds": seconds}:
-            return f"open a session for {client}", [
-                *([f"session {session}"] if session else []),
-                f"ends after {seconds:g} s of silence",
-            ]
+            notes = [f"session {session}"] if session else []
+            notes.append(f"ends after {seconds:g} s of silence")
+            return f"open a session for {client}", notes
         case {"kind": "operation", "session": session, "number": number, "machine": machine, "command": command}:
             return _operation_text(machine, command), [f"session {session}, number {number}"]
         case _:
-            return {"close": "close the session", "keep-alive": "keep the session alive"}[record["kind"]], [
-                f"session {record['session']}"
-            ]
+            texts = {"close": "close the session", "keep-alive": "keep the session alive"}
+            return texts[record["kind"]], [f"session {record['session']}"]
 
 
 def _arguments(command: Any) -> str:
@@ -163,6 +164,7 @@ def _command(machine: str, body: bytes) -> Any:
 
 
 def _key_value_command(command: kv.KeyValueCommand) -> Any:
+    """Return a command of the key-value store as a list of words, in the form that `kv txn` takes."""
     match command:
         case kv.Put(key, value, _, ephemeral):
             return ["put-ephemeral" if ephemeral else "put", key, _text_or_base64(value)]
@@ -171,12 +173,8 @@ def _key_value_command(command: kv.KeyValueCommand) -> Any:
         case kv.Delete(key, prefix):
             return ["delete-prefix" if prefix else "delete", key]
         case kv.CompareAndSet(key, revision, value, ephemeral):
-            return [
-                "cas-ephemeral" if ephemeral else "cas",
-                key,
-                revision,
-                None if value is None else _text_or_base64(value),
-            ]
+            verb = "cas-ephemeral" if ephemeral else "cas"
+            return [verb, key, revision, None if value is None else _text_or_base64(value)]
         case kv.Expiring(write, ttl):
             return [*_key_value_command(write), {"ttl": int(ttl) if ttl.is_integer() else ttl}]
         case kv.Restore(backup, step, keys):
@@ -184,12 +182,8 @@ def _key_value_command(command: kv.KeyValueCommand) -> Any:
         case kv.Add(key, amount):
             return ["add", key, amount]
         case kv.ClaimFree(kv.Free(first, end, limit), holder):
-            return [
-                "claim",
-                first,
-                *([] if end is None else [end]),
-                {"limit": limit, "holder": _text_or_base64(holder)},
-            ]
+            bounds = [first] if end is None else [first, end]
+            return ["claim", *bounds, {"limit": limit, "holder": _text_or_base64(holder)}]
         case kv.Get(key):
             return ["get", key]
         case kv.Range(first, end):

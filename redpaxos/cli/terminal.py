@@ -18,15 +18,18 @@ from redpaxos.text import printable
 _PAUSE_SECONDS = 1.0
 _ROW_COUNT = 20
 # A smaller screen gets no notes, fewer columns, and only the last changes of leader.
-_LARGE_WIDTH, _LARGE_HEIGHT = 120, 40
+_LARGE_WIDTH = 120
+_LARGE_HEIGHT = 40
 _WIDE_COLUMNS = ("release", "Redis")
 _SMALL_CHANGE_COUNT = 3
 
 
 def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool) -> NoReturn:
     """Draw the overview on the whole screen until Ctrl-C. Without a terminal, print one after the other."""
-    console, observer = Console(), Observer(cluster)
-    with console.screen() if console.is_terminal and not as_json else nullcontext() as screen:
+    console = Console()
+    observer = Observer(cluster)
+    fills_screen = console.is_terminal and not as_json
+    with console.screen() if fills_screen else nullcontext() as screen:
         while True:
             try:
                 overview = observer.overview(client, timeout)
@@ -41,13 +44,16 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
                 }
             if as_json:
                 print_json(overview)
+            elif screen is None:
+                console.print(Group(*_drawn(overview, is_small=False)))
             else:
-                is_small = screen is not None and (console.width < _LARGE_WIDTH or console.height < _LARGE_HEIGHT)
-                (console.print if screen is None else screen.update)(Group(*_drawn(overview, is_small=is_small)))
+                is_small = console.width < _LARGE_WIDTH or console.height < _LARGE_HEIGHT
+                screen.update(Group(*_drawn(overview, is_small=is_small)))
             time.sleep(_PAUSE_SECONDS)
 
 
 def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableType]:
+    """Yield the parts of the screen from the top: the verdict, the facts, the warnings and the tables."""
     yield _text(f"{overview['cluster']}: {overview['line']}", "bold green" if overview["well"] else "bold red")
     yield _text("; ".join((time.strftime("%X"), *overview["facts"])), "dim")
     yield from (_text(warning, "yellow") for warning in overview["warnings"])
@@ -62,7 +68,9 @@ def _table(found: dict[str, Any], *, is_small: bool) -> Table:
     """Draw a table. On a small screen it leaves room for the locks, which come last."""
     places = [place for place, column in enumerate(found["columns"]) if not (is_small and column in _WIDE_COLUMNS)]
     table = Table(*(found["columns"][place] for place in places), box=None, pad_edge=False, header_style="dim")
-    for row in found["rows"][: _SMALL_CHANGE_COUNT if is_small and "why" in found["columns"] else _ROW_COUNT]:
+    is_of_leader_changes = "why" in found["columns"]
+    row_count = _SMALL_CHANGE_COUNT if is_small and is_of_leader_changes else _ROW_COUNT
+    for row in found["rows"][:row_count]:
         table.add_row(*(_text(row[place], no_wrap=is_small) for place in places))
     return table
 

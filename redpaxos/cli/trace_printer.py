@@ -24,7 +24,8 @@ from redpaxos.transport.base import ServerTransport
 _CHECK_SECONDS = 0.25
 _SILENT_SECONDS = 3.0
 # A ladder's columns depend on all its rows. So each ladder has the events up to a pause, or this many.
-_PAUSE_SECONDS, _ROW_COUNT = 0.5, 40
+_PAUSE_SECONDS = 0.5
+_ROW_COUNT = 40
 
 
 class Selection(NamedTuple):
@@ -36,26 +37,31 @@ class Selection(NamedTuple):
     heartbeats: bool = False
 
     def takes(self, event: ProtocolEvent) -> bool:
-        """Return whether the event passes every option. A message to an audience counts as one to each node."""
-        return (
-            (self.heartbeats or event.kind not in HEARTBEATS)
-            and (self.decree is None or event.group == decree_group(self.decree))
-            and (self.slot is None or event.concerns_slot(self.slot))
-            and (self.node in (None, event.source, event.target) or event.target in BROADCAST_TARGETS)
-        )
+        """Return whether the event passes every option. A message to all acceptors, say, counts as one to each node."""
+        if event.kind in HEARTBEATS and not self.heartbeats:
+            return False
+        if self.decree is not None and event.group != decree_group(self.decree):
+            return False
+        if self.slot is not None and not event.concerns_slot(self.slot):
+            return False
+        return self.node in (None, event.source, event.target) or event.target in BROADCAST_TARGETS
 
 
 def print_trace(
     cluster: Cluster, selection: Selection, *, count: int | None, form: Literal["lines", "ladder", "json"]
 ) -> None:
-    """Print the selected events, until `count` are printed. Raises NotDoneError if Redis is unreachable at the start."""
+    """Print the selected events, until `count` are printed.
+
+    Raises NotDoneError if Redis is unreachable at the start.
+    """
     channels = Channels(cluster.name)
     if selection.node is not None:
         check_name("node", selection.node)
     secret = secret_in({"secret": cluster.secret, "second_secret": cluster.second_secret})
     quieten_transport()
     with closing(cluster.open_transport()) as transport:
-        if not (stats := transport.stats()).connected:
+        stats = transport.stats()
+        if not stats.connected:
             raise NotDoneError(f"{stats.problem}; check that Redis is running at that address (--redis)")
         listener = Listener(transport, channels, EventDecoder(cluster.name, secret, cluster.id, describe_operation))
         say(f"tracing cluster {cluster.name}")
@@ -73,12 +79,14 @@ def print_trace(
 def _selected(
     listener: Listener, notices: "_Notices", selection: Selection, count: int | None
 ) -> Iterator[ProtocolEvent | None]:
-    """Yield the selected events, and None a few times in a second."""
-    taken_count, check_at = 0, 0.0
+    """Yield the selected events, up to `count`. Also yield None a few times a second, so that a pause shows."""
+    taken_count = 0
+    check_at = 0.0
     while True:
         for event in filter(selection.takes, listener.take(_CHECK_SECONDS) or ()):
             yield event
-            if (taken_count := taken_count + 1) == count:
+            taken_count += 1
+            if taken_count == count:
                 notices.say_news()
                 return
         if time.monotonic() >= check_at:
@@ -89,27 +97,32 @@ def _selected(
 
 
 def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder) -> None:
+    """Collect events, and print them as a ladder when it is full, at a pause, and at the end."""
     rows: list[ProtocolEvent] = []
 
     def draw() -> None:
-        drawn, rows[:] = rows[:], []
-        for line in (*draw_events(drawn, decoder.audiences).splitlines(), "") if drawn else ():
+        if not rows:
+            return
+        drawn = rows.copy()
+        rows.clear()
+        for line in draw_events(drawn, decoder.audiences).splitlines():
             print_line(line)
+        print_line("")
 
     try:
         for event in events:
             if event is not None:
                 rows.append(event)
-            if len(rows) >= _ROW_COUNT or (
-                event is None and rows and abs(time.time() - rows[-1].time) > _PAUSE_SECONDS
-            ):
+                if len(rows) >= _ROW_COUNT:
+                    draw()
+            elif rows and abs(time.time() - rows[-1].time) > _PAUSE_SECONDS:
                 draw()
     finally:
         draw()
 
 
 def _check_reader() -> None:
-    """Raise BrokenPipeError if the reader of the output has ended, so that `trace | head` ends in an idle cluster too."""
+    """Raise BrokenPipeError if the output's reader has ended, so that `trace | head` ends in an idle cluster too."""
     output = select.poll()
     with suppress(OSError, ValueError):  # The output may be no file.
         output.register(sys.stdout.fileno(), 0)
@@ -126,18 +139,18 @@ class _Notices:
         self._listener = listener
         self._began_at = time.monotonic()
         self._said: set[str] = set()
-        self._dropped_count = self._gap_count = 0
+        self._dropped_count = 0
+        self._gap_count = 0
 
     def say_news(self) -> None:
         """Say what has changed since the last call."""
-        listener, stats = self._listener, self._transport.stats()
+        listener = self._listener
+        stats = self._transport.stats()
         problems = {kind: f"skipping frames ({example}){_advice(kind)}" for kind, example in listener.refusals.items()}
+        has_heard_nothing = not problems and not listener.decoder.audiences[EVERYONE]
         if not stats.connected:
             problems["connection"] = f"{stats.problem}; trying again"
-        elif (
-            not (problems or listener.decoder.audiences[EVERYONE])
-            and time.monotonic() > self._began_at + _SILENT_SECONDS
-        ):
+        elif has_heard_nothing and time.monotonic() > self._began_at + _SILENT_SECONDS:
             problems["silence"] = (
                 f"no node of cluster {self._cluster} was heard yet; compare --cluster and --redis with the nodes'"
             )
@@ -145,9 +158,12 @@ class _Notices:
             say(problems[kind])
         if stats.gaps > self._gap_count:
             say("connected again; messages in between may be missing")
-        if (dropped_count := listener.dropped_count) > self._dropped_count:
+        dropped_count = listener.dropped_count
+        if dropped_count > self._dropped_count:
             say(f"dropped {dropped_count - self._dropped_count} frames, which came faster than they were printed")
-        self._said, self._gap_count, self._dropped_count = set(problems), stats.gaps, dropped_count
+        self._said = set(problems)
+        self._gap_count = stats.gaps
+        self._dropped_count = dropped_count
 
 
 def _advice(kind: str) -> str:

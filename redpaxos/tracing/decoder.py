@@ -1,8 +1,9 @@
-"""Turn a cluster's frames into events. It has no thread and no clock.
+"""Decode a cluster's frames into events. The decoder has no thread and no clock.
 
-From release 4 on, a node hands its proposals to its own acceptor and gets the answers without the transport. The decoder infers them from
-the node's next step: a promise when the node leads with the ballot, and a vote when it says that the value is chosen. Once that acceptor
-has promised a higher ballot, only the votes that it reports with the promise are inferred.
+From release 4 on, a node hands its proposals to its own acceptor and gets the answers without the transport. The
+decoder infers them from the node's next step: a promise when the node leads with the ballot, and a vote when it says
+that the value is chosen. Once that acceptor has promised a higher ballot, only the votes that it reports with the
+promise are inferred.
 """
 
 from collections.abc import Iterator
@@ -21,7 +22,7 @@ from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise
 from redpaxos.paxos.storage.releases import HAND_OVER_RELEASE
 from redpaxos.text import printable, shortened
-from redpaxos.tracing.events import ProtocolEvent, ReportedVote
+from redpaxos.tracing.events import EventKind, ProtocolEvent, ReportedVote
 from redpaxos.tracing.ladder import DescribeOperation, describe_value
 
 K = TypeVar("K")
@@ -39,7 +40,10 @@ class EventDecoder:
     def __init__(
         self, cluster: str, secret: Secret = b"", cluster_id: str = "", operation: DescribeOperation | None = None
     ) -> None:
-        """With `cluster_id`, frames of other clusters of this name are refused. `operation` describes a state machine's operation."""
+        """With `cluster_id`, frames of other clusters of this name are refused.
+
+        `operation` describes a state machine's operation.
+        """
         self.audiences: dict[str, set[str]] = {name: set() for name in BROADCAST_TARGETS}  # The nodes that were heard.
         self._codec = Codec(cluster, secret)
         self._cluster_id = cluster_id
@@ -60,11 +64,15 @@ class EventDecoder:
             return []  # Clients have no store, and no message of Paxos is without a number.
         if not self._duplicates.is_fresh(f"{channel} {envelope.store_id}", envelope.incarnation, envelope.sequence):
             return []
-        self._note_node(
-            envelope.source, ACCEPTORS if envelope.store == "acceptor" or _is_handed_over(target) else LEARNERS
-        )
-        heard = (self._event(time, envelope.source, target.partition("/")[0], letter) for letter in envelope.letters)
-        return [each for event in heard if event is not None for each in (*self._infer(event, envelope, target), event)]
+        has_acceptor = envelope.store == "acceptor" or _is_handed_over(target)
+        self._note_node(envelope.source, ACCEPTORS if has_acceptor else LEARNERS)
+        events: list[ProtocolEvent] = []
+        for letter in envelope.letters:
+            event = self._event(time, envelope.source, target.partition("/")[0], letter)
+            if event is not None:
+                events.extend(self._infer(event, envelope, target))
+                events.append(event)
+        return events
 
     def _note_node(self, node: str, audience: str) -> None:
         if len(self.audiences[EVERYONE]) < _NODE_COUNT:
@@ -72,6 +80,7 @@ class EventDecoder:
             self.audiences[EVERYONE].add(node)
 
     def _event(self, time: float, source: str, target: str, letter: Letter) -> ProtocolEvent | None:
+        """Return the event for one message, or None if the message is no step of Paxos."""
         event = partial(ProtocolEvent, time, source=source, target=target, group=letter.group)
         match letter.message:
             case Prepare(ballot, first_slot):
@@ -79,13 +88,10 @@ class EventDecoder:
             case Promise(ballot, first_slot, _, votes):
                 reported = tuple(ReportedVote(vote.slot, vote.ballot, self._text(vote.value)) for vote in votes)
                 return event("promise", ballot=ballot, slot=first_slot, votes=reported)
-            case Accept(ballot, slot, value) | Decided(ballot, slot, value) as message:
-                return event(
-                    "accept" if isinstance(message, Accept) else "chosen",
-                    ballot=ballot,
-                    slot=slot,
-                    value=self._text(value),
-                )
+            case Accept(ballot, slot, value):
+                return event("accept", ballot=ballot, slot=slot, value=self._text(value))
+            case Decided(ballot, slot, value):
+                return event("chosen", ballot=ballot, slot=slot, value=self._text(value))
             case Accepted(ballot, first_slot, last_slot):
                 return event("accepted", ballot=ballot, slot=first_slot, last_slot=last_slot)
             case Nack(ballot, promised):
@@ -102,43 +108,51 @@ class EventDecoder:
 
     def _infer(self, event: ProtocolEvent, envelope: Envelope, target: str) -> Iterator[ProtocolEvent]:
         """Yield the answers of the sender's own acceptor that this event shows, and remember those that it asks for."""
-        node, group, ballot = event.source, event.group, event.ballot
-        answer = partial(
-            ProtocolEvent, source=node, target=node, group=group, ballot=ballot, slot=event.slot, inferred=True
-        )
-        if event.kind in ("promise", "accepted", "refused"):
-            _remember(
-                self._promised, (group, node), max(event.promised or ballot, self._promised.get((group, node), ZERO))
-            )
-            for vote in event.votes:
-                if (
-                    own := self._unheard.pop((group, vote.ballot, vote.slot), None)
-                    if vote.ballot.node == node
-                    else None
-                ) is not None:
-                    yield replace(own, time=event.time)
-            if node == ballot.node:
-                self._unheard.pop((group, ballot, None), None)
-        elif event.kind == "prepare" and event.target == ACCEPTORS and envelope.release >= HAND_OVER_RELEASE:
-            _remember(self._unheard, (group, ballot, None), answer(event.time, "promise"))
-        elif event.kind in ("accept", "heartbeat"):
-            yield from self._take_unheard(event, None)
-            if _is_handed_over(target):
-                _remember(
-                    self._unheard, (group, ballot, event.slot), answer(event.time, "accepted", last_slot=event.slot)
-                )
-        elif event.kind == "chosen":
-            yield from self._take_unheard(event, event.slot)
+        match event.kind:
+            case "promise" | "accepted" | "refused":
+                yield from self._note_answer(event)
+            case "prepare":
+                if event.target == ACCEPTORS and envelope.release >= HAND_OVER_RELEASE:
+                    promise = _own_answer(event, "promise")
+                    _remember(self._unheard, (event.group, event.ballot, None), promise)
+            case "accept" | "heartbeat":
+                # The sender leads with this ballot, which shows the promise of its own acceptor.
+                yield from self._take_unheard(event, None)
+                if _is_handed_over(target):
+                    vote = replace(_own_answer(event, "accepted"), last_slot=event.slot)
+                    _remember(self._unheard, (event.group, event.ballot, event.slot), vote)
+            case "chosen":
+                yield from self._take_unheard(event, event.slot)
+
+    def _note_answer(self, event: ProtocolEvent) -> Iterator[ProtocolEvent]:
+        """Note an acceptor's answer that was heard, and yield the unheard votes for its own node that it reports."""
+        node = event.source
+        group = event.group
+        known = self._promised.get((group, node), ZERO)
+        _remember(self._promised, (group, node), max(event.promised or event.ballot, known))
+        for vote in event.votes:
+            if vote.ballot.node != node:
+                continue
+            own_vote = self._unheard.pop((group, vote.ballot, vote.slot), None)
+            if own_vote is not None:
+                yield replace(own_vote, time=event.time)
+        if node == event.ballot.node:
+            # The acceptor has answered its own node through the transport, so its promise need not be inferred.
+            self._unheard.pop((group, event.ballot, None), None)
 
     def _take_unheard(self, event: ProtocolEvent, slot: int | None) -> Iterator[ProtocolEvent]:
+        """Yield the vote of the sender's own acceptor in a slot, or for None its promise, if it can have given it."""
         answer = self._unheard.pop((event.group, event.ballot, slot), None)
-        has_acceptor = event.source in self.audiences[ACCEPTORS]
-        if (
-            answer is not None
-            and has_acceptor
-            and self._promised.get((event.group, event.source), ZERO) <= event.ballot
-        ):
+        if answer is None or event.source not in self.audiences[ACCEPTORS]:
+            return
+        if self._promised.get((event.group, event.source), ZERO) <= event.ballot:
             yield replace(answer, time=event.time)
+
+
+def _own_answer(event: ProtocolEvent, kind: EventKind) -> ProtocolEvent:
+    """Return the answer that the sender's own acceptor would give to this prepare or accept."""
+    node = event.source
+    return ProtocolEvent(event.time, kind, node, node, event.group, event.ballot, event.slot, inferred=True)
 
 
 def _is_handed_over(target: str) -> bool:
@@ -147,10 +161,15 @@ def _is_handed_over(target: str) -> bool:
 
 
 def _target(channel: str, source: str) -> str:
-    """Return the target that a channel names. Raises MalformedError unless the channel is one of this sender, with valid names."""
+    """Return the target that a channel names.
+
+    Raises MalformedError unless the channel belongs to this sender, and has valid names.
+    """
     target = channel.partition(":from:")[0].rpartition(":")[2]
+    receiver = target.partition("/")[0]
+    node_names = {source} if receiver in BROADCAST_TARGETS else {source, receiver}
     try:
-        for name in {source, target.partition("/")[0]} - (BROADCAST_TARGETS - {source}):
+        for name in node_names:
             check_name("node", name)
     except ConfigurationError as error:
         raise MalformedError("forged", "the frame's channel has a name that no node can have") from error
@@ -160,6 +179,7 @@ def _target(channel: str, source: str) -> str:
 
 
 def _remember(memory: dict[K, V], key: K, value: V) -> None:
+    """Store a value, and forget the oldest one if there are too many."""
     memory[key] = value
     if len(memory) > _REMEMBERED_COUNT:
         del memory[next(iter(memory))]

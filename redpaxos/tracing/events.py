@@ -61,11 +61,9 @@ class ProtocolEvent(Struct, frozen=True):
             "to": self.target,
             "group": self.group,
         }
-        votes = (
-            [{"slot": vote.slot, "ballot": vote.ballot, "value": vote.value} for vote in self.votes]
-            if self.kind == "promise"
-            else None
-        )
+        votes = None
+        if self.kind == "promise":
+            votes = [{"slot": vote.slot, "ballot": vote.ballot, "value": vote.value} for vote in self.votes]
         more = {
             "slot": self.slot,
             "last_slot": self.last_slot,
@@ -81,28 +79,36 @@ class ProtocolEvent(Struct, frozen=True):
         return printable(shortened(f"{self.kind} {self._details(names_group=names_group)}", _LABEL_CHARACTERS))
 
     def concerns_slot(self, slot: int) -> bool:
-        """Return whether the event has a part in this slot of the log. A refusal names no slot, so it may have one in any."""
+        """Return whether the event has a part in this slot of the log. A refusal names no slot, so it may be in any."""
         if self.group != LOG:
             return False
         if self.slot is None:
             return True
-        return self.slot <= slot and (self.kind in ("prepare", "promise") or slot <= (self.last_slot or self.slot))
+        if self.kind in ("prepare", "promise"):
+            return self.slot <= slot
+        return self.slot <= slot <= (self.last_slot or self.slot)
 
     def _details(self, *, names_group: bool) -> str:
+        """Return what follows the kind in a line or label: the ballot, the slot or decree, the value, and any votes."""
         words = [describe_ballot(self.ballot), self._place(names_group=names_group), self.value]
         if self.promised is not None:
             words.append(f"for {describe_ballot(self.promised)}")
         if self.votes:
             votes = [self._vote_text(vote) for vote in self.votes[:_SHOWN_VOTE_COUNT]]
-            votes += [f"{len(self.votes) - len(votes)} more"] if len(self.votes) > len(votes) else []
+            if len(self.votes) > len(votes):
+                votes.append(f"{len(self.votes) - len(votes)} more")
             words.append(f"(voted {', '.join(votes)})")
-        return " ".join(filter(None, [*words, "(inferred)" if self.inferred else ""]))
+        if self.inferred:
+            words.append("(inferred)")
+        return " ".join(filter(None, words))
 
     def _place(self, *, names_group: bool) -> str:
+        """Return the slots of the log that the event is about; for another group its name, if `names_group` is set."""
         if self.group != LOG:
-            return (
-                shortened(f"decree {name}" if (name := decree_name(self.group)) else self.group) if names_group else ""
-            )
+            if not names_group:
+                return ""
+            name = decree_name(self.group)
+            return shortened(f"decree {name}" if name else self.group)
         if self.slot is None:
             return ""
         if self.kind in ("prepare", "promise"):
@@ -110,7 +116,8 @@ class ProtocolEvent(Struct, frozen=True):
         return f"slot {self.slot}" if self.last_slot in (None, self.slot) else f"slots {self.slot} to {self.last_slot}"
 
     def _vote_text(self, vote: ReportedVote) -> str:
-        return f"{describe_ballot(vote.ballot)}{f' slot {vote.slot}' if self.group == LOG else ''} {vote.value}"
+        slot = f" slot {vote.slot}" if self.group == LOG else ""
+        return f"{describe_ballot(vote.ballot)}{slot} {vote.value}"
 
 
 def draw_events(events: Sequence[ProtocolEvent], audiences: Mapping[str, Collection[str]]) -> str:
@@ -123,8 +130,8 @@ def draw_events(events: Sequence[ProtocolEvent], audiences: Mapping[str, Collect
         label = event.label(names_group=names_group)
         rows.append(Arrow(event.source, targets, label) if targets else ActorEvent(event.source, label))
         actors.update((event.source, *targets))
-    # Those that only propose stand on the left, as in the textbooks.
-    proposers = {event.ballot.node for event in events} - set(audiences["acceptors"])
-    return draw(
-        sorted(actors, key=lambda name: (name not in proposers, name not in audiences["acceptors"], name)), rows
-    )
+    # The columns are as in the textbooks: nodes that only propose, then the acceptors, then the rest.
+    acceptors = set(audiences["acceptors"])
+    proposers = {event.ballot.node for event in events} - acceptors
+    columns = sorted(actors, key=lambda name: (name not in proposers, name not in acceptors, name))
+    return draw(columns, rows)

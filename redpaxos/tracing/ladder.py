@@ -1,11 +1,12 @@
 """Draw messages between actors as plain text, a message ladder to read from top to bottom.
 
-Each actor is a vertical line, and each row is one event, in order. An arrow ends where the message was delivered. The arrow of a lost
-message ends in `x`. A message without an arrow is still on its way. This draws the ladders of docs/protocol.md, the transcripts of the
-scripted schedules, the counterexamples of the exhaustive search, and traces.
+Each actor is a vertical line, and each row is one event, in order. An arrow ends where the message was delivered. The
+arrow of a lost message ends in `x`. A message without an arrow is still on its way. This draws the ladders of
+docs/protocol.md, the transcripts of the scripted schedules, the counterexamples of the exhaustive search, and traces.
 """
 
 import itertools
+import math
 from collections.abc import Callable, Sequence
 from typing import assert_never
 
@@ -93,10 +94,10 @@ class _Ladder:
     def __init__(self, actors: Sequence[str], rows: Sequence[Row]) -> None:
         self._actors = actors
         arrows = [row for row in rows if isinstance(row, Arrow)]
-        needed = (len(arrow.label) + 6 for arrow in arrows)
-        spans = (self._longest_span(arrow) for arrow in arrows)
-        self._width = max((-(-need // span) for need, span in zip(needed, spans, strict=True)), default=0)
-        self._width = max(self._width, _LEAST_WIDTH, *(len(actor) + 2 for actor in actors))
+        # A label stands in the widest gap of its arrow, with three characters on each side.
+        needed = [math.ceil((len(arrow.label) + 6) / self._longest_span(arrow)) for arrow in arrows]
+        # The distance between two neighbouring vertical lines.
+        self._width = max([_LEAST_WIDTH, *needed, *(len(actor) + 2 for actor in actors)])
 
     def header(self) -> str:
         line = [" "] * (self._width * len(self._actors) + _MARGIN)
@@ -130,17 +131,21 @@ class _Ladder:
         for stop in stops:
             rails[stop] = "|"
         for target in map(self._column, arrow.targets):
-            head = target - 1 if target > source else target + 1
-            rails[head] = "x" if arrow.is_lost else ">" if target > source else "<"
+            if target > source:
+                rails[target - 1] = "x" if arrow.is_lost else ">"
+            else:
+                rails[target + 1] = "x" if arrow.is_lost else "<"
         left, right = max(itertools.pairwise(stops), key=lambda gap: gap[1] - gap[0])
         _write(rails, (left + right + 1 - len(arrow.label)) // 2 - 1, f" {arrow.label} ")
         return "".join(rails)
 
     def _longest_span(self, arrow: Arrow) -> int:
+        """Return how many columns wide the widest gap is between the actors that an arrow touches."""
         stops = sorted({self._actors.index(name) for name in (arrow.source, *arrow.targets)})
         return max((right - left for left, right in itertools.pairwise(stops)), default=1)
 
     def _rails(self) -> list[str]:
+        """Return the characters of a row that has only the vertical lines, with room for text on the right."""
         line = [" "] * (self._width * len(self._actors) + 200)
         for actor in self._actors:
             line[self._column(actor)] = "|"
@@ -151,11 +156,12 @@ class _Ladder:
 
 
 def _write(line: list[str], start: int, text: str) -> None:
+    """Overwrite the characters of a line from `start` on."""
     start = max(start, 0)
     line[start : start + len(text)] = text
 
 
-# ---- texts -------------------------------------------------------------------------------------------------------------------
+# ---- texts -----------------------------------------------------------------------------------------------------------
 
 
 def describe(message: Message) -> str:
@@ -201,9 +207,11 @@ def _describe_for_clients(message: Message) -> str:
         case Call():
             return f"Call {', '.join(map(_action, message.actions))}"
         case Outcome():
-            return f"Outcome {message.kind.name}{''.join(f' {entry.value.decode()}' for entry in message.entries)}"
+            values = "".join(f" {entry.value.decode()}" for entry in message.entries)
+            return f"Outcome {message.kind.name}{values}"
         case Results():
-            return f"Results {', '.join(f'{result.session}.{result.number} {result.kind.name}' for result in message.results)}"
+            results = ", ".join(f"{result.session}.{result.number} {result.kind.name}" for result in message.results)
+            return f"Results {results}"
         case _:
             return " ".join((type(message).__name__, *_fields(message)))
 
@@ -214,7 +222,10 @@ def describe_ballot(ballot: Ballot) -> str:
 
 
 def describe_value(value: bytes, operation: DescribeOperation | None = None) -> str:
-    """Return the actions in a slot's value, or `NOOP` if there are none. Without `operation`, operations are only numbered."""
+    """Return the actions in a slot's value, or `NOOP` if there are none.
+
+    Without `operation`, operations are only numbered.
+    """
     try:
         actions = decode_batch(value).actions
     except InvariantViolation:
@@ -229,9 +240,8 @@ def _action(action: Action, operation: DescribeOperation | None = None) -> str:
         case OpenSession():
             return f"open {action.client.removeprefix(CLIENT_PREFIX)}"
         case Operations() if operation and action.machine and action.bodies:
-            return operation(action.machine, action.bodies[0]) + (
-                f" and {len(action.bodies) - 1} more" if action.bodies[1:] else ""
-            )
+            more = f" and {len(action.bodies) - 1} more" if len(action.bodies) > 1 else ""
+            return operation(action.machine, action.bodies[0]) + more
         case Operations():
             last = f"-{action.end_number - 1}" if len(action.bodies) > 1 else ""
             return f"operation {action.session}.{action.number}{last}"

@@ -1,7 +1,7 @@
 """Hear the frames of a cluster on a transport. The listener only subscribes, so no node knows of it.
 
-The transport's thread only queues frames, and the reader's thread decodes them. A slow reader therefore loses frames here, where they are
-counted, and never fills the buffers of the server.
+The transport's thread only queues frames, and the reader's thread decodes them. A slow reader therefore loses frames
+here, where they are counted, and never fills the buffers of the server.
 """
 
 import queue
@@ -23,7 +23,10 @@ class Listener:
     """Subscribes to the messages between the nodes of a cluster. One thread takes the events."""
 
     def __init__(self, transport: Transport, channels: Channels, decoder: EventDecoder) -> None:
-        """Begin to listen; the caller closes the transport. Raises TransportError if the server refuses the subscriptions."""
+        """Begin to listen; the caller closes the transport.
+
+        Raises TransportError if the server refuses the subscriptions.
+        """
         self.decoder = decoder
         self.dropped_count = 0  # Frames that came while too many others waited.
         self.refusals: dict[str, str] = {}  # For each kind of fault in a frame, the first example.
@@ -54,22 +57,30 @@ class Listener:
         except MalformedError as error:
             self.refusals.setdefault(error.kind, str(error))
             return []
-        if self._followed is not None:
-            for node in self.decoder.audiences[EVERYONE] - self._followed:
-                self._followed.add(node)
-                self._follow(node, node + LEARNER_SUFFIX)
-                self._transport.subscribe(self._channels.outgoing(OTHER_ACCEPTORS, node), self._deliver)
-                for other in self._followed - {node}:
-                    self._transport.subscribe(self._channels.outgoing(other + PARTNER_SUFFIX, node), self._deliver)
-                    self._transport.subscribe(self._channels.outgoing(node + PARTNER_SUFFIX, other), self._deliver)
+        self._follow_new_nodes()
         return events
+
+    def _follow_new_nodes(self) -> None:
+        """Subscribe to the channels of each node that was heard for the first time, unless a pattern covers them."""
+        if self._followed is None:
+            return
+        for node in self.decoder.audiences[EVERYONE] - self._followed:
+            self._followed.add(node)
+            self._follow(node, node + LEARNER_SUFFIX)
+            self._transport.subscribe(self._channels.outgoing(OTHER_ACCEPTORS, node), self._deliver)
+            # A leader sends a lone proposal only to some acceptors, its partners, each on a channel for that pair.
+            for other in self._followed - {node}:
+                self._transport.subscribe(self._channels.outgoing(other + PARTNER_SUFFIX, node), self._deliver)
+                self._transport.subscribe(self._channels.outgoing(node + PARTNER_SUFFIX, other), self._deliver)
 
     def _follow(self, *targets: str) -> None:
         for target in targets:
             self._transport.subscribe(self._channels.incoming(target), self._deliver)
 
     def _deliver(self, channel: str, frame: bytes) -> None:
-        if f"}}:{CLIENT_PREFIX}" in channel or f":from:{CLIENT_PREFIX}" in channel:
+        """Queue a frame between nodes for the reader, or count it as dropped if too much waits."""
+        is_to_or_from_client = f"}}:{CLIENT_PREFIX}" in channel or f":from:{CLIENT_PREFIX}" in channel
+        if is_to_or_from_client:
             return
         with self._lock:
             if self._waiting_bytes + _size(channel, frame) > WAITING_BYTES:

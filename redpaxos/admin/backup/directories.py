@@ -1,10 +1,12 @@
 """Take a backup from the directories of stopped nodes, without Redis.
 
-Opening a store writes to it, so this reads copies. It takes no part in the cluster, so it does not ask whether a store may still vote.
+Opening a store writes to it, so this reads copies. It takes no part in the cluster, so it does not ask whether a store
+may still vote.
 
-The log that has learned the most gives the state. But a write is acknowledged once a quorum has voted for it, and may then be in no log.
-So the state goes on as a new leader would, with the vote of the highest ballot in each further slot (Lamport, "Paxos Made Simple",
-section 2.2). It ends at the first slot without a vote: slots are executed in order, so a state with a gap never existed.
+The log that has learned the most gives the state. But a write is acknowledged once a quorum has voted for it, and may
+then be in no log. So the state goes on as a new leader would, with the vote of the highest ballot in each further slot
+(Lamport, "Paxos Made Simple", section 2.2). It ends at the first slot without a vote: slots are executed in order, so a
+state with a gap never existed.
 """
 
 import fcntl
@@ -66,12 +68,17 @@ class _Copy(NamedTuple):
 
     @property
     def cluster_ids(self) -> set[str]:
-        """The ids that the stores have recorded: none before the turn to release 4, and two only if files were mixed up."""
+        """The ids that the stores have recorded.
+
+        There is none before the cluster's turn to release 4, and there are two only if files were mixed up.
+        """
         return {recorded_cluster_id(store.peer_stores()) for store in (self.acceptor, self.log)} - {""}
 
     def learned(self, slot: int) -> Learned | None:
         """Return a slot of the log, unless it is truncated or not learned."""
-        return self.log.learned(LOG, slot, 0)[0] if self.log.truncated(LOG) <= slot < self.end_slot else None
+        if not self.log.truncated(LOG) <= slot < self.end_slot:
+            return None
+        return self.log.learned(LOG, slot, 0)[0]
 
 
 def back_up_directories(
@@ -83,31 +90,30 @@ def back_up_directories(
     force: bool = False,
     machines: Machines = (),
 ) -> tuple[Header, Summary]:
-    """Write a backup of all that the directories of stopped nodes have together, and return what it has. They are not changed.
+    """Write a backup of all that the directories of stopped nodes have together, and return what the backup has.
 
-    It has those of the users' machines that are among `machines`, because only their classes can execute the log.
+    The directories are not changed. Of the users' state machines the backup has those in `machines`, because only
+    their classes can execute the log.
 
-    Raises RejectedError if a directory is in use, damaged, or has another name or id than `cluster` and `cluster_id`; and if the file is
-    of another history or later, unless `force` is set. Copies of the directories need room beside the file, or for a stream in TMPDIR.
+    Raises RejectedError if a directory is in use, damaged, or has another name or id than `cluster` and `cluster_id`;
+    and if the file is of another history or later, unless `force` is set. Copies of the directories need room beside
+    the file, or for a stream in TMPDIR.
     """
     if not directories:
         raise RejectedError("name at least one directory")
     with ExitStack() as stack:
+        parent = path.parent if isinstance(path, Path) else Path(tempfile.gettempdir())
         try:
-            scratch = stack.enter_context(
-                scratch_in(path.parent if isinstance(path, Path) else Path(tempfile.gettempdir()))
-            )
+            scratch = stack.enter_context(scratch_in(parent))
         except OSError as error:
-            raise NotDoneError(
-                f"cannot write {path if isinstance(path, Path) else 'temporary files'}: {error.strerror}"
-            ) from error
+            what = path if isinstance(path, Path) else "temporary files"
+            raise NotDoneError(f"cannot write {what}: {error.strerror}") from error
         copies = [copy for directory in directories for copy in _open_copies(directory, scratch, cluster, stack)]
         cluster_id = _common_id(copies, cluster_id)
         _check_one_history(copies)
         try:
-            empty = stack.enter_context(
-                closing(SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node))
-            )
+            empty = SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node)
+            stack.callback(empty.close)
             return save(_Merged(copies, empty, cluster_id, machines), cluster, path, force=force)
         except StorageError as error:
             raise NotDoneError(f"cannot use the copies of the directories: {error}") from error
@@ -116,7 +122,10 @@ def back_up_directories(
 
 
 def _open_copies(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -> list[_Copy]:
-    """Open a directory's stores. If its node has learned nothing since it set stores aside, its data is in those, so open them too."""
+    """Open copies of a directory's stores.
+
+    A node that has learned nothing since it set stores aside has its data in those stores, so open them too.
+    """
     copies = [_open_copy(directory, scratch, cluster, stack)]
     if copies[0] is None or not copies[0].end_slot:
         copies += [_open_copy(aside, scratch, cluster, stack) for aside in sorted(directory.glob("set-aside-*"))]
@@ -149,7 +158,10 @@ def _open_copy(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -
 
 
 def _copy_stores(directory: Path, scratch: Path) -> Path:
-    """Copy the files of the stores to a new directory, and return it. Hold a node's locks meanwhile, so that none starts."""
+    """Copy the files of the stores to a new directory, and return that directory.
+
+    Hold the file locks of the stores meanwhile, so that no node starts on them.
+    """
     try:
         with ExitStack() as locks:
             for file in directory.iterdir():
@@ -171,23 +183,31 @@ def _copy_stores(directory: Path, scratch: Path) -> Path:
 
 
 def _common_id(copies: Sequence[_Copy], given: str) -> str:
-    """Return the cluster's id, or nothing if no store has one. Raises RejectedError if they have several, or not the given one."""
+    """Return the cluster's id, or an empty string if no store has one.
+
+    Raises RejectedError if the stores have several ids, or not the given one.
+    """
     found = {cluster_id: copy.directory for copy in copies for cluster_id in copy.cluster_ids}
     listed = ", ".join(f"{directory} has the cluster id {cluster_id}" for cluster_id, directory in found.items())
     if len(found) > 1:
         raise RejectedError(f"the stores are of different histories ({listed}): back up each by itself")
     if given and given not in found:
         raise RejectedError(
-            f"{listed or 'no directory has a cluster id'}, expected {given}: name other directories, or leave out the id"
+            f"{listed or 'no directory has a cluster id'}, expected {given}: "
+            "name other directories, or leave out the id"
         )
     return next(iter(found), "")
 
 
 def _check_one_history(copies: Sequence[_Copy]) -> None:
-    """Raise RejectedError if two logs differ in the last slot that both have learned, as those of a cluster and its clone do."""
+    """Raise RejectedError if two logs differ in the last slot that both have learned.
+
+    The logs of a cluster and of its clone differ in this way.
+    """
     for one, other in combinations(copies, 2):
         slot = min(one.end_slot, other.end_slot) - 1
-        if len({_untrimmed_part(learned) for copy in (one, other) if (learned := copy.learned(slot))}) > 1:
+        values = {_untrimmed_part(learned) for copy in (one, other) if (learned := copy.learned(slot))}
+        if len(values) > 1:
             raise RejectedError(
                 f"{one.directory} and {other.directory} are of different histories: back up each by itself"
             )
@@ -200,10 +220,15 @@ def _untrimmed_part(learned: Learned) -> Batch:
 
 
 class _Merged(State):
-    """The state of the newest log, with all that the other stores add to it. `empty` stands in if no log has a state."""
+    """The state of the newest log, with all that the other stores add to it.
+
+    A real replica executes the slots, and its backup handler answers as on a running node. The store `empty` stands
+    in for the newest log if no log has a state.
+    """
 
     def __init__(self, copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, machines: Machines) -> None:
-        self._copies, self._keys = copies, KeyValue()
+        self._copies = copies
+        self._keys = KeyValue()
         self._given = {name: checked(name, make()) for name, make in machines}
         # The names of the users' machines, also of those that this process does not have.
         self._machines = set(self._given)
@@ -214,25 +239,20 @@ class _Merged(State):
         replica = Replica(LOG, log)
         replica.executor = self._replay(log, snapshots[newest] if usable else Verdict())
         self._go_on(replica, log)
-        for copy in copies:
-            if replica.next_slot < max(copy.end_slot, copy.acceptor.truncated(LOG)):
-                why = snapshots[copy].problem or "it has no snapshot that covers them"
-                advice = "add the directory of another node, or leave this one out to save an earlier state"
-                raise RejectedError(
-                    f"{copy.directory} has dropped the slots from {replica.next_slot} on, and {why}: {advice}"
-                )
-        # A running replica frees these bit by bit, and begins no backup until it has.
+        _check_nothing_dropped(replica.next_slot, snapshots)
+        # A running replica frees the leftovers of deleted keys bit by bit, and begins no backup until it has.
         self._keys.free_leftovers(self._keys.leftover_count())
-        self._handler = BackupHandler(
-            NodeContext(newest.node, Quorum(frozenset(), 0, 0), machines=machines), log, replica
-        )
+        context = NodeContext(newest.node, Quorum(frozenset(), 0, 0), machines=machines)
+        self._handler = BackupHandler(context, log, replica)
         self.stopped_nodes = tuple(sorted({copy.node for copy in copies}))
         super().__init__(newest.node, cluster_id, has_quorum=False)
-        self.moment = replace(self.moment, machines=tuple(sorted(self._machines - {KEY_VALUE, LOADER, ""})))
+        users_machines = self._machines - {KEY_VALUE, LOADER, ""}
+        self.moment = replace(self.moment, machines=tuple(sorted(users_machines)))
 
     def _replay(self, log: SqliteStorage, snapshot: Verdict) -> Executor:
         """Return an executor with the machines as of the log's end."""
-        executor, slot = Executor(self._given | {KEY_VALUE: self._keys}), snapshot.slot
+        executor = Executor(self._given | {KEY_VALUE: self._keys})
+        slot = snapshot.slot
         if snapshot.origin is not None:
             self._machines.update(snapshot.origin.machines)
             executor.restore(part.content for part in log.snapshot_file.saved() if not part.digest)
@@ -245,7 +265,8 @@ class _Merged(State):
     def _go_on(self, replica: Replica, log: SqliteStorage) -> None:
         """Execute each further slot that another log has learned, or else that an acceptor has voted in."""
         while found := self._value_of(replica.next_slot):
-            self.unconfirmed_slot_count += isinstance(found, Voted)
+            if isinstance(found, Voted):
+                self.unconfirmed_slot_count += 1
             batch = self._executable(found.value)
             chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp))
             effects = replica.handle("", chosen) + replica.work()
@@ -253,12 +274,18 @@ class _Merged(State):
             replica.flush()
 
     def _value_of(self, slot: int) -> Learned | Voted | None:
-        learned = next(filter(None, (copy.learned(slot) for copy in self._copies)), None)
+        """Return the slot as any log has learned it, or else its vote with the highest ballot, or else None."""
+        for copy in self._copies:
+            if learned := copy.learned(slot):
+                return learned
         votes = (vote for copy in self._copies for vote in copy.acceptor.votes(LOG, slot, slot, 0))
-        return learned or max(votes, key=lambda vote: vote.ballot, default=None)
+        return max(votes, key=lambda vote: vote.ballot, default=None)
 
     def _executable(self, value: bytes) -> Batch:
-        """Note the machines that a batch uses. Return it without the majority's digest, which covers the results of all machines."""
+        """Note the machines that a batch uses, and return the batch without the majority's digest.
+
+        That digest covers the results of all machines, and this process may lack some of them.
+        """
         batch = decode_batch(value)
         runs = [action for action in batch.actions if isinstance(action, Operations)]
         self._machines.update(run.machine for run in runs)
@@ -277,16 +304,41 @@ class _Merged(State):
     def _decrees(self) -> Iterator[DecreeRecord]:
         """Yield for each name that it is forgotten, or else a learned value, or else the vote of the highest ballot."""
         stored = (_decrees_in(store) for copy in self._copies for store in (copy.log, copy.acceptor))
-        for _, found in groupby(heapq.merge(*stored, key=lambda pair: pair[0].name), lambda pair: pair[0].name):
-            yield max(found, key=lambda pair: (pair[0].json is None, not pair[0].is_unconfirmed, pair[1]))[0]
+        for _, found in groupby(heapq.merge(*stored, key=_name_of), _name_of):
+            decree, _ = max(found, key=_precedence)
+            yield decree
+
+
+def _name_of(found: tuple[DecreeRecord, Ballot]) -> str:
+    decree, _ = found
+    return decree.name
+
+
+def _precedence(found: tuple[DecreeRecord, Ballot]) -> tuple[bool, bool, Ballot]:
+    """Rank what the stores have of one decree: forgotten above learned, and learned above votes, which go by ballot."""
+    decree, ballot = found
+    is_forgotten = decree.json is None
+    return is_forgotten, not decree.is_unconfirmed, ballot
+
+
+def _check_nothing_dropped(next_slot: int, snapshots: dict[_Copy, Verdict]) -> None:
+    """Raise RejectedError if a store shows that slots from `next_slot` on were chosen, which the state lacks."""
+    for copy, snapshot in snapshots.items():
+        if next_slot < max(copy.end_slot, copy.acceptor.truncated(LOG)):
+            why = snapshot.problem or "it has no snapshot that covers them"
+            advice = "add the directory of another node, or leave this one out to save an earlier state"
+            raise RejectedError(f"{copy.directory} has dropped the slots from {next_slot} on, and {why}: {advice}")
 
 
 def _check_snapshot(log: SqliteStorage) -> Verdict:
     """Check a log's snapshot, whatever machines it has."""
-    parts, end_slot, store_id = log.snapshot_file.saved(), log.learned_end(LOG)[0], log.identity.store_id
-    verdict = check_snapshot(parts, end_slot, origin_of(store_id, [KEY_VALUE]))
+    parts = log.snapshot_file.saved()
+    end_slot = log.learned_end(LOG)[0]
+    verdict = check_snapshot(parts, end_slot, origin_of(log.identity.store_id, [KEY_VALUE]))
     if verdict.lacks_machines:
-        return check_snapshot(parts, end_slot, msgspec.msgpack.decode(deque(parts, 1)[0].content, type=Origin))
+        # The snapshot has other machines than the key-value store. Its last part names them.
+        last_part = deque(parts, maxlen=1)[0]
+        return check_snapshot(parts, end_slot, msgspec.msgpack.decode(last_part.content, type=Origin))
     return verdict
 
 
@@ -298,7 +350,11 @@ def _has_state(log: SqliteStorage, snapshot: Verdict) -> bool:
 def _decrees_in(store: SqliteStorage) -> Iterator[tuple[DecreeRecord, Ballot]]:
     """Yield the decrees that a store has forgotten, learned or voted in, by name, each with its ballot."""
     group = decree_group("")
-    while name := decree_name(group := store.next_group(group)):
+    while True:
+        group = store.next_group(group)
+        name = decree_name(group)
+        if not name:
+            return
         if store.truncated(group):
             yield DecreeRecord(name, "", None), ZERO
             continue

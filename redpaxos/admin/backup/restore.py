@@ -1,7 +1,7 @@
 """Load a backup into a new cluster.
 
-The key-value store records which backup is being restored and how many steps are done, and the log shows its own progress. So a restore
-keeps nothing outside the cluster, and goes on from any host that has the file.
+The key-value store records which backup is being restored and how many steps are done, and the log shows its own
+progress. So a restore keeps nothing outside the cluster, and goes on from any host that has the file.
 """
 
 import time
@@ -38,8 +38,8 @@ _REVISION_GAP = 10**9
 def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0) -> bool:
     """Restore and verify a backup, or go on with that. Return False if the cluster had finished it before.
 
-    Raises RejectedError if the cluster has other data or lacks a machine, NotDoneError if this call wrote nothing, and OutcomeUnknownError
-    if the cluster may have a part of the backup: then call it again.
+    Raises RejectedError if the cluster has other data or lacks a machine, NotDoneError if this call wrote nothing, and
+    OutcomeUnknownError if the cluster may have a part of the backup: then call it again.
     """
     thread_of(client).require_release(LOADING_RELEASE if backup.header.machines else TTL_RELEASE, "a restore", timeout)
     progress = _progress(Source(client, timeout), backup)
@@ -54,9 +54,10 @@ def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0)
 
 
 def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> list[str]:
-    """Return the nodes of the backup's own cluster that still answer. `former` is a client with the header's name and id.
+    """Return the nodes of the backup's own cluster that still answer.
 
-    Beside a restored cluster they are a second history: each lock can have a holder in both.
+    `former` is a client with the header's name and id. Beside a restored cluster they are a second history: each lock
+    can have a holder in both.
     """
     return [
         report.node
@@ -68,12 +69,16 @@ def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> lis
 def revision_after(header: Header, now_seconds: float) -> int:
     """Return a revision above all that the former cluster, or an earlier restore, can have given out since the backup.
 
-    No cluster gives out one a microsecond. Only a clock that is visibly behind gets a gap, which puts this restore ahead of later ones.
+    The time in microseconds is such a revision, because no cluster gives out a revision every microsecond. If the
+    clock is visibly behind, the revision leaves a large gap after the backup's instead. That is only the fallback,
+    because the gap may put this restore ahead of later ones.
     """
-    now, taken_at = int(now_seconds * 1e6), int(header.taken_at.timestamp() * 1e6)
+    now = int(now_seconds * 1e6)
+    taken_at = int(header.taken_at.timestamp() * 1e6)
     if now > max(taken_at, header.key_revision):
         return now
-    return max(now, header.key_revision + _REVISION_GAP + max(0, now - taken_at))
+    age = max(0, now - taken_at)
+    return max(now, header.key_revision + _REVISION_GAP + age)
 
 
 def _progress(cluster: Source, backup: BackupFile) -> Restoration:
@@ -81,7 +86,8 @@ def _progress(cluster: Source, backup: BackupFile) -> Restoration:
     moment = cluster.moment
     if lacking := [name for name in backup.header.machines if name not in moment.machines]:
         raise RejectedError(
-            f"the backup has state machines that the nodes lack ({', '.join(lacking)}): start every node with --machines"
+            f"the backup has state machines that the nodes lack ({', '.join(lacking)}): "
+            "start every node with --machines"
         )
     if moment.restoration is not None and moment.restoration.backup == backup.checksum:
         return moment.restoration
@@ -105,17 +111,18 @@ class _Loader:
     """Writes one backup to one cluster. Each of its writes may be repeated."""
 
     def __init__(self, client: Client, backup: BackupFile, timeout: float) -> None:
-        self._client, self._backup, self._timeout = client, backup, timeout
+        self._client = client
+        self._backup = backup
+        self._timeout = timeout
         self._leader = ""
 
     def load(self, done_count: int) -> None:
         """Load all but the first `done_count` steps of keys, verify everything, and open the store to clients."""
-        checksum, step = self._backup.checksum, 0
+        checksum = self._backup.checksum
+        step = 0
         self._execute(Restore(checksum, step, revision=revision_after(self._backup.header, time.time())))
         pieces = (piece for key in self._backup.records(KeyRecord) for piece in _pieces(key))
-        for step, keys in enumerate(
-            in_pages(pieces, lambda key: len(key.key.encode()) + len(key.value) + _KEY_BYTES, _STEP_BYTES), 1
-        ):
+        for step, keys in enumerate(in_pages(pieces, _size_in_step, _STEP_BYTES), 1):
             if step >= done_count:
                 self._execute(Restore(checksum, step, keys))
         self._load_machines()
@@ -137,29 +144,42 @@ class _Loader:
                 raise RejectedError(f"{why}: restore into a new cluster whose class reads the saved state") from error
 
     def _load_log(self) -> None:
+        """Append the entries that the cluster's log lacks, and trim the log as the backup's log was trimmed."""
         summary = self._backup.summary
-        if self._append(0, ()) == 1:
+        is_new_log = self._log_end() == 1
+        if is_new_log:
             self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
-        end = begin = self._append(0, ())
+        begin = self._log_end()
         entries = (entry for entry in self._backup.records(EntryRecord) if entry.revision >= begin)
+        lacking = (Command(entry.id, entry.json.encode()) for entry in entries)
+        # `first` is the revision of a page's first command, and `end` the first revision that the log lacks.
         first = begin
-        for commands in in_pages(
-            (Command(entry.id, entry.json.encode()) for entry in entries), action_size, _STEP_BYTES
-        ):
+        end = begin
+        for commands in in_pages(lacking, action_size, _STEP_BYTES):
             while end < first + len(commands):
                 end = self._append(end, commands[end - first :])
             first += len(commands)
         self._client.trim(summary.first_revision, timeout=self._timeout)
 
+    def _log_end(self) -> int:
+        """Return the first revision that the leader's log lacks."""
+        return self._append(0, ())
+
     def _append(self, first: int, commands: tuple[Command, ...]) -> int:
-        """Offer the leader the entries from a revision on. Return where the log ends, once that is later."""
-        thread, deadline, offers_at = thread_of(self._client), time.monotonic() + self._timeout, 0.0
+        """Offer the leader the entries from revision `first` on. Return the log's end once it is beyond `first`."""
+        thread = thread_of(self._client)
+        deadline = time.monotonic() + self._timeout
+        offer_at = 0.0
         while (now := time.monotonic()) < deadline:
             if not self._leader:
                 found = thread.run(thread.engine.leaders.find, leads, deadline)
                 self._leader = found.node if found else ""
                 continue
-            offered, offers_at = (commands, now + ATTEMPT_SECONDS) if now >= offers_at else ((), offers_at)
+            # The commands go out once for each attempt. The requests in between only ask where the log ends.
+            offered: tuple[Command, ...] = ()
+            if now >= offer_at:
+                offered = commands
+                offer_at = now + ATTEMPT_SECONDS
             try:
                 page = ask(self._client, self._leader, LoadLog(0, first, offered), ATTEMPT_SECONDS)
             except NotDoneError:
@@ -173,6 +193,7 @@ class _Loader:
         raise NotDoneError(f"no leader appended to the log within {self._timeout} s")
 
     def _load_decrees(self) -> None:
+        """Decide the backup's decrees, many at a time, and then forget those that were forgotten."""
         decided = (decree for decree in self._backup.records(DecreeRecord) if decree.json is not None)
         with ThreadPoolExecutor(_DECREE_THREAD_COUNT, "redpaxos-restore") as threads:
             for decrees in in_pages(decided, lambda decree: len(decree.json or "") + _KEY_BYTES, _STEP_BYTES):
@@ -186,8 +207,12 @@ class _Loader:
         )
 
 
+def _size_in_step(key: SavedKey) -> int:
+    return len(key.key.encode()) + len(key.value) + _KEY_BYTES
+
+
 def _pieces(key: KeyRecord) -> Iterator[SavedKey]:
-    """Split a key's value, since the largest that a cluster allows would not fit into a command together with its revisions."""
+    """Split a key's value, because the largest value would not fit into a command together with its revisions."""
     for begin in range(0, len(key.value) or 1, _PIECE_BYTES):
         yield SavedKey(
             key.key,

@@ -37,14 +37,19 @@ _PIECE_BYTES = 48_000
 
 
 class State(ABC):
-    """One replica's state at one moment, read page by page (paxos/requests/backups.py). Read its keys and images before its entries."""
+    """One replica's state at one moment, read page by page (paxos/requests/backups.py).
+
+    Read its keys and the images of its machines before its entries.
+    """
 
     # As in the header.
     stopped_nodes: tuple[str, ...] = ()
     unconfirmed_slot_count = 0
 
     def __init__(self, node: str, cluster_id: str, *, has_quorum: bool) -> None:
-        self.node, self.cluster_id, self.has_quorum = node, cluster_id, has_quorum
+        self.node = node
+        self.cluster_id = cluster_id
+        self.has_quorum = has_quorum
         self.summary = Summary()
         self._number = secrets.randbits(60)
         moment = self._read(Section.MOMENT, 0).moment
@@ -72,13 +77,16 @@ class State(ABC):
 
     def entries(self) -> Iterator[EntryRecord]:
         """Yield the entries whose ids still count. The log may be trimmed meanwhile, and the summary says how far."""
-        revision, end, summary = 0, self.moment.end_revision, self.summary
+        summary = self.summary
+        end = self.moment.end_revision
+        revision = 0
         while revision < end:
             page = self._read(Section.LOG, revision)
             summary.first_revision = max(summary.first_revision, min(page.first_revision, end))
             summary.first_id_revision = max(summary.first_id_revision, min(page.first_id_revision, end))
             revision = max(revision, page.first_id_revision)
-            if revision < end and not (page.entries and page.entries[0].revision == revision):
+            begins_there = bool(page.entries) and page.entries[0].revision == revision
+            if revision < end and not begins_there:
                 raise NotDoneError(f"node {self.node} does not have revision {revision} of the log: try again")
             yield from (
                 EntryRecord(entry.revision, entry.id, entry.value.decode())
@@ -89,11 +97,14 @@ class State(ABC):
         summary.entries = end - summary.first_revision
 
     def decrees(self) -> Iterator[DecreeRecord]:
-        """Yield the decrees by name."""
+        """Yield the decrees by name, and count them in the summary."""
         for decree in self._decrees():
-            self.summary.decrees += decree.json is not None
-            self.summary.forgotten_decrees += decree.json is None
-            self.summary.unconfirmed_decrees += decree.is_unconfirmed
+            if decree.json is None:
+                self.summary.forgotten_decrees += 1
+            else:
+                self.summary.decrees += 1
+            if decree.is_unconfirmed:
+                self.summary.unconfirmed_decrees += 1
             yield decree
 
     def _read(self, section: Section, position: int) -> BackupPage:
@@ -148,12 +159,12 @@ def save(state: State, cluster: str, target: Path | BinaryIO, *, force: bool) ->
 
 
 def _pieces(images: dict[str, Image]) -> Iterator[MachineRecord]:
+    """Yield the image of each machine, cut into records that a restore can send as one command each."""
     for name, image in images.items():
         encoded = msgspec.msgpack.encode(image)
         for number, begin in enumerate(range(0, len(encoded), _PIECE_BYTES)):
-            yield MachineRecord(
-                name, number, encoded[begin : begin + _PIECE_BYTES], begin + _PIECE_BYTES >= len(encoded)
-            )
+            end = begin + _PIECE_BYTES
+            yield MachineRecord(name, number, encoded[begin:end], is_last=end >= len(encoded))
 
 
 def has_content(path: Path) -> bool:
@@ -165,7 +176,7 @@ def has_content(path: Path) -> bool:
 
 
 def check_replaceable(path: Path, header: Header, summary: Summary) -> None:
-    """Raise RejectedError unless the file is missing, empty, or a backup of the same history that is no later than this one."""
+    """Raise RejectedError unless the file is missing, empty, or a backup of the same history that is not later."""
     if not has_content(path):
         return
     try:
@@ -180,39 +191,43 @@ def check_replaceable(path: Path, header: Header, summary: Summary) -> None:
 
 
 def _why_kept(former: Header, header: Header) -> str:
-    """Return why the former backup is of another history or later, or nothing. Without an id, its name and revisions have to tell."""
+    """Return why the former backup is of another history or later than the new one; empty if it is neither.
+
+    If the former backup has no cluster id, only the cluster's name and the revisions can tell.
+    """
     if former.cluster != header.cluster:
         return f"it is a backup of cluster {former.cluster!r}"
     if former.cluster_id not in ("", header.cluster_id):
-        return f"it is of another history: its cluster had the id {former.cluster_id!r}, and this one has {header.cluster_id or 'none'}"
+        return (
+            "it is of another history: "
+            f"its cluster had the id {former.cluster_id!r}, and this one has {header.cluster_id or 'none'}"
+        )
     if lost := [name for name in former.machines if name not in header.machines]:
         return f"it has the state machine {lost[0]!r}, and the new backup does not"
     reached = [
         ("key revision", former.key_revision, header.key_revision),
         ("log revision", former.log_revision, header.log_revision),
     ]
-    reached += [("slot", former.slot, header.slot)] if former.cluster_id else []
-    return next(
-        (
-            f"it is later: it has {what} {then}, and the new backup only {now}"
-            for what, then, now in reached
-            if then > now
-        ),
-        "",
-    )
+    if former.cluster_id:
+        reached.append(("slot", former.slot, header.slot))
+    for what, then, now in reached:
+        if then > now:
+            return f"it is later: it has {what} {then}, and the new backup only {now}"
+    return ""
 
 
 def _more_decrees(file: BinaryIO, summary: Summary) -> str:
-    """Compare the numbers of decrees, which have no revisions. A history never loses one, since a forgotten name stays."""
+    """Say that the former backup in `file` is later if it has more decrees than the new one; empty if it has not.
+
+    Decrees have no revisions, but their number tells: a history never loses one, since a forgotten name stays.
+    """
     try:
         former = BackupFile(file).summary
     except RejectedError:
         # A damaged file cannot be restored, and its header has allowed to replace it.
         return ""
-    then, now = (
-        former.decrees + former.forgotten_decrees - former.unconfirmed_decrees,
-        summary.decrees + summary.forgotten_decrees,
-    )
+    then = former.decrees + former.forgotten_decrees - former.unconfirmed_decrees
+    now = summary.decrees + summary.forgotten_decrees
     return f"it is later: it has {then} decrees, and the new backup only {now}" if then > now else ""
 
 
@@ -220,21 +235,30 @@ def shortcomings(header: Header, summary: Summary) -> Iterator[str]:
     """Yield a sentence for each thing that a backup lacks, or may lack."""
     nodes = ", ".join(header.stopped_nodes) or header.node
     if not header.has_quorum:
-        newest = f", of which {header.node} had learned the most" if len(header.stopped_nodes) > 1 else ""
-        source = f"the files of {nodes}{newest}, and no running quorum has confirmed it" if header.stopped_nodes else ""
+        if header.stopped_nodes:
+            newest = f", of which {header.node} had learned the most" if len(header.stopped_nodes) > 1 else ""
+            source = f"the files of {nodes}{newest}, and no running quorum has confirmed it"
+        else:
+            source = f"node {nodes} alone, without a quorum"
         yield (
-            f"this backup is of {source or f'node {nodes} alone, without a quorum'}. These may be missing, even if they were acknowledged: "
-            f"writes to keys after revision {header.key_revision}, log entries after revision {header.log_revision}, and decrees that "
-            f"were decided without {nodes}"
+            f"this backup is of {source}. These may be missing, even if they were acknowledged: "
+            f"writes to keys after revision {header.key_revision}, log entries after revision {header.log_revision}, "
+            f"and decrees that were decided without {nodes}"
         )
     if header.unconfirmed_slot_count:
         yield (
-            f"slots that {nodes} voted for and never saw decided: {header.unconfirmed_slot_count}. Their writes are in the backup, because "
-            "they may have been acknowledged; they may also have failed"
+            f"slots that {nodes} voted for and never saw decided: {header.unconfirmed_slot_count}. "
+            "Their writes are in the backup, because they may have been acknowledged; they may also have failed"
         )
     if summary.unconfirmed_decrees:
-        yield f"decrees with a value that {nodes} voted for and never saw decided (is_unconfirmed): {summary.unconfirmed_decrees}"
+        yield (
+            f"decrees with a value that {nodes} voted for and never saw decided (is_unconfirmed): "
+            f"{summary.unconfirmed_decrees}"
+        )
     if summary.ephemeral_keys_left_out:
-        yield f"locks and other ephemeral keys end with their sessions, and are not in the backup: {summary.ephemeral_keys_left_out}"
+        yield (
+            "locks and other ephemeral keys end with their sessions, and are not in the backup: "
+            f"{summary.ephemeral_keys_left_out}"
+        )
     if header.machines_left_out:
         yield f"your own state machines are not in the backup: {', '.join(header.machines_left_out)}"

@@ -1,4 +1,7 @@
-"""Keep a backup's unfinished files in a private directory. The backup removes it at its end; after a kill, the next backup does."""
+"""Keep a backup's unfinished files in a private directory.
+
+The backup removes it at its end; after a kill, the next backup does.
+"""
 
 import fcntl
 import secrets
@@ -13,7 +16,10 @@ _LOCK = "lock"
 
 @contextmanager
 def scratch_in(parent: Path) -> Iterator[Path]:
-    """Make a directory in `parent`, and remove it afterwards. First remove those that killed backups have left there."""
+    """Make a directory in `parent`, and remove it afterwards.
+
+    First remove those that killed backups have left there.
+    """
     for other in parent.glob(_NAME.format("*")):
         _remove_if_abandoned(other)
     # The name is known before the directory exists, so that a signal at any moment finds the clean-up ready.

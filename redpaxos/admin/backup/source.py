@@ -28,8 +28,12 @@ _STATUS_SECONDS = 2.0
 def ask(
     client: Client, node: str, request: ReadBackup | ReadDecrees | LoadLog, timeout: float, target: str = ""
 ) -> BackupPage:
-    """Send a request under a new number to a node, or to `target`, until the node answers. Raises NotDoneError if it does not."""
-    thread, numbered = thread_of(client), replace(request, number=secrets.randbits(60))
+    """Send a request under a new number to a node, or to `target`, until the node answers.
+
+    Raises NotDoneError if the node does not answer within `timeout` seconds.
+    """
+    thread = thread_of(client)
+    numbered = replace(request, number=secrets.randbits(60))
     ask_node = partial(
         thread.engine.connection.ask, accept=lambda source, _: source == node, repeat_seconds=ATTEMPT_SECONDS
     )
@@ -43,7 +47,8 @@ class Source(State):
     """The state of the running node that has executed the most."""
 
     def __init__(self, client: Client, timeout: float, *, needs_quorum: bool = True) -> None:
-        self._client, self._timeout = client, timeout
+        self._client = client
+        self._timeout = timeout
         report = self._choose_node()
         self._has_acceptor = "acceptor" in report.actors and not report.awaits_admission
         has_quorum = self._is_current(report.node, needs_quorum=needs_quorum)
@@ -57,7 +62,7 @@ class Source(State):
         return self._decided() if self.has_quorum else self._surviving()
 
     def _choose_node(self) -> Report:
-        """Return the report of the node that has executed the most, if possible among those that have the cluster's id."""
+        """Return the report of the node that has executed the most. Nodes with the cluster's id come first."""
         deadline = time.monotonic() + self._timeout
         while True:
             reports = read_reports(self._client.status(timeout=min(self._timeout, _STATUS_SECONDS)))
@@ -87,7 +92,10 @@ class Source(State):
         return True
 
     def _decided(self) -> Iterator[DecreeRecord]:
-        """Yield the decrees that a quorum lists. The node has learned nearly all of them, which saves asking for each."""
+        """Yield the decrees that a quorum lists.
+
+        The node has learned nearly all of them. So its sorted list is read alongside, which saves asking for each.
+        """
         find = partial(self._client.decision, timeout=self._timeout)
         learned = self._stored(self.node)
         known = next(learned, None)
@@ -96,8 +104,10 @@ class Source(State):
                 known = next(learned, None)
             if is_forgotten:
                 yield DecreeRecord(name, "", None)
+            elif known is not None and known.name == name:
+                yield known
             else:
-                yield known if known is not None and known.name == name else self._asked_for(name)
+                yield self._asked_for(name)
 
     def _asked_for(self, name: str) -> DecreeRecord:
         try:
@@ -107,7 +117,10 @@ class Source(State):
         return DecreeRecord(name, decision.id, decision.json.decode())
 
     def _surviving(self) -> Iterator[DecreeRecord]:
-        """Yield for each name that it is forgotten, or else the learned value, or else the vote, which may have been chosen."""
+        """Yield the decrees of this node alone, for a backup without a quorum.
+
+        For each name, yield that it is forgotten, or else the learned value, or else the vote, which may be chosen.
+        """
         name = attrgetter("name")
         both = heapq.merge(self._stored(self.node), self._stored(ACCEPTORS) if self._has_acceptor else (), key=name)
         for _, found in groupby(both, name):
@@ -123,9 +136,8 @@ class Source(State):
                 if decree.command is None:
                     yield DecreeRecord(decree.name, "", None)
                 else:
-                    yield DecreeRecord(
-                        decree.name, decree.command.id, decree.command.value.decode(), target == ACCEPTORS
-                    )
+                    value = decree.command.value.decode()
+                    yield DecreeRecord(decree.name, decree.command.id, value, is_unconfirmed=target == ACCEPTORS)
 
 
 def take_backup(
@@ -139,8 +151,8 @@ def take_backup(
 ) -> tuple[Header, Summary]:
     """Write a backup of a running cluster to a file or a stream, and return what it has.
 
-    Raises NotDoneError if a step takes over `timeout` seconds, and RejectedError if the file is of another history or later, unless
-    `force` is set. After either, the file is as before.
+    Raises NotDoneError if a step takes over `timeout` seconds, and RejectedError if the file is of another history or
+    later, unless `force` is set. After either, the file is as before.
     """
     source = Source(client, timeout, needs_quorum=needs_quorum)
     if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):

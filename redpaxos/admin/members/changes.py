@@ -1,7 +1,7 @@
 """Have the members decide one change: a node joins, replaces a member, or is removed.
 
-Each change is a decree of its own (paxos/membership.py). The checks here keep the cluster able to go on, also after the loss of a disk.
-That no two values are chosen does not depend on them (paxos/joining/).
+Each change is a decree of its own (paxos/membership.py). The checks here keep the cluster able to go on, also after the
+loss of a disk. That no two values are chosen does not depend on them (paxos/joining/).
 """
 
 import secrets
@@ -28,10 +28,10 @@ _ANSWER_SECONDS = 0.2
 
 
 def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: float = 10.0) -> Membership:
-    """Make the node `name`, whose acceptor has this store, a member, and return the new membership. With `lost`, it replaces that member.
+    """Make the node `name`, whose acceptor has this store, a member, and return the new membership.
 
-    A repeated call changes nothing. Raises RejectedError if the change is not allowed, and NotDoneError or OutcomeUnknownError as
-    Client.decide() does.
+    With `lost`, the node replaces that member. A repeated call changes nothing. Raises RejectedError if the change is
+    not allowed, and NotDoneError or OutcomeUnknownError as Client.decide() does.
     """
 
     def propose(members: Membership, reports: Reports) -> Membership:
@@ -39,8 +39,10 @@ def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: f
         if any(report.node == lost and "acceptor" in report.answers for report in reports):
             raise RejectedError(f"{lost} is running: only a node that is gone for good can be replaced")
         missing = sorted({*wanted.members} - {name} - voters(reports))
-        if len(missing) > len(wanted.members) - 1 - wanted.transfer_count:
-            # Otherwise new members would wait for each other.
+        # A new member first reads the votes of `transfer_count` others. Without them, new members would wait for each
+        # other.
+        other_count = len(wanted.members) - 1
+        if other_count - len(missing) < wanted.transfer_count:
             raise NotDoneError(
                 f"one of {', '.join(missing)} must run and vote first: new members join one after the other"
             )
@@ -51,7 +53,10 @@ def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: f
 
 
 def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: float = 10.0) -> Membership:
-    """Remove the member `name`, and return the new membership. `then` are members that will be removed next. Raises as join() does."""
+    """Remove the member `name`, and return the new membership.
+
+    `then` names the members that will be removed next. Raises as join() does.
+    """
 
     def propose(members: Membership, reports: Reports) -> Membership:
         wanted = members.without(name, members.number + 1)
@@ -59,7 +64,8 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
         if not wanted.quorum.accepted(voting):
             count = f"{len(voting)} of the members {wanted.shown} would vote, but {wanted.quorum.accept_count} have to"
             raise NotDoneError(f"without {name}, {count}: start {', '.join(sorted({*wanted.members} - voting))} first")
-        if not any("proposer" in report.answers and report.has_state and report.node != name for report in reports):
+        others = [report for report in reports if report.node != name]
+        if not any("proposer" in report.answers and report.has_state for report in others):
             raise NotDoneError(f"without {name}, no node could lead: start another one with the role proposer first")
         require_replicas(members, {name, *then}, reports)
         _require_release(client, wanted, "removing a member", {name, *then}, timeout)
@@ -71,14 +77,18 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
 def require_replicas(members: Membership, leaving: set[str], reports: Reports) -> None:
     """Raise RejectedError if too few of the members that stay could keep the truncated part of the log.
 
-    After a removal each acceptor drops the votes that another one has dropped. So only the replicas' snapshots have these slots.
+    After a removal each acceptor drops the votes that another one has dropped. So only the replicas' snapshots have
+    these slots.
     """
     replicas = {report.node for report in reports if report.has_state} & {*members.members}
     staying = {*members.members} - leaving
-    alone = {report.node for report in reports if report.actors == ("acceptor",)} & staying
+    only_acceptors = {report.node for report in reports if report.actors == ("acceptor",)} & staying
+    if not only_acceptors or not replicas:
+        return
     needed_count = (len(staying) + 1) // 2
-    if alone and replicas and len(replicas & staying) < needed_count:
-        reason = f"{needed_count} of the members that stay must run with all roles, since no snapshots are on {', '.join(sorted(alone))}"
+    if len(replicas & staying) < needed_count:
+        names = ", ".join(sorted(only_acceptors))
+        reason = f"{needed_count} of the members that stay must run with all roles, since no snapshots are on {names}"
         raise RejectedError(f"{reason}: remove or replace the members that are only acceptors first")
 
 
@@ -102,17 +112,23 @@ def member_states(members: Membership, reports: Reports) -> dict[str, str]:
 
 
 def _state(report: Report, members: Membership) -> str:
+    """Say in a few words what one member does."""
     if report.admitted is None:
         return "has no acceptor" if report.answers and "acceptor" not in report.actors else "does not answer"
     if (report.membership.number, report.members) != (members.number, members.members):
         return "counts other members"
     if report.awaits_admission:
         return "reads the votes of the others" if members.number else "waits for the first start"
-    return "refreshes its votes" if report.refreshing else "leads" if report.leads else "votes"
+    if report.refreshing:
+        return "refreshes its votes"
+    return "leads" if report.leads else "votes"
 
 
 def decided_members(client: Client, reports: Reports, deadline: float) -> Membership:
-    """Return the latest membership that was decided, even if no node has heard of it. Raises NotDoneError if no quorum can tell."""
+    """Return the latest membership that was decided, even if no node has heard of it.
+
+    Raises NotDoneError if no quorum can tell.
+    """
     members = reported_members(reports)
     voting = {report.node for report in reports if report.admitted} & {*members.members}
     if not members.quorum.accepted(voting):
@@ -129,7 +145,10 @@ def decided_members(client: Client, reports: Reports, deadline: float) -> Member
 
 
 def announce(client: Client, members: Membership) -> None:
-    """Ask every proposer for the decree of these members. One that has missed the decision learns it, and restarts with them."""
+    """Ask every proposer for the decree of these members.
+
+    One that has missed the decision learns it, and restarts with them.
+    """
     thread = thread_of(client)
     with suppress(NotDoneError):
         for source, answer in thread.answers(PROPOSERS, FindLeader(), _ANSWER_SECONDS):
@@ -147,7 +166,8 @@ def _change(
     """Propose members until the change is done. Other changes may take numbers meanwhile."""
     deadline = time.monotonic() + timeout
     reports = read_reports(client.status(timeout=min(1.0, timeout)))
-    if is_done(members := reported_members(reports)):
+    members = reported_members(reports)
+    if is_done(members):
         return members
     members = decided_members(client, reports, deadline)
     while not is_done(members):
@@ -161,16 +181,20 @@ def _change(
 
 
 def _require_release(client: Client, wanted: Membership, what: str, leaving: set[str], timeout: float) -> None:
-    """Return once the cluster runs as a release that understands these members. It may turn without those that leave."""
+    """Return once the cluster runs as a release that understands these members.
+
+    The cluster may turn to that release without the nodes in `leaving`.
+    """
     thread_of(client).require_release(wanted.needed_release, what, timeout, tuple(sorted(leaving)))
 
 
 def _decided(client: Client, before: Membership, command: Command | None, deadline: float) -> Membership | None:
-    """Return the membership that follows this one, after proposing the command, if there is one. None if nothing was decided."""
+    """Return the membership that follows `before`, or None if none is decided. Propose `command` if there is one."""
     number = before.number + 1
     request_id = command.id if command is not None else secrets.token_hex(16)
     try:
         decision = client.carry_out(members_group(number), request_id, command, max(0.1, deadline - time.monotonic()))
     except UndecidedError:
         return None
+    # A decree that is no valid change of `before` uses up its number, and the members stay.
     return successor(before, number, decision.json) or replace(before, number=number)

@@ -1,4 +1,4 @@
-"""Carry out `redpaxos member add`, `remove` and `replace`: check the whole command, then make one change after the other."""
+"""Carry out `redpaxos member add`, `remove` and `replace`: check the whole command, then make each change."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -46,48 +46,65 @@ class MemberCommand:
         """Make these waiting nodes members."""
         members = self._members()
         for name, stores in waiting_stores(self._client).items():
-            if name in names and name in members.members and members.store_of(name) not in stores:
+            is_member_to_add = name in names and name in members.members
+            if is_member_to_add and members.store_of(name) not in stores:
                 raise RejectedError(f"{name} is a member, and waits on a new disk: use member replace {name}")
         new = [name for name in dict.fromkeys(names) if name not in members.members]
         self._check_count(members, len(members.members) + len(new), "add one more")
-        for name, store_id in [(name, self._retry(partial(self._store_of, name))) for name in new]:
+        # Find every node before the first change, so that a missing node does not leave the command half done.
+        store_ids = {name: self._retry(partial(self._store_of, name)) for name in new}
+        for name, store_id in store_ids.items():
             members = self._step(partial(join, self._client, name, store_id))
         return members
 
     def replace(self, lost: str, name: str) -> Membership:
         """Let a waiting node take the place of a member that is gone."""
         members = self._members()
-        if lost in members.former and lost not in members.members and name in members.members:
-            return members
-        is_running = any(report.node == name for report in self.reports)
-        if name == lost and name in members.returned and is_running and name not in waiting_stores(self._client):
+        if self._is_replaced(members, lost, name):
             return members
         _refuse_impossible(partial(members.joined, name, "", 0, lost=lost))
         if lost in voters(self.reports):
             raise RejectedError(f"{lost} is running: only a node that is gone for good can be replaced")
-        return self._step(partial(join, self._client, name, self._retry(partial(self._store_of, name)), lost=lost))
+        store_id = self._retry(partial(self._store_of, name))
+        return self._step(partial(join, self._client, name, store_id, lost=lost))
 
     def remove(self, names: Sequence[str]) -> Membership:
         """Remove these members, the silent ones first."""
-        members = left = self._members()
+        members = self._members()
+        left = members
         leaving = [name for name in dict.fromkeys(names) if name in members.members or name not in members.former]
         for name in leaving:
             left = _refuse_impossible(partial(left.without, name, 0))
         self._check_count(members, len(left.members), "remove one more, or replace a lost member")
-        for name in sorted(leaving, key=voters(self.reports).__contains__):
+        voting = voters(self.reports)
+        for name in sorted(leaving, key=lambda name: name in voting):
             members = self._step(partial(remove, self._client, name, then=leaving))
         return members
 
+    def _is_replaced(self, members: Membership, lost: str, name: str) -> bool:
+        """Return whether an earlier run of the command has already replaced the member `lost` by the node `name`."""
+        if name != lost:
+            has_left = lost in members.former and lost not in members.members
+            return has_left and name in members.members
+        # The name stays, so it only shows that the member has come back on a new disk, and that no further node waits.
+        is_running = any(report.node == name for report in self.reports)
+        has_returned = is_running and name in members.returned
+        return has_returned and name not in waiting_stores(self._client)
+
     def _members(self) -> Membership:
+        """Ask the nodes for new reports, and return the latest membership in them."""
         self.reports = read_reports(self._client.status(timeout=_STATUS_SECONDS) or self._client.status())
         return reported_members(self.reports)
 
     def _check_count(self, members: Membership, count: int, advice: str) -> None:
-        if count % 2 == 0 and count != len(members.members) and not self._insists:
+        """Raise RejectedError if the command changes the number of members to an even `count`, unless it insists."""
+        becomes_even = count % 2 == 0 and count != len(members.members)
+        if becomes_even and not self._insists:
             reason = f"{count} members are no safer than {count - 1}, since both survive the loss of {count // 2 - 1}"
             raise RejectedError(f"this would leave {count} members, and {reason}: {advice}, or insist with --force")
 
     def _store_of(self, name: str) -> str:
+        """Return the id of the store with which the node `name` waits to become a member."""
         stores = waiting_stores(self._client).get(name, ())
         if not stores:
             raise NotDoneError(f"no node {name} waits: start it on an empty directory, with --waits")
@@ -99,14 +116,17 @@ class MemberCommand:
         """Have one change decided, and give the nodes time to take it in."""
         members = self._retry(lambda: change(timeout=max(_STATUS_SECONDS, self._deadline - time.monotonic())))
         self._has_begun = True
-        newcomers = {name for name, _ in members.newcomers[-1:] if not members.has_shrunk}
+        newcomers = set() if members.has_shrunk else {name for name, _ in members.newcomers[-1:]}
         expected = (voters(self.reports) & {*members.members}) | newcomers
         with suppress(OutcomeUnknownError):
             self._retry(partial(self._require_settled, members, expected), tells=False)
         return members
 
     def _require_settled(self, members: Membership, expected: set[str]) -> None:
-        """Raise NotDoneError unless the expected nodes, and all members that answer, count these members, vote and have a leader."""
+        """Raise NotDoneError unless the change has taken effect.
+
+        Then all members that answer know these members, the `expected` nodes vote, and a node leads.
+        """
         announce(self._client, members)
         # A node that waits looks for the decision when it is asked.
         waiting_stores(self._client, _PAUSE_SECONDS)
@@ -114,14 +134,20 @@ class MemberCommand:
         present = [report for report in self.reports if report.node in members.members]
         is_counted = all(report.membership.number >= members.number for report in present)
         is_busy = any(report.refreshing or report.awaits_admission for report in present)
-        if not is_counted or is_busy or expected - voters(present):
+        have_applied = is_counted and not is_busy
+        if not have_applied or expected - voters(present):
             raise NotDoneError("not all nodes have applied the change yet")
         if not any(report.leads and report.membership.number >= members.number for report in self.reports):
             raise NotDoneError("no node leads yet")
 
     def _retry(self, attempt: Callable[[], Found], *, tells: bool = True) -> Found:
-        """Repeat an attempt until the time is over. Nodes restart after each change, and a new one may still be starting."""
-        tell_at, told = time.monotonic() + _TELL_SECONDS, set()
+        """Repeat an attempt until it succeeds or the command's time is over.
+
+        Attempts fail for a while, because nodes restart after each change, and a new node may still be starting. Once a
+        change may have been made, every failure becomes OutcomeUnknownError. With `tells`, the operator hears why.
+        """
+        tell_at = time.monotonic() + _TELL_SECONDS
+        told: set[str] = set()
         while True:
             try:
                 return attempt()
@@ -130,21 +156,22 @@ class MemberCommand:
                     raise OutcomeUnknownError(f"{error}; it may be partly done: see member list", "") from error
                 raise
             except (NotDoneError, OutcomeUnknownError) as error:
-                self._has_begun |= isinstance(error, OutcomeUnknownError)
-                if time.monotonic() < self._deadline:
-                    if tells and time.monotonic() > tell_at and str(error) not in told:
-                        told.add(str(error))
-                        self._tell(str(error))
-                    time.sleep(_PAUSE_SECONDS)
-                elif self._has_begun:
-                    raise OutcomeUnknownError(
-                        f"{error}; it may be partly done: see member list, and repeat the command", ""
-                    ) from error
-                else:
+                if isinstance(error, OutcomeUnknownError):
+                    self._has_begun = True
+                if time.monotonic() >= self._deadline:
+                    if self._has_begun:
+                        advice = "see member list, and repeat the command"
+                        raise OutcomeUnknownError(f"{error}; it may be partly done: {advice}", "") from error
                     raise
+                is_time_to_tell = tells and time.monotonic() > tell_at
+                if is_time_to_tell and str(error) not in told:
+                    told.add(str(error))
+                    self._tell(str(error))
+                time.sleep(_PAUSE_SECONDS)
 
 
 def _refuse_impossible(change: Callable[[], Membership]) -> Membership:
+    """Work out a change without proposing it, and return the new members. Raises RejectedError if it is impossible."""
     try:
         return change()
     except ConfigurationError as error:

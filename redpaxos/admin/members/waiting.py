@@ -1,7 +1,7 @@
 """Let an operator's command find the nodes that wait to become members.
 
-A node that waits has no actors yet. It hears requests on a channel of its own, and answers with its store instead of a report. So no
-client takes it for a node that runs.
+A node that waits has no actors yet. It hears requests on a channel of its own, and answers with its store instead of a
+report. So no client takes it for a node that runs.
 """
 
 import itertools
@@ -26,7 +26,7 @@ _ANSWER_SECONDS = 0.3
 
 
 class WaitingNode:
-    """Tells every client that asks the name of this node and the id of its acceptor's store, until the transport is closed."""
+    """Tells every client that asks this node's name and the id of its acceptor's store, until the transport closes."""
 
     def __init__(self, transport: Transport, store: StoreIdentity, secret: Secret) -> None:
         # Set when a client has asked. It may have had this node admitted.
@@ -39,16 +39,17 @@ class WaitingNode:
         transport.subscribe(self._channels.incoming(_WAITING), self._answer)
 
     def _answer(self, channel: str, payload: bytes) -> None:
+        """Answer a client's request for reports with this node's store."""
         with suppress(MalformedError, TransportError):
-            if Letter(LOG, AskReport()) in self._codec.decode(payload, channel).letters:
-                store = self._store
-                answer = Letter(_WAITING, RegisterStore(store.store_id))
-                sender = store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation
-                target = self._channels.outgoing(Channels.sender(channel), store.node)
-                self._transport.publish(
-                    target, self._codec.encode(Envelope(*sender, next(self._numbers), (answer,)), target)
-                )
-                self.is_asked.set()
+            if Letter(LOG, AskReport()) not in self._codec.decode(payload, channel).letters:
+                return
+            store = self._store
+            answer = Letter(_WAITING, RegisterStore(store.store_id))
+            sender = (store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation)
+            target = self._channels.outgoing(Channels.sender(channel), store.node)
+            envelope = Envelope(*sender, next(self._numbers), (answer,))
+            self._transport.publish(target, self._codec.encode(envelope, target))
+            self.is_asked.set()
 
 
 def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str, Collection[str]]:

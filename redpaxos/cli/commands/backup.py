@@ -59,11 +59,12 @@ def backup(
     timeout: float,
     as_json: bool,
 ) -> None:
-    """Write the keys, the log and the decrees to FILE, while the cluster works. With - as FILE, write them to standard output.
+    """Write the keys, the log and the decrees to FILE, while the cluster works.
+    With - as FILE, write them to standard output.
 
-    FILE is replaced as a whole or not at all, and only if it is an earlier backup of the same cluster. If no quorum answers within
-    --timeout, this saves what the most advanced node has, and says what may be missing. Your own state machines are saved too. Locks and
-    other ephemeral keys are left out.
+    FILE is replaced as a whole or not at all, and only if it is an earlier backup of the same cluster. If no quorum
+    answers within --timeout, this saves what the most advanced node has, and says what may be missing. Your own state
+    machines are saved too. Locks and other ephemeral keys are left out.
     """
     from redpaxos.admin.backup.directories import back_up_directories
     from redpaxos.admin.backup.source import take_backup
@@ -91,11 +92,12 @@ def backup(
 @click.argument("file", type=click.File("rb"))
 @client_options()
 def restore(*, file: BinaryIO, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Load a backup into a new cluster, read everything back, and compare it with FILE. With - as FILE, read standard input.
+    """Load a backup into a new cluster, read everything back, and compare it with FILE.
+    With - as FILE, read standard input.
 
-    Exits with 3, before it writes anything, if FILE is damaged or the cluster has other data. After an interruption, or exit code 5,
-    run it again, and it continues. Start the clients when it has finished. It warns if the cluster that the backup came from still answers.
-    --timeout applies to each step.
+    Exits with 3, before it writes anything, if FILE is damaged or the cluster has other data. After an interruption, or
+    exit code 5, run it again, and it continues. Start the clients when it has finished. It warns if the cluster that
+    the backup came from still answers. --timeout applies to each step.
     """
     from redpaxos.admin.backup.file import BackupFile
     from redpaxos.admin.backup.restore import restore_backup
@@ -127,14 +129,18 @@ def _of_former_cluster(cluster: Cluster, header: "Header") -> Iterator[str]:
         return
     if nodes:
         yield (
-            f"the backup's own cluster {header.cluster} still answers ({', '.join(nodes)}): its later writes are not restored, and a lock "
-            "can have a holder in each cluster. Unless this is a rehearsal, stop its nodes before you start the clients"
+            f"the backup's own cluster {header.cluster} still answers ({', '.join(nodes)}): "
+            "its later writes are not restored, and a lock can have a holder in each cluster. "
+            "Unless this is a rehearsal, stop its nodes before you start the clients"
         )
 
 
 @contextmanager
 def _standard_output() -> Iterator[BinaryIO]:
-    """Yield standard output as a stream that writes all that it gets; with PYTHONUNBUFFERED, Python's own may write a part."""
+    """Yield standard output as a stream that writes all that it gets.
+
+    With PYTHONUNBUFFERED, Python's own stream may write only a part, so it gets a buffer here.
+    """
     if sys.stdout.isatty():
         raise click.BadParameter("a backup cannot go to a terminal: name a file, or use a pipe", param_hint="FILE")
     if not isinstance(sys.stdout.buffer, io.RawIOBase):
@@ -146,7 +152,10 @@ def _standard_output() -> Iterator[BinaryIO]:
 
 @contextmanager
 def _cleaning_up_at_signals() -> Iterator[None]:
-    """Let a stop signal leave the block as Ctrl-C does, and only then end the process. An ignored signal stays ignored, as for nohup."""
+    """Let a stop signal leave the block as Ctrl-C does, and only then end the process.
+
+    An ignored signal stays ignored, as for nohup.
+    """
     received: list[int] = []
 
     def leave(number: int, frame: object) -> None:
@@ -169,6 +178,7 @@ def _cleaning_up_at_signals() -> Iterator[None]:
 
 
 def _report(outcome: str, header: "Header", summary: "Summary", *more_warnings: str, as_json: bool) -> None:
+    """Print what a backup has, and warn of what it lacks."""
     from msgspec.structs import asdict
 
     from redpaxos.admin.backup.saving import shortcomings

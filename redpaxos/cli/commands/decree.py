@@ -30,7 +30,8 @@ def list_names(*, prefix: str, forgotten: bool, cluster: Cluster, timeout: float
 def forget(*, name: str, prefix: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Forget the value of a decree, on every node and for good.
 
-    Its name is never decided again, and `decide` says so with exit code 3. Every member has to be up. After exit code 5, run this again.
+    Its name is never decided again, and `decide` says so with exit code 3. Every member has to be up. After exit code
+    5, run this again.
     """
     with cluster.connect() as client:
         count = client.forget(name, prefix=prefix, timeout=timeout)

@@ -34,13 +34,14 @@ def elect(
 ) -> None:
     """Campaign as HOLDER in the election NAME. Print one line when elected, and lead until SIGTERM or Ctrl-C.
 
-    The election is the lock NAME, so `redpaxos lock` and `cluster.lead()` in Python take part in it too. If leadership is lost, this exits
-    with 5 before another candidate can lead. To run a command only while leading, use `redpaxos lock NAME --holder HOLDER COMMAND`.
-    To choose the leader of the cluster itself, use `redpaxos lead transfer`.
+    The election is the lock NAME, so `redpaxos lock` and `cluster.lead()` in Python take part in it too. If leadership
+    is lost, this exits with 5 before another candidate can lead. To run a command only while leading, use `redpaxos
+    lock NAME --holder HOLDER COMMAND`. To choose the leader of the cluster itself, use `redpaxos lead transfer`.
     """
     from redpaxos.locks import Claim
 
-    if listen == (holder is not None):
+    campaigns = holder is not None
+    if listen == campaigns:
         raise click.UsageError("use either HOLDER, to campaign under that name, or --listen")
     with _ended_by_sigterm(), cluster.connect() as client:
         if holder is None:
@@ -65,7 +66,7 @@ def _print_leader(name: str, claim: "Claim | None", *, as_json: bool) -> None:
 
 @contextmanager
 def _ended_by_sigterm() -> Iterator[None]:
-    """Let SIGTERM leave the `with` in order, with exit code 0."""
+    """Let SIGTERM leave the `with` block, so that its clean-up runs, and exit with 0."""
     former = signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(0))
     try:
         yield

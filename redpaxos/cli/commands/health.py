@@ -16,14 +16,14 @@ _REPORT_SECONDS = 1.0
 def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     """Say in one line whether the cluster works. Exits with 4 if it does not.
 
-    The cluster works if it answers a linearizable read, which takes a leader and a quorum, and has no unfinished restore.
-    Nothing is written.
-    `redpaxos status` shows each node, and `redpaxos status --check` checks a single one.
+    The cluster works if it answers a linearizable read, which takes a leader and a quorum, and has no unfinished
+    restore. Nothing is written. `redpaxos status` shows each node, and `redpaxos status --check` checks a single one.
     """
     from redpaxos.admin.health import Health
     from redpaxos.admin.overview import read_seconds
 
-    is_well, seconds = False, None
+    is_well = False
+    seconds = None
     try:
         with cluster.connect() as client:
             try:
@@ -33,11 +33,12 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
                 line = str(error)
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_well = seconds is not None and not verdict.is_half_restored
-        line = (
-            "; ".join(filter(None, (line, *verdict.absences(), verdict.last_reserve())))
-            if is_well or verdict.well
-            else verdict.line
-        )
+        if is_well or verdict.well:
+            notes = (line, *verdict.absences(), verdict.last_reserve())
+            line = "; ".join(filter(None, notes))
+        else:
+            # The reports of the nodes explain more than the error of the read.
+            line = verdict.line
     except NotDoneError as error:
         line = str(error)
     if as_json:
@@ -66,8 +67,8 @@ def doctor(
 ) -> int:
     """Check a Redis server, and say what to correct. Exits with 4 if a node could not use it.
 
-    It prints one line each for TLS, the login, the commands, the round trip, the channels, the server's role and its limits.
-    No node has to run. It changes nothing, and does not disturb a running cluster.
+    It prints one line each for TLS, the login, the commands, the round trip, the channels, the server's role and its
+    limits. No node has to run. It changes nothing, and does not disturb a running cluster.
     """
     from redpaxos.actors.channels import check_name
     from redpaxos.admin.doctor import examine
@@ -76,7 +77,8 @@ def doctor(
 
     if not (urls or redis):
         raise click.UsageError("name the server to try, as in: redpaxos doctor redis://localhost:6379")
-    cluster, node = cluster_name and check_name("cluster", cluster_name), node_name and check_name("node", node_name)
+    cluster = check_name("cluster", cluster_name) if cluster_name else ""
+    node = check_name("node", node_name) if node_name else ""
     failed = []
     for address in find_addresses(servers_in(login, urls or redis)):
         if not as_json:
@@ -86,7 +88,8 @@ def doctor(
                 print_json({"server": address.name, **finding._asdict()})
             else:
                 print_line(f"  {finding.verdict:<8} {finding.check:<12} {finding.text}")
-            failed += [f"{address.name} ({finding.check})"] if finding.verdict == "failed" else []
+            if finding.verdict == "failed":
+                failed.append(f"{address.name} ({finding.check})")
     if failed:
         say(f"a node could not use {', '.join(failed)}")
     return ExitCode.NOT_DONE if failed else ExitCode.DONE

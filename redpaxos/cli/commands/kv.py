@@ -31,12 +31,12 @@ TRANSACTION is JSON. Use - to read it from standard input:
    "then": [["put", "order/7", "42"], ["delete", "cart/7"]],
    "else": [["get", "stock/42"], ["ls", "cart/"]]}
 
-A condition compares a key's value (text), revision or version (the number of writes since the key was created) by =, !=, < or >.
-A key that does not exist has the value "", revision 0 and version 0.
+A condition compares a key's value (text), revision or version (the number of writes since the key was created) by =,
+!=, < or >. A key that does not exist has the value "", revision 0 and version 0.
 
-The operations are put KEY VALUE, append PREFIX VALUE (which writes to a new key made of PREFIX and the revision), get KEY, delete KEY,
-delete-prefix PREFIX and ls PREFIX. A put or append may end with a time to live in seconds: ["put", "cart/7", "42", {"ttl": 60}].
-Each list has at most 128 entries. Exits with 3 if a condition did not hold.
+The operations are put KEY VALUE, append PREFIX VALUE (which writes to a new key made of PREFIX and the revision), get
+KEY, delete KEY, delete-prefix PREFIX and ls PREFIX. A put or append may end with a time to live in seconds: ["put",
+"cart/7", "42", {"ttl": 60}]. Each list has at most 128 entries. Exits with 3 if a condition did not hold.
 """
 
 _node_option = click.option(
@@ -58,7 +58,8 @@ _consistency_option = click.option(
     type=click.Choice(["linearizable", "session", "stale"]),
     default="linearizable",
     show_default=True,
-    help="linearizable: the latest data. session: never older than an earlier read of this command, such as a page of ls. "
+    help="linearizable: the latest data. "
+    "session: never older than an earlier read of this command, such as a page of ls. "
     "stale: the data of one node, which may be old.",
 )
 
@@ -67,8 +68,8 @@ _consistency_option = click.option(
 def kv() -> None:
     """Read and write the replicated key-value store.
 
-    When a write returns, a majority of the nodes has it on disk. Reads print the latest data, unless --consistency allows
-    older data.
+    When a write returns, a majority of the nodes has it on disk. Reads print the latest data, unless --consistency
+    allows older data.
     """
 
 
@@ -123,8 +124,8 @@ def put(
 ) -> None:
     """Write VALUE to KEY, and print the revision of the write.
 
-    Use - to read VALUE from standard input. If it is text, its last line end is removed, and `kv get` adds one again. Other data is stored
-    unchanged.
+    Use - to read VALUE from standard input. If it is text, its last line end is removed, and `kv get` adds one again.
+    Other data is stored unchanged.
     """
     content = _bytes_of(value)
     with cluster.connect() as client:
@@ -155,7 +156,8 @@ def cas(
     as_json: bool,
 ) -> int:
     """Write VALUE to KEY if the key is still at --revision (compare and set). Exits with 3 if it is not."""
-    if delete == (value is not None):
+    writes = value is not None
+    if delete == writes:
         raise click.UsageError("use either VALUE or --delete")
     if delete and ttl is not None:
         raise click.UsageError("--ttl goes with a VALUE, not with --delete")
@@ -165,13 +167,13 @@ def cas(
     record = {"succeeded": swap.succeeded, "revision": swap.revision, "current": _record(swap.current)}
     if swap.succeeded or as_json:
         print_result(record, str(swap.revision), as_json=as_json)
-    if not swap.succeeded:
-        say(
-            f"{key} was last written at revision {swap.current.revision}"
-            if swap.current is not None
-            else f"there is no key {key}"
-        )
-    return ExitCode.DONE if swap.succeeded else ExitCode.NO
+    if swap.succeeded:
+        return ExitCode.DONE
+    if swap.current is None:
+        say(f"there is no key {key}")
+    else:
+        say(f"{key} was last written at revision {swap.current.revision}")
+    return ExitCode.NO
 
 
 @kv.command(name="del")
@@ -186,11 +188,10 @@ def delete(*, key: str, prefix: bool, previous: bool, cluster: Cluster, timeout:
             "--previous works for a single key only; to see the values of several, use redpaxos kv ls first"
         )
     with cluster.connect() as client:
-        deleted = (
-            client.kv.delete_prefix(key, timeout=timeout)
-            if prefix
-            else client.kv.delete(key, previous=previous, timeout=timeout)
-        )
+        if prefix:
+            deleted = client.kv.delete_prefix(key, timeout=timeout)
+        else:
+            deleted = client.kv.delete(key, previous=previous, timeout=timeout)
     record = {"revision": deleted.revision, "count": deleted.count}
     _print_written(record, str(deleted.count), deleted.previous, asked=previous, as_json=as_json)
 
@@ -243,11 +244,14 @@ def _warn_of_later_revision(client: "Client", revision: int, node: str) -> None:
             say(f"the store is at revision {reached}; waiting for revision {revision}")
 
 
-# ---- input ------------------------------------------------------------------------------------------------------------------------
+# ---- input -----------------------------------------------------------------------------------------------------------
 
 
 def _bytes_of(value: str) -> bytes:
-    """Return the bytes of an argument, or for - those of standard input; text loses the line end that editors and shells add."""
+    """Return the bytes of an argument, or for - those of standard input.
+
+    Text loses the line end that editors and shells add.
+    """
     content = bytes_of(value, sys.stdin.buffer, name="VALUE")
     if is_marked(content):
         say(
@@ -267,6 +271,7 @@ def _is_text(value: bytes) -> bool:
 
 
 def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation]]":
+    """Return a transaction's conditions, its operations if they hold, and its operations if not."""
     import msgspec
 
     from redpaxos.paxos.json_channels import why_not_json
@@ -281,11 +286,9 @@ def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation
             if len(entries) > _TXN_COUNT:
                 raise ValueError(f"{name!r} has {len(entries)} entries, at most {_TXN_COUNT} are allowed")
         conditions = [_condition(*words) for words in found.get("if", [])]
-        return (
-            conditions,
-            [_operation(*words) for words in found.get("then", [])],
-            [_operation(*words) for words in found.get("else", [])],
-        )
+        then = [_operation(*words) for words in found.get("then", [])]
+        otherwise = [_operation(*words) for words in found.get("else", [])]
+        return conditions, then, otherwise
     except (msgspec.MsgspecError, RecursionError) as error:
         shape = "expected a JSON object whose if, then and else are lists of lists of words"
         syntax = why_not_json(text.encode())
@@ -295,6 +298,7 @@ def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation
 
 
 def _condition(*words: Any) -> "Condition":
+    """Return the condition that words such as ["version", "key", ">", 0] stand for."""
     from redpaxos.kv import Condition, Subject
 
     match words:
@@ -310,6 +314,7 @@ def _condition(*words: Any) -> "Condition":
 
 
 def _operation(*words: object) -> "Operation":
+    """Return the operation that words such as ["put", "key", "value"] stand for."""
     from redpaxos.kv import Append, Delete, Expiring, Get, Put, Range
 
     match words:
@@ -318,7 +323,8 @@ def _operation(*words: object) -> "Operation":
         case ["append", str(prefix), str(value)]:
             return Append(prefix, value.encode())
         case ["put" | "append" as verb, str(key), str(value), {"ttl": float(ttl), **others}] if ttl > 0 and not others:
-            return Expiring((Put if verb == "put" else Append)(key, value.encode()), ttl)
+            write = Put if verb == "put" else Append
+            return Expiring(write(key, value.encode()), ttl)
         case ["get", str(key)]:
             return Get(key)
         case ["delete", str(key)]:
@@ -333,12 +339,14 @@ def _operation(*words: object) -> "Operation":
             raise ValueError(f"{shortened(str(list(words)))} is not an operation; use {known}; {ttl_hint}")
 
 
-# ---- output ----------------------------------------------------------------------------------------------------------------------
+# ---- output ----------------------------------------------------------------------------------------------------------
 
 
 def _print_written(record: dict[str, Any], text: str, previous: "Item | None", *, asked: bool, as_json: bool) -> None:
     """Print the result of a write, and the former value if the user asked for it."""
-    print_result(record | ({"previous": _record(previous)} if asked else {}), text, as_json=as_json)
+    if asked:
+        record = record | {"previous": _record(previous)}
+    print_result(record, text, as_json=as_json)
     if previous is not None and not as_json:
         _print_item(previous, as_json=False, with_key=True)
 
@@ -361,13 +369,13 @@ def _print_change(change: "Change", *, as_json: bool) -> None:
 
 
 def _print_branch(branch: "Branch", operations: "list[Operation]", *, as_json: bool) -> None:
+    """Print whether a transaction's conditions held, and the results of the `operations` that were executed."""
     if as_json:
         results = [_result_record(result) for result in branch.results]
         print_json({"succeeded": branch.succeeded, "revision": branch.revision, "results": results})
         return
-    print_line(
-        f"{'the conditions held' if branch.succeeded else 'a condition did not hold'}; revision {branch.revision}"
-    )
+    outcome = "the conditions held" if branch.succeeded else "a condition did not hold"
+    print_line(f"{outcome}; revision {branch.revision}")
     for operation, result in zip(operations, branch.results, strict=True):
         _print_outcome(operation, result)
 
@@ -417,8 +425,10 @@ def _record(item: "Item | None") -> dict[str, Any] | None:
 
 def _value_record(value: bytes | None) -> dict[str, Any]:
     """Return the value as text, or under another key as base64 if it is not UTF-8."""
-    if value is None or _is_text(value):
-        return {"value": None if value is None else value.decode()}
+    if value is None:
+        return {"value": None}
+    if _is_text(value):
+        return {"value": value.decode()}
     return {"value_base64": base64.b64encode(value).decode()}
 
 

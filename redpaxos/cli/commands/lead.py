@@ -18,8 +18,8 @@ def lead() -> None:
 def transfer(*, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Make NODE the leader, and return when it leads.
 
-    The leader first checks that NODE has every chosen value and reaches a quorum. If not, the leader stays, and the exit code is 4.
-    No request is lost or executed twice. Clients see a pause of some hundredths of a second.
+    The leader first checks that NODE has every chosen value and reaches a quorum. If not, the leader stays, and the
+    exit code is 4. No request is lost or executed twice. Clients see a pause of some hundredths of a second.
     """
     with cluster.connect() as client:
         client.transfer_lead(node, timeout=timeout)

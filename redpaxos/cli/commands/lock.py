@@ -22,8 +22,11 @@ if TYPE_CHECKING:
 _PAUSE_SECONDS = 1.0
 _PATIENCE_SECONDS = 2.0
 _END_SECONDS = 5.0
-# Parts of the lock's ttl since the cluster last confirmed it: after these, ask again, stop the command, and kill it.
-_ASK, _STOP, _KILL = 1 / 3, 2 / 3, 0.9
+# Shares of the lock's ttl, counted from when the cluster last confirmed the lock. After them this process asks the
+# cluster again, stops the command, and kills the command.
+_ASK_SHARE = 1 / 3
+_STOP_SHARE = 2 / 3
+_KILL_SHARE = 0.9
 # These sound like commands. As names of locks they would run the next word as a program.
 _VERBS = ("acquire", "release", "unlock", "status")
 
@@ -33,11 +36,14 @@ class LockGroup(SynonymGroup):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Put `run` before arguments that begin with no command."""
-        if not args or args[0] in ctx.help_option_names or self.get_command(ctx, args[0]):
+        if not args:
+            return super().parse_args(ctx, args)
+        if args[0] in ctx.help_option_names or self.get_command(ctx, args[0]):
             return super().parse_args(ctx, args)
         if args[0] in _VERBS:
             ctx.fail(
-                f"No such command {args[0]!r}. A lock is held while a command runs: {ctx.command_path} run NAME COMMAND. "
+                f"No such command {args[0]!r}. "
+                f"A lock is held while a command runs: {ctx.command_path} run NAME COMMAND. "
                 f"{ctx.command_path} ls lists the holders"
             )
         return super().parse_args(ctx, ["run", *args])
@@ -47,7 +53,8 @@ class LockGroup(SynonymGroup):
 def lock() -> None:
     """Run a command while holding a lock, and list the locks.
 
-    `redpaxos lock NAME COMMAND` is short for `redpaxos lock run NAME COMMAND`. `redpaxos elect` holds a lock without a command.
+    `redpaxos lock NAME COMMAND` is short for `redpaxos lock run NAME COMMAND`. `redpaxos elect` holds a lock without a
+    command.
     """
 
 
@@ -55,21 +62,27 @@ class RunCommand(click.Command):
     """A click command that leaves all options after COMMAND to COMMAND."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Take the options on both sides of NAME, and no others."""
+        """Take the options on both sides of NAME, and no others.
+
+        `NAME --ttl 5 ls -l` becomes `--ttl 5 -- NAME ls -l`, because click takes nothing behind `--` for an option.
+        """
         options, rest = self._split(ctx, args)
-        if rest and options[-1:] != ["--"]:
-            more, command = self._split(ctx, rest[1:])
-            options, rest = [*options, *(more[:-1] if more[-1:] == ["--"] else more), "--"], [rest[0], *command]
-        return super().parse_args(ctx, options + rest)
+        if not rest or options[-1:] == ["--"]:
+            return super().parse_args(ctx, options + rest)
+        name = rest[0]
+        later_options, command = self._split(ctx, rest[1:])
+        if later_options[-1:] == ["--"]:
+            later_options.pop()
+        return super().parse_args(ctx, [*options, *later_options, "--", name, *command])
 
     def _split(self, ctx: click.Context, args: list[str]) -> tuple[list[str], list[str]]:
-        """Split the arguments behind their leading options."""
-        parser = click.Command(
-            None, params=[each for each in self.params if isinstance(each, click.Option)]
-        ).make_parser(ctx)
+        """Return the options with which the arguments begin, and the rest."""
+        options: list[click.Parameter] = [each for each in self.params if isinstance(each, click.Option)]
+        parser = click.Command(None, params=options).make_parser(ctx)
         parser.allow_interspersed_args = False
-        count = len(args) - len(parser.parse_args(list(args))[1])
-        return args[:count], args[count:]
+        _, rest, _ = parser.parse_args(list(args))
+        option_count = len(args) - len(rest)
+        return args[:option_count], args[option_count:]
 
 
 @lock.command(cls=RunCommand, short_help="Run COMMAND while holding the lock NAME.")
@@ -116,22 +129,25 @@ def run(
 ) -> int:
     """Wait for the lock NAME, run COMMAND, and release the lock when it ends. Exits with the exit code of COMMAND.
 
-    Start this on several hosts: one of them runs COMMAND, and the next one takes over when that host fails or its COMMAND ends.
+    Start this on several hosts: one of them runs COMMAND, and the next one takes over when that host fails or its
+    COMMAND ends.
 
     \b
       redpaxos lock run beat -- celery -A shop beat
 
-    Before COMMAND runs, redpaxos also waits for Redis and the cluster. When COMMAND has ended, redpaxos exits: let systemd start it again,
-    for example with Restart=always. If it cannot keep the lock, it stops COMMAND before others can get the lock, and exits with 5. On
-    Linux it also stops what COMMAND left running.
+    Before COMMAND runs, redpaxos also waits for Redis and the cluster. When COMMAND has ended, redpaxos exits: let
+    systemd start it again, for example with Restart=always. If it cannot keep the lock, it stops COMMAND before others
+    can get the lock, and exits with 5. On Linux it also stops what COMMAND left running.
 
-    COMMAND finds the name of the lock in REDPAXOS_LOCK, and its fencing token in REDPAXOS_LOCK_TOKEN. Every new holder gets a higher token.
+    COMMAND finds the name of the lock in REDPAXOS_LOCK, and its fencing token in REDPAXOS_LOCK_TOKEN. Every new holder
+    gets a higher token.
 
-    redpaxos cannot stop a COMMAND that changes its user: write `sudo -u app redpaxos lock run …`, not `redpaxos lock run … sudo -u app`.
-    `kill -9` of redpaxos also kills COMMAND (on Linux), but not what COMMAND has started.
+    redpaxos cannot stop a COMMAND that changes its user: write `sudo -u app redpaxos lock run …`, not `redpaxos lock
+    run … sudo -u app`. `kill -9` of redpaxos also kills COMMAND (on Linux), but not what COMMAND has started.
 
-    A COMMAND that hangs keeps the lock. With --watchdog, its main loop has to give signs of life: touch "$REDPAXOS_WATCHDOG_FILE".
-    redpaxos.celery:Scheduler does that. If no sign comes in time, redpaxos stops COMMAND, releases the lock and exits with 5.
+    A COMMAND that hangs keeps the lock. With --watchdog, its main loop has to give signs of life: touch
+    "$REDPAXOS_WATCHDOG_FILE". redpaxos.celery:Scheduler does that. If no sign comes in time, redpaxos stops COMMAND,
+    releases the lock and exits with 5.
     """
     if not command:
         raise click.UsageError(
@@ -155,7 +171,8 @@ def run(
                         say(f"lock {name} was not free within {wait} s" if wait else f"lock {name} is not free")
                         return ExitCode.NOT_DONE
                     # The command may use the cluster too, and its token means something only there.
-                    environment |= {"REDPAXOS_CLUSTER_ID": client.cluster_id} if client.cluster_id else {}
+                    if client.cluster_id:
+                        environment["REDPAXOS_CLUSTER_ID"] = client.cluster_id
                     code, was_sure = run_held(held, ttl, supervised, signs, **environment)
                     try:
                         held.release(timeout=timeout)
@@ -195,7 +212,7 @@ def run_held(
     """
     watchdog = watchdog or Watchdog()
     confirmed_at = time.monotonic()
-    if not held.holds(timeout=ttl * _ASK):
+    if not held.holds(timeout=ttl * _ASK_SHARE):
         raise NotDoneError(f"lock {held.name!r} was lost before the command was started")
     try:
         command.start(REDPAXOS_LOCK=held.name, REDPAXOS_LOCK_TOKEN=str(held.token), **watchdog.start(), **environment)
@@ -205,34 +222,41 @@ def run_held(
     is_lost = False
     reason = ""
     try:
-        while (
-            code := command.wait(min(confirmed_at + ttl * _ASK - time.monotonic(), watchdog.seconds_left()))
-        ) is None:
+        while True:
+            ask_at = confirmed_at + ttl * _ASK_SHARE
+            stop_at = confirmed_at + ttl * _STOP_SHARE
+            kill_at = confirmed_at + ttl * _KILL_SHARE
+            code = command.wait(min(ask_at - time.monotonic(), watchdog.seconds_left()))
+            if code is not None:
+                break
             if watchdog.seconds_left() <= 0:
                 say(f"the command is stopped, because it gave no sign of life for {watchdog.seconds:g} s")
-                command.end(min(_END_SECONDS, confirmed_at + ttl * _KILL - time.monotonic()))
+                command.end(min(_END_SECONDS, kill_at - time.monotonic()))
                 code = ExitCode.UNKNOWN
                 break
             asked_at = time.monotonic()
             try:
-                is_held = held.holds(timeout=min(ttl * _ASK, _PATIENCE_SECONDS))
-                is_lost, reason = not is_held, "another holder may have it"
+                is_held = held.holds(timeout=min(ttl * _ASK_SHARE, _PATIENCE_SECONDS))
+                is_lost = not is_held
+                reason = "another holder may have it"
             except NotDoneError as error:
                 reason = str(error)
-                if time.monotonic() < confirmed_at + ttl * _STOP:
+                if time.monotonic() < stop_at:
                     continue
                 is_held = False
             if not is_held:
                 # The command may have ended while the cluster was asked.
-                if (code := command.wait(0.0)) is not None:
+                code = command.wait(0.0)
+                if code is not None:
                     break
-                # If the lock is lost, the command of the next holder may already run, so there is no time to end in order.
-                command.end(0.0 if is_lost else confirmed_at + ttl * _KILL - time.monotonic())
+                # If the lock is lost, the next holder's command may already run, so there is no time to end in order.
+                command.end(0.0 if is_lost else kill_at - time.monotonic())
                 raise LockLostError(f"the command was stopped, because lock {held.name!r} could not be kept: {reason}")
             confirmed_at = asked_at
     finally:
         command.end(0.0)
-    return code, not is_lost and time.monotonic() < confirmed_at + ttl
+    was_held_to_the_end = not is_lost and time.monotonic() < confirmed_at + ttl
+    return code, was_held_to_the_end
 
 
 @lock.command()

@@ -24,8 +24,8 @@ _TAIL_COUNT = 10
 def log() -> None:
     """Print the log: every chosen value once, in the same order on every node.
 
-    `show` and `tail` print the values that were proposed, by revision. The log also contains recent writes to the key-value store, until
-    they are truncated. Only `slots` prints those.
+    `show` and `tail` print the values that were proposed, by revision. The log also contains recent writes to the
+    key-value store, until they are truncated. Only `slots` prints those.
     """
 
 
@@ -87,18 +87,21 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
 def slots(*, from_slot: int, follow: bool, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Print every slot of the log: all proposed values, and the actions of sessions that are not truncated yet.
 
-    A slot can have several lines, one for each action. An operation that its client sent twice may appear twice, but was executed once.
+    A slot can have several lines, one for each action. An operation that its client sent twice may appear twice, but
+    was executed once.
     """
     from redpaxos.cli.slot_printer import SlotPrinter
 
     printer = SlotPrinter(from_slot, as_json=as_json)
     with cluster.connect() as client:
-        if from_slot > 0 and from_slot > (end := client.end_slot(node=node, timeout=timeout)):
-            say(
-                f"the log ends before slot {end}{f' on {node}' if node else ''}, so slot {from_slot} does not exist yet"
-            )
+        if from_slot > 0:
+            end = client.end_slot(node=node, timeout=timeout)
+            if from_slot > end:
+                where = f" on {node}" if node else ""
+                say(f"the log ends before slot {end}{where}, so slot {from_slot} does not exist yet")
         read = partial(client.slots, follow=follow, node=node, timeout=timeout)
-        for logged in patiently(read, from_slot, lambda logged: logged.slot) if follow else read(from_slot):
+        found = patiently(read, from_slot, lambda logged: logged.slot) if follow else read(from_slot)
+        for logged in found:
             printer.show(logged)
 
 
@@ -108,8 +111,9 @@ def slots(*, from_slot: int, follow: bool, node: str, cluster: Cluster, timeout:
 def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Forget the proposed values below a revision, on every node and for good.
 
-    Their ids still count as used until `kept_id_days` (30) days after they were proposed. A node reuses the disk space at once, and gives
-    it back to the file system at its next start. To trim automatically, set kept_entry_count, kept_entry_days or kept_entry_bytes.
+    Their ids still count as used until `kept_id_days` (30) days after they were proposed. A node reuses the disk space
+    at once, and gives it back to the file system at its next start. To trim automatically, set kept_entry_count,
+    kept_entry_days or kept_entry_bytes.
     """
     with cluster.connect() as client:
         first = client.trim(before, timeout=timeout)
@@ -117,25 +121,32 @@ def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> Non
 
 
 def _print_log(client: "Client", from_revision: int, *, node: str, follow: bool, timeout: float, as_json: bool) -> None:
+    """Print the entries from a revision on; with `follow`, also new ones as they come."""
     from redpaxos.paxos.groups import LOG
 
-    if from_revision > 1 and from_revision > (end := client.end_revision(node=node, timeout=timeout)):
-        say(
-            f"the log ends at revision {end - 1}{f' on {node}' if node else ''}, so revision {from_revision} does not exist yet"
-        )
+    if from_revision > 1:
+        end = client.end_revision(node=node, timeout=timeout)
+        if from_revision > end:
+            where = f" on {node}" if node else ""
+            say(f"the log ends at revision {end - 1}{where}, so revision {from_revision} does not exist yet")
     read = partial(client.entries, follow=follow, node=node, timeout=timeout)
-    for entry in patiently(read, from_revision, lambda entry: entry.revision) if follow else read(from_revision):
+    entries = patiently(read, from_revision, lambda entry: entry.revision) if follow else read(from_revision)
+    for entry in entries:
         print_entry(LOG, entry, as_json=as_json)
 
 
 def patiently(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T], int]) -> Iterator[T]:
-    """Yield everything that `read` finds, for ever. While no node answers, say so once and continue where it stopped."""
+    """Yield everything that `read` finds from the position `first` on, for ever.
+
+    While no node answers, say so once and try again. `place` gives an item's position, so that no item comes twice.
+    """
     is_reported = False
     while True:
         try:
             for found in read(first):
                 yield found
-                first, is_reported = place(found) + 1, False
+                first = place(found) + 1
+                is_reported = False
         except OtherClusterError:
             raise
         except NotDoneError as error:

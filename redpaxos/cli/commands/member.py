@@ -36,15 +36,19 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     from redpaxos.admin.report import read_reports
 
     with cluster.connect() as client:
-        reports, waiting = read_reports(client.status(timeout=timeout)), waiting_stores(client)
+        reports = read_reports(client.status(timeout=timeout))
+        waiting = waiting_stores(client)
     members = reported_members(reports)
     states = member_states(members, reports)
     if as_json:
         print_json(_record(cluster, members) | {"states": states, "waiting": list(waiting)})
         return
-    states |= {name: f"waits for: member {'replace' if name in states else 'add'} {name}" for name in waiting}
+    for name in waiting:
+        verb = "replace" if name in states else "add"
+        states[name] = f"waits for: member {verb} {name}"
+    width = max(map(len, states), default=0)
     for name, state in states.items():
-        print_line(f"{name.ljust(max(map(len, states)))}  {state}")
+        print_line(f"{name.ljust(width)}  {state}")
 
 
 @member.command(short_help="Add nodes that were started with --waits.")
@@ -70,23 +74,20 @@ def remove(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: fl
 @click.argument("new", type=Text(), required=False)
 @client_options(timeout=_CHANGE_SECONDS)
 def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Say that the disk of the member OLD is gone for good, and let the node NEW take its place. Returns when NEW votes.
+    """Say that the disk of the member OLD is gone for good, and let the node NEW take its place.
+    Returns when NEW votes.
 
     First start NEW on an empty directory, with --waits. Leave out NEW if the new node has the name OLD too.
     """
-    _carry_out(
-        lambda command: command.replace(old, new or old),
-        (old, new or old),
-        cluster,
-        timeout,
-        insists=False,
-        as_json=as_json,
-    )
+    successor = new or old
+    names = (old, successor)
+    _carry_out(lambda command: command.replace(old, successor), names, cluster, timeout, insists=False, as_json=as_json)
 
 
 def _carry_out(
     change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, insists: bool, as_json: bool
 ) -> None:
+    """Check the `names` of the nodes, make the change, and print the new members. `insists` is --force."""
     from redpaxos.actors.channels import check_name
     from redpaxos.admin.members.changes import member_states
     from redpaxos.admin.members.steps import MemberCommand

@@ -26,7 +26,8 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 # These ask other programs to open their files again, which a node never has to do.
 _OTHER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
 _POLL_SECONDS = 0.05
-# Python handles a signal that comes just before a wait, or that another thread got, only after that wait. So none may be long.
+# Python handles a signal that comes just before a wait, or that another thread got, only after that wait. So none may
+# be long.
 _SIGNAL_SECONDS = 0.5
 
 
@@ -65,7 +66,8 @@ def node() -> None:
     "--data-dir",
     type=FilePath(),
     metavar="DIR",
-    help="Data directory, on a disk of its own. A copy of it is no backup: use redpaxos backup.  [default: ./redpaxos-data/NAME]",
+    help="Data directory, on a disk of its own. A copy of it is no backup: use redpaxos backup.  "
+    "[default: ./redpaxos-data/NAME]",
 )
 @env_option(
     "--storage",
@@ -123,10 +125,11 @@ def run(
     as_json: bool,
     **options: Any,
 ) -> int:
-    """Run the node NAME until SIGTERM or Ctrl-C. It then stops within about a second, and a leader transfers leadership first.
+    """Run the node NAME until SIGTERM or Ctrl-C.
+    It then stops within about a second, and a leader transfers leadership first.
 
-    The node prints one line when it is up, and logs state changes to standard error. A node that has lost its disk needs --waits,
-    --rejoins or --replaces.
+    The node prints one line when it is up, and logs state changes to standard error. A node that has lost its disk
+    needs --waits, --rejoins or --replaces.
     """
     from redpaxos.cli.logs import FoldingHandler, JsonLines
     from redpaxos.errors import NodeFailedError
@@ -138,9 +141,9 @@ def run(
     context.call_on_close(handler.end_bursts)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     logging.getLogger("pykka").addFilter(_is_unexplained)
-    handler.addFilter(
-        lambda record: record.msg != STOPS or log_format == "json"
-    )  # The last line of the output says the same.
+    if log_format != "json":
+        # The last line of the output says the same as this record.
+        handler.addFilter(lambda record: record.msg != STOPS)
     options |= {
         "name": node_name,
         "cluster": cluster.name,
@@ -173,10 +176,13 @@ def _await_end(running: "Node", *, as_json: bool) -> None:
     else:
         click.echo(f"node {config.name} of cluster {config.cluster} is up")
     _tune_interpreter()
+    # A node starts its actors again when the members change. Each such start is an incarnation.
     count = running.incarnation_count
     while not running.wait(_SIGNAL_SECONDS):
-        if count != (count := running.incarnation_count):
-            # Free the objects of the former incarnation.
+        former_count = count
+        count = running.incarnation_count
+        if count != former_count:
+            # The objects of the former incarnation are frozen, so the collector would never free them.
             gc.unfreeze()
             gc.collect()
             gc.freeze()
@@ -192,7 +198,10 @@ def _tune_interpreter() -> None:
 
 
 def _is_unexplained(record: logging.LogRecord) -> bool:
-    """Return whether to log this record of Pykka. Errors of Redis, a store or a state are left out, since the last line explains them."""
+    """Return whether to log this record of Pykka.
+
+    Errors of Redis, a store or a state are left out, because the node's last line explains them.
+    """
     from redpaxos.actors.storage.base import StorageError
     from redpaxos.paxos.errors import ConflictingStoresError, OldCopyError, StateDiffersError
     from redpaxos.paxos.joining.peers import PeerStoreMismatchError
@@ -210,7 +219,10 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
 
 
 def _handle_signals(running: "Node") -> None:
-    """Let the node leave on a signal to stop, and ignore those meant for other programs. Without a terminal, SIGHUP is one of these."""
+    """Let the node leave on a signal to stop, and ignore the signals that are meant for other programs.
+
+    Without a terminal, SIGHUP is ignored too.
+    """
 
     def leave(number: int) -> None:
         _log.info(
@@ -221,13 +233,16 @@ def _handle_signals(running: "Node") -> None:
         )
         running.leave()
 
-    for number in _OTHER_SIGNALS if foreground_group() is not None else (*_OTHER_SIGNALS, signal.SIGHUP):
+    def leave_on_new_thread(number: int, frame: object) -> None:
+        # Leaving needs its own thread, because the interrupted thread may hold a lock that leaving needs.
+        threading.Thread(target=leave, args=(number,), name="redpaxos-stop").start()
+
+    has_terminal = foreground_group() is not None
+    ignored = _OTHER_SIGNALS if has_terminal else (*_OTHER_SIGNALS, signal.SIGHUP)
+    for number in ignored:
         if signal.getsignal(number) == signal.SIG_DFL:
             signal.signal(number, signal.SIG_IGN)
     for number in _STOP_SIGNALS:
         # Under nohup the node outlives its terminal.
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
-            # Leaving needs its own thread, because the interrupted one may hold a lock that it needs.
-            signal.signal(
-                number, lambda got, _: threading.Thread(target=leave, args=(got,), name="redpaxos-stop").start()
-            )
+            signal.signal(number, leave_on_new_thread)

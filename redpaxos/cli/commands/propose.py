@@ -34,10 +34,10 @@ def propose(
 ) -> int:
     """Append VALUE to the log, and print its revision.
 
-    VALUE is sent as JSON if it is valid JSON, and otherwise as a string: 42 is a number, '"42"' and hello are strings. Unless you add
-    --string, three kinds of VALUE are refused: an empty one, invalid JSON that begins with {, [ or ", and JSON behind a comment or in a
-    code fence.
-    Use - to read VALUE from standard input. Write -- before a value that begins with a dash: redpaxos propose -- -5
+    VALUE is sent as JSON if it is valid JSON, and otherwise as a string: 42 is a number, '"42"' and hello are strings.
+    Unless you add --string, three kinds of VALUE are refused: an empty one, invalid JSON that begins with {, [ or ",
+    and JSON behind a comment or in a code fence. Use - to read VALUE from standard input. Write -- before a value that
+    begins with a dash: redpaxos propose -- -5
 
     If the --id was already used for another value, prints that value, appends nothing and exits with 3.
     """
@@ -52,7 +52,8 @@ def propose(
             decision = client.propose(proposal, id=request_id, timeout=timeout)
         except IdUsedError as error:
             say(f"id {request_id} was already used for another value, which is printed; VALUE was not appended")
-            decision, code = error.decision, ExitCode.NO
+            decision = error.decision
+            code = ExitCode.NO
     print_decision(LOG, decision, as_json=as_json)
     return code
 
@@ -93,7 +94,8 @@ def decide(
     """
     from redpaxos.paxos.groups import decree_group
 
-    if value is None and (mine or as_string or request_id is not None):
+    needs_value = mine or as_string or request_id is not None
+    if needs_value and value is None:
         raise click.UsageError("--mine, --id and --string need a VALUE")
     if not 0 < len(name) <= 128:
         raise click.BadParameter(f"a decree's name has 1 to 128 characters, found {len(name)}", param_hint="NAME")

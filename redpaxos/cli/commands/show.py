@@ -11,8 +11,8 @@ from redpaxos.cli.options import Cluster, Position, Text, output_option, with_cl
 def demo(in_process: bool, keep: bool) -> int:
     """Watch three nodes agree, lose their leader and continue.
 
-    The demo starts its own Redis server and three node processes. Their data is in a temporary directory, which it removes at the end.
-    Exits with 1 if anything goes wrong.
+    The demo starts its own Redis server and three node processes. Their data is in a temporary directory, which it
+    removes at the end. Exits with 1 if anything goes wrong.
     """
     if in_process and keep:
         raise click.UsageError(
@@ -62,9 +62,8 @@ def trace(
         raise click.UsageError("--ladder draws text: leave it out, or give -o text")
     from redpaxos.cli.trace_printer import Selection, print_trace
 
-    print_trace(
-        cluster,
-        Selection(decree, slot, node, heartbeats),
-        count=count,
-        form="json" if as_json else "ladder" if ladder else "lines",
-    )
+    selection = Selection(decree, slot, node, heartbeats)
+    if as_json:
+        print_trace(cluster, selection, count=count, form="json")
+    else:
+        print_trace(cluster, selection, count=count, form="ladder" if ladder else "lines")

@@ -79,7 +79,7 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
         raise click.BadParameter(str(error), param_hint="--resume") from error
     except OSError as error:
         raise click.BadParameter(f"cannot use {resume}: {error.strerror}", param_hint="--resume") from error
-    code = ExitCode.NO
+    is_interrupted = False
     try:
         with _progress(campaign) as advance:
             for part in campaign.go_on(jobs or core_count()):
@@ -87,17 +87,18 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
                 if resume is not None:
                     campaign.save(resume)
     except KeyboardInterrupt:
-        code = ExitCode.INTERRUPTED
+        is_interrupted = True
     if as_json:
         print_json(campaign.summary)
     else:
         _print_summary(campaign.summary, campaign.scheduler)
-    if code is ExitCode.INTERRUPTED:
-        options = (
-            f"--resume {resume}" if resume is not None else f"--seed {campaign.next_seed} --runs {len(campaign.seeds)}"
-        )
+    if is_interrupted:
+        if resume is not None:
+            options = f"--resume {resume}"
+        else:
+            options = f"--seed {campaign.next_seed} --runs {len(campaign.seeds)}"
         click.echo(f"interrupted; continue with: redpaxos sim run --scheduler {campaign.scheduler} {options}", err=True)
-        return code
+        return ExitCode.INTERRUPTED
     return ExitCode.NO if campaign.summary.violations else ExitCode.DONE
 
 
@@ -150,7 +151,8 @@ def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path |
 def shrink(*, seed: int, scheduler: str, budget: int, save: Path | None, page: Path | None) -> int:
     """Find the smallest run that violates the same invariant, and draw its messages.
 
-    The smallest run may have another cluster and another seed. Exits with 3 if the seed fails, and with 0 if it does not.
+    The smallest run may have another cluster and another seed. Exits with 3 if the seed fails, and with 0 if it does
+    not.
     """
     import msgspec
 
@@ -248,6 +250,7 @@ def _print_summary(total: "Totals", scheduler: str) -> None:
 
 
 def _print_kinds(total: "Totals", kinds: dict[str, str]) -> None:
+    """Print each of these kinds of fault, with its meaning and how often it occurred."""
     # Wrap lines for a terminal only, so that programs such as grep find one kind in each line.
     columns = shutil.get_terminal_size(fallback=(1000, 0)).columns
     for name, meaning in kinds.items():

@@ -1,4 +1,7 @@
-"""`redpaxos status`: show which nodes answer, which one leads and how far each is; with --check, whether one node is healthy."""
+"""`redpaxos status`: show which nodes answer, which one leads and how far each is.
+
+With --check it says whether one node is healthy.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -35,8 +38,9 @@ def status(
 ) -> int:
     """Show the state of every node, and whether the cluster works.
 
-    Exits with 4 if no node leads, the acceptors that answer are not a quorum, nodes have different members, or a restore is not finished.
-    With --check, exits with 4 if the node does not answer, is cut off from the others, is not admitted yet, or is still catching up.
+    Exits with 4 if no node leads, the acceptors that answer are not a quorum, nodes have different members, or a
+    restore is not finished. With --check, exits with 4 if the node does not answer, is cut off from the others, is not
+    admitted yet, or is still catching up.
     """
     if watch and (check or node):
         raise click.UsageError("--watch shows the whole cluster: leave out --check and --node")
@@ -46,17 +50,17 @@ def status(
         with cluster.connect() as client:
             watch_cluster(client, cluster.name, timeout, as_json=as_json)
     if check:
-        if not (checked := node or node_name):
+        checked = node or node_name
+        if not checked:
             raise click.UsageError("--check needs the node's name: add --node NAME or set REDPAXOS_NAME")
         return _check(cluster, checked, as_json=as_json)
-    return (
-        _show_node(cluster, node, timeout, as_json=as_json)
-        if node
-        else _show_cluster(cluster, timeout, as_json=as_json)
-    )
+    if node:
+        return _show_node(cluster, node, timeout, as_json=as_json)
+    return _show_cluster(cluster, timeout, as_json=as_json)
 
 
 def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
+    """Print every node and the verdict on the cluster, and return the exit code."""
     from redpaxos.admin.distance import priority_advice
     from redpaxos.admin.health import Health
     from redpaxos.admin.members.waiting import waiting_stores
@@ -69,10 +73,13 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         print_json(
             {
                 "cluster": cluster.name,
-                **{
-                    key: getattr(health, key)
-                    for key in ("cluster_id", "well", "leader", "ballot", "quorum", "line", "members")
-                },
+                "cluster_id": health.cluster_id,
+                "well": health.well,
+                "leader": health.leader,
+                "ballot": health.ballot,
+                "quorum": health.quorum,
+                "line": health.line,
+                "members": health.members,
                 "silent": [name for name in health.members if name not in health.nodes],
                 "missing": health.missing(waiting),
                 "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
@@ -93,7 +100,8 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         if advice:
             print_line(f"advice: {advice}")
         print_line((health.line, "green" if health.well else "red"))
-    if not health.well and (as_json or not health.reports):
+    is_verdict_printed = bool(health.reports) and not as_json
+    if not health.well and not is_verdict_printed:
         say(f"cluster {cluster.name}: {health.line}")
     return ExitCode.DONE if health.well else ExitCode.NOT_DONE
 
@@ -113,7 +121,8 @@ def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) ->
             print_line(problem)
     if not health.reports:
         say(
-            f"node {node} of cluster {cluster.name} does not answer: check that it is running, and {CHECK_NAME_AND_SECRET}"
+            f"node {node} of cluster {cluster.name} does not answer: "
+            f"check that it is running, and {CHECK_NAME_AND_SECRET}"
         )
     return ExitCode.DONE if health.reports else ExitCode.NOT_DONE
 
@@ -125,8 +134,10 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
 
     with cluster.connect() as client:
         own = until_complete(name, client.reports(node=name, timeout=_CHECK_SECONDS))
-        health = Health(own and own + client.status(timeout=_OTHERS_SECONDS))
-    answering, problem = list(health.nodes[name].answers) if own else [], health.why_unhealthy(name)
+        others = client.status(timeout=_OTHERS_SECONDS) if own else []
+        health = Health(own + others)
+    answering = list(health.nodes[name].answers) if own else []
+    problem = health.why_unhealthy(name)
     if as_json:
         print_json({"node": name, "well": not problem, "actors": answering})
     elif not problem:
@@ -137,7 +148,10 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
 
 
 def _print_table(health: "Health", names: list[str]) -> None:
-    """Print one line for each of these nodes, and then their details. Lines are never wrapped, so that programs can read them."""
+    """Print one line for each of these nodes, and then their details.
+
+    Lines are never wrapped, so that programs can read them.
+    """
     from redpaxos.admin.distance import round_trip_lines
     from redpaxos.admin.overview import node_row
 
@@ -147,13 +161,13 @@ def _print_table(health: "Health", names: list[str]) -> None:
     for row in rows:
         parts: list[Part] = []
         for cell, width in zip(row, widths, strict=True):
-            parts += (cell, _COLOURS[cell]) if cell in _COLOURS else cell, " " * (width - len(cell) + 2)
+            parts.append((cell, _COLOURS[cell]) if cell in _COLOURS else cell)
+            parts.append(" " * (width - len(cell) + 2))
         print_line(*parts[:-1])
     for report in health.reports:
         if report.refused:
-            print_line(
-                f"{report.node} refused: {', '.join(f'{kind} {count}' for kind, count in sorted(report.refused.items()))}"
-            )
+            counts = ", ".join(f"{kind} {count}" for kind, count in sorted(report.refused.items()))
+            print_line(f"{report.node} refused: {counts}")
     for trouble in health.troubles():
         print_line((f"warning: {trouble.node}: {trouble.text}", "yellow"), err=True)
     if any(len(report.servers) > 1 for report in health.reports):

@@ -19,7 +19,8 @@ class InProcessStage(Stage):
 
     def open(self) -> list[str]:
         """Return the version of fakeredis, which needs no start."""
-        self.servers = self.redis = self.enter_context(fakeredis.FakeRedis(server=fakeredis.FakeServer()))
+        self.redis = self.enter_context(fakeredis.FakeRedis(server=fakeredis.FakeServer()))
+        self.servers = self.redis
         return [f"fakeredis {version('fakeredis')}, in this process"]
 
     def start(self, node: str) -> str:
@@ -31,7 +32,10 @@ class InProcessStage(Stage):
         return "actors on threads of this process"
 
     def kill(self, node: str) -> str:
-        """Stop a node. It tells no other node and keeps only its disk, which is as close to kill -9 as one process can get."""
+        """Stop a node.
+
+        It tells no other node and keeps only its disk, which is as close to kill -9 as one process can get.
+        """
         self._nodes.pop(node).stop()
         return "stopped without telling the others (a single process has no kill -9)"
 

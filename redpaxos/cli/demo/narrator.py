@@ -73,13 +73,13 @@ class Narrator:
         self._print(f"    [green]chosen[/]  {revision}  [bold]{value}[/]  {_ballot(message)}")
 
     def event(self, name: str, text: str) -> None:
-        """Print a turning point for a node, such as its election or its crash."""
+        """Print an important event of a node, such as its election or its crash."""
         self._print(f"    {_name(name)} [bold]{escape(text)}[/]")
 
     def log_of(self, node: str, entry_count: int, digest: str, *, agrees: bool) -> None:
         """Print the length and the digest of one node's log."""
-        mark = "[green]✓[/]" if agrees else "[red]✗[/]"
-        self._print(f"    {_name(node)} {entry_count} entries  [dim]sha256[/] {digest[:16]}…  {mark}")
+        symbol = "[green]✓[/]" if agrees else "[red]✗[/]"
+        self._print(f"    {_name(node)} {entry_count} entries  [dim]sha256[/] {digest[:16]}…  {symbol}")
 
     def verdict(self, text: str) -> None:
         """Print that every check has passed."""

@@ -27,10 +27,8 @@ class ProcessStage(Stage):
         self._servers = [self.enter_context(EmbeddedServer()) for _ in range(2)]
         # The nodes stop first, because they need the servers for an orderly stop.
         self.callback(self._stop_nodes)
-        self.servers, self.redis = (
-            [server.url for server in self._servers],
-            self.enter_context(self._servers[-1].client()),
-        )
+        self.servers = [server.url for server in self._servers]
+        self.redis = self.enter_context(self._servers[-1].client())
         urls = json.dumps(self.servers, ensure_ascii=False)
         self._config.write_text(f'cluster = "{CLUSTER}"\nmembers = {json.dumps(NODES)}\nredis = {urls}\n')
         about = self.redis.info("server")

@@ -1,7 +1,7 @@
 """The steps of the demo, and the checks after each.
 
-The demo prints each line only after the event has happened, and raises DemoError if anything contradicts what Paxos guarantees. Every wait
-is for a condition, with a deadline.
+The demo prints each line only after the event has happened, and raises DemoError if anything contradicts what Paxos
+guarantees. Every wait is for a condition, with a deadline.
 """
 
 import json
@@ -28,7 +28,9 @@ _DEADLINE_SECONDS = 15.0
 _AGAIN_SECONDS = 2.0
 _POLL_SECONDS = 0.005
 _DECREE = "colour"
-_PROPOSE, _CHOSEN, _REJECTED = (f"redpaxos:{CLUSTER}:{name}" for name in ("propose", "chosen", "rejected"))
+_PROPOSE = f"redpaxos:{CLUSTER}:propose"
+_CHOSEN = f"redpaxos:{CLUSTER}:chosen"
+_REJECTED = f"redpaxos:{CLUSTER}:rejected"
 
 Found = TypeVar("Found")
 Message = dict[str, Any]
@@ -65,11 +67,12 @@ class Story:
         self._lose_server()
         self._bring_back(self._lose_leader())
         self._compare(winner)
+        took = time.monotonic() - began
         self._narrator.verdict(
-            f"The same {len(self._proposed)} values in the same order on every node, after {time.monotonic() - began:.1f} s."
+            f"The same {len(self._proposed)} values in the same order on every node, after {took:.1f} s."
         )
 
-    # ---- chapters ----------------------------------------------------------------------------------------------------------------
+    # ---- chapters ----------------------------------------------------------------------------------------------------
 
     def _start_nodes(self) -> None:
         for node in NODES:
@@ -109,7 +112,8 @@ class Story:
     def _lose_server(self) -> None:
         """Kill one of two servers, and check that more values are chosen."""
         before = self._await_leader(among=NODES)
-        if not (how := self._stage.kill_server()):
+        how = self._stage.kill_server()
+        if not how:
             return
         began = time.monotonic()
         self._narrator.chapter("A Redis dies, and nobody notices")
@@ -136,6 +140,7 @@ class Story:
         return leader
 
     def _bring_back(self, node: str) -> None:
+        """Start the killed node again, and wait until it has every revision."""
         self._narrator.chapter("It comes back, and catches up")
         self._narrator.say("Its promises and votes are on its disk. It asks the others for what it missed:")
         end_revision = self._client.end_revision()
@@ -169,10 +174,10 @@ class Story:
             f"Each of the {len(ids)} proposals is in the log once, and {_DECREE} is still {colour.value}."
         )
 
-    # ---- proposals ---------------------------------------------------------------------------------------------------------------
+    # ---- proposals ---------------------------------------------------------------------------------------------------
 
     def _append(self, **values: Sequence[str]) -> None:
-        """Let both clients publish their values at the same time, and print the chosen values in the order of the log."""
+        """Let both clients publish their values at the same time, and print the chosen values in the log's order."""
         proposals = {
             person: [{"value": value, "id": value.replace(" ", "-")} for value in own] for person, own in values.items()
         }
@@ -183,15 +188,18 @@ class Story:
             found = {
                 message["id"]: message for message in self._heard if message["group"] == LOG and message["id"] in ids
             }
-            return (
-                sorted(found.values(), key=lambda message: int(message["revision"])) if len(found) == len(ids) else []
-            )
+            if len(found) < len(ids):
+                return []
+            return sorted(found.values(), key=lambda message: int(message["revision"]))
 
         for message in self._publish_until(proposals, chosen):
             self._narrator.chosen(message)
 
     def _publish_until(self, proposals: dict[str, list[Message]], look: Callable[[], list[Message]]) -> list[Message]:
-        """Let the people publish at the same moment, until `look` finds the results. Pub/sub may lose messages; repeating an id is safe."""
+        """Let the people publish at the same moment, until `look` finds the results.
+
+        Pub/sub may lose messages; repeating an id is safe.
+        """
         for person, own in proposals.items():
             for proposal in own:
                 self._narrator.published(person, proposal)
@@ -213,7 +221,7 @@ class Story:
         for proposal in proposals:
             self._stage.redis.publish(_PROPOSE, json.dumps(proposal))
 
-    # ---- waiting -----------------------------------------------------------------------------------------------------------------
+    # ---- waiting -----------------------------------------------------------------------------------------------------
 
     def _await_leader(self, *, among: Sequence[str]) -> Health:
         """Wait until one of these nodes leads and all of them answer, and return the health of the cluster."""
@@ -225,21 +233,28 @@ class Story:
         return self._await("a leader", among, look)
 
     def _end_revision_of(self, node: str) -> int:
+        """Return the first revision that a node lacks, or 0 if the node does not answer."""
         reports = read_reports(until_complete(node, self._client.reports(node=node, timeout=0.3)))
         return next((report.revision + 1 for report in reports if report.revision is not None), 0)
 
     def _await(self, what: str, nodes: Sequence[str], look: Callable[[], Found | None]) -> Found:
-        """Wait until `look` finds something, and return it. Raises DemoError after a time-out, or if one of the nodes has ended."""
-        if not (found := self._poll(look, _DEADLINE_SECONDS, nodes)):
+        """Wait until `look` finds something, and return it.
+
+        Raises DemoError after a time-out, or if one of the nodes has ended.
+        """
+        found = self._poll(look, _DEADLINE_SECONDS, nodes)
+        if not found:
             raise DemoError(f"timed out after {_DEADLINE_SECONDS} s, waiting for {what}")
         return found
 
     def _poll(self, look: Callable[[], Found], seconds: float, nodes: Sequence[str] = ()) -> Found:
         """Return what `look` finds, as soon as that is something or the time is over."""
         deadline = time.monotonic() + seconds
-        while not (found := look()) and time.monotonic() < deadline:
+        while True:
+            found = look()
+            if found or time.monotonic() >= deadline:
+                return found
             for node in nodes:
                 if reason := self._stage.failure(node):
                     raise DemoError(f"{node} has ended: {reason}")
             time.sleep(_POLL_SECONDS)
-        return found
