@@ -60,7 +60,7 @@ def _share_a_link(one: Report, other: Report) -> bool:
 def _at_least_seconds(leader: Report) -> float:
     """Return the leader's round trip, or 0 if it is unknown.
 
-    The best one counts, because a leader is busier than a follower.
+    The best round trip counts, because a leader is busier than a follower.
     """
     return min((server.best_round_trip_seconds or 0.0 for server in _carrying(leader)), default=0.0)
 

@@ -24,6 +24,7 @@ from redpaxos.transport.redis.finders import make_finder
 from redpaxos.transport.redis.login import ask, close, connect, explain_failure, explain_reply, is_full, lacks_patterns
 
 _TRIP_COUNT = 5
+# A longer round trip gets a warning.
 _FAR_SECONDS = 0.1
 _CONNECTION_COUNT = 12  # Of three nodes.
 _FULL_SHARE = 0.9

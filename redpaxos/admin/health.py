@@ -17,16 +17,19 @@ HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads see a part: wait for it, or run redpaxos restore again"
 )
 
+# A node that lacks more chosen slots than this is not ready.
 _BEHIND_SLOTS = 1000
 # A node that has listened for so long has heard the leader, or refused it, if there is one.
 _LISTEN_SECONDS = 2.0
+# A disk is low if less than this share of it, or less than these bytes, is free.
 _FREE_SHARE = 0.1
 _FREE_BYTES = 256 * 1024 * 1024
 # A disk with this much is not about to run full, whatever its share.
 _PLENTY_BYTES = 20 * 1024**3
+# A disk is slow if its median sync, or its longest, takes longer than this.
 _USUAL_SYNC_SECONDS = 0.05
 _LONGEST_SYNC_SECONDS = 1.0
-# More than reports of one round can differ by, because they came one after the other.
+# A clock is wrong if it is this far from the others. Reports come one after the other, which explains less.
 _APART_SECONDS = 5.0
 
 

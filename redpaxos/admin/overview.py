@@ -1,6 +1,6 @@
 """Lay out the state of a whole cluster for the page and for `status`.
 
-Every cell of a table is text, which they show as it is.
+Every cell of a table is text, which the page and `status` show as it is.
 """
 
 import time
@@ -195,7 +195,7 @@ def _lock_order(lock: tuple[str, list[Claim]]) -> tuple[int, int]:
 
 
 def _lock_row(name: str, claims: list[Claim], seconds: float) -> list[str]:
-    """Return the row of a lock, whose first claim is the holder's, and has been seen for `seconds`."""
+    """Return the row of a lock, whose holder has been seen for `seconds`. The first claim is the holder's."""
     holder, *waiters = claims
     more = f" and {len(waiters) - _WAITER_COUNT} more" if len(waiters) > _WAITER_COUNT else ""
     names = ", ".join(waiter.holder for waiter in waiters[:_WAITER_COUNT])

@@ -20,6 +20,7 @@ RawReport = dict[str, Any]
 
 # A server with less than this share of what the busiest one gets is on standby: heartbeats and probes go everywhere.
 _CARRYING_SHARE = 0.5
+# The keys of an answer that as_json() shows once for the node, and not for each actor.
 _OF_NODE = ("node", "kind", "actors", "members")
 
 

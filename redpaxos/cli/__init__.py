@@ -3,18 +3,20 @@
 The exit code tells scripts what became of a request. A failure prints one line to standard error.
 Commands import slow modules where they use them, so that `--help` and usage errors are quick.
 
-    commands/       the commands
-    options         options that several commands share, and other words for commands, such as `kv set`
-    input           values from an argument or from standard input
-    output          results as text or as JSON; escapes what would control the terminal
-    exit_codes      from an exception to an exit code and a one-line message
-    demo/           shows how three nodes survive the loss of their leader
-    terminal        the screen of `status --watch`
-    logs            log lines as text or JSON, with bursts folded into one
-    slot_printer    the output of `log slots`
-    trace_printer   the output of `trace`
-    output_thread   writes the output of `node run` and `lock run`, so that nothing waits for its reader
-    child_process   the command that `lock run` starts: its environment, its signals, and whether it hangs
+    commands/          the commands
+    options            options that several commands share, and other words for commands, such as `kv set`
+    input              values from an argument or from standard input
+    output             results as text or as JSON; escapes what would control the terminal
+    exit_codes         from an exception to an exit code and a one-line message
+    demo/              shows how three nodes survive the loss of their leader
+    terminal           the screen of `status --watch`
+    logs               log lines as text or JSON, with bursts folded into one
+    slot_printer       the output of `log slots`
+    trace_printer      the output of `trace`
+    output_thread      writes the output of `node run` and `lock run`, so that nothing waits for its reader
+    child_process      runs the command of `lock run`, forwards signals to it, and stops it
+    child_environment  tells that command how to reach the cluster
+    watchdog           notices when that command hangs
 """
 
 import click

@@ -1,4 +1,4 @@
-"""Run a command as a child process: forward signals to it, see if it hangs, and stop all that it started.
+"""Run a command as a child process: forward signals to it, and stop all that it started.
 
 A command may leave processes running when it ends: a shell script that is killed leaves the program that it was waiting
 for. On Linux this process adopts such orphans (it is a *subreaper*). It waits for them, and stops them if the command
@@ -6,14 +6,10 @@ has to stop.
 """
 
 import ctypes
-import math
 import os
-import re
-import shlex
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -21,13 +17,9 @@ from itertools import filterfalse
 from pathlib import Path
 from types import FrameType
 from typing import Any, Self
-from urllib.parse import quote
-
-import click
 
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster
-from redpaxos.transport.credentials import SERVER_VARIABLE, WithLogin
+from redpaxos.transport.credentials import SERVER_VARIABLE
 
 # A shell reports a command that a signal ended as this plus the signal's number.
 _SIGNAL_CODE = 128
@@ -37,13 +29,9 @@ _LONGEST_POLL_SECONDS = 0.5
 _TYPED_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, *_TYPED_SIGNALS)
 _USER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
+# Operations of Linux's prctl(2).
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
-_MFD_CLOEXEC = 1
-# The options of a URL that name a file, if its path is relative. In a URL a slash may be written as %2F.
-_RELATIVE_FILES = re.compile(r"(?<=[?&])(ssl_(?:ca_certs|ca_path|certfile|keyfile)=)(?!/|%2F|&| |$)", re.IGNORECASE)
-# What these files contain may be read only once, or only by this process.
-_OPEN_FILES = ("/dev/", "/proc/")
 
 
 class Supervised:
@@ -245,91 +233,6 @@ def foreground_group() -> int | None:
     with suppress(OSError), open(os.open(os.ctermid(), os.O_RDONLY | os.O_NOCTTY), "rb", buffering=0) as terminal:
         return os.tcgetpgrp(terminal.fileno())
     return None
-
-
-def environment_of(cluster: Cluster) -> dict[str, str]:
-    """Return the environment variables by which a command reaches the same cluster as this process.
-
-    They cover options from any source, and their paths are absolute, because the command may change its directory.
-    """
-    url = _RELATIVE_FILES.sub(lambda option: f"{option[1]}{quote(os.getcwd())}/", " ".join(cluster.redis))
-    variables = {"REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": url}
-    if cluster.secret:
-        variables["REDPAXOS_SECRET_FILE"] = _lasting_file(cluster.secret_file, cluster.secret)
-    if cluster.second_secret:
-        variables["REDPAXOS_SECOND_SECRET_FILE"] = _lasting_file(cluster.second_secret_file, cluster.second_secret)
-    login = cluster.servers
-    if isinstance(login, WithLogin):
-        variables |= {"REDPAXOS_LOGIN_FILE": login.file, "REDPAXOS_LOGIN_COMMAND": shlex.join(login.command)}
-    if os.environ.get("REDPAXOS_CONFIG") and os.path.isfile(cluster.config_file):
-        # Otherwise the command reads no configuration file, and its other options stay as they are.
-        variables["REDPAXOS_CONFIG"] = os.path.abspath(cluster.config_file)
-    return variables
-
-
-def _lasting_file(given: str, secret: bytes) -> str:
-    """Return the path of a file from which the command can read the secret.
-
-    A pipe can be read only once. So a secret that came from one is copied to a file in the memory of this process.
-    """
-    path = os.path.abspath(given)
-    can_be_read_again = os.path.isfile(path) and not path.startswith(_OPEN_FILES)
-    if can_be_read_again or sys.platform != "linux":
-        return path
-    # Some builds of Python, such as those of conda-forge, have no os.memfd_create().
-    file = ctypes.CDLL(None).memfd_create(b"redpaxos-secret", _MFD_CLOEXEC)
-    os.write(file, secret)
-    return f"/proc/{os.getpid()}/fd/{file}"
-
-
-class Watchdog:
-    """Tells for how long a command may still be silent, inside a `with` statement. Without `seconds`, for ever.
-
-    The command has to touch a file from time to time, as a sign of life: touch "$REDPAXOS_WATCHDOG_FILE".
-    """
-
-    def __init__(self, seconds: float | None = None) -> None:
-        self.seconds = math.inf if seconds is None else seconds
-        self._directory: tempfile.TemporaryDirectory[str] | None = None
-        self._file = ""
-        self._touched_at = 0.0  # By the wall clock; 0 before the first sign.
-        # By the monotonic clock: when the command last gave a sign, and when the file was last looked at.
-        self._last_sign = 0.0
-        self._last_look = 0.0
-
-    def __enter__(self) -> Self:
-        if self.seconds < math.inf:
-            try:
-                self._directory = tempfile.TemporaryDirectory(prefix="redpaxos-watchdog-")
-            except OSError as error:
-                raise click.BadParameter(
-                    f"cannot make a file to touch: {error.strerror}", param_hint="--watchdog"
-                ) from error
-            self._file = os.path.join(self._directory.name, "touched")
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        if self._directory is not None:
-            self._directory.cleanup()
-
-    def start(self) -> dict[str, str]:
-        """Count from now, and return the environment variable that the command needs."""
-        self._last_sign = time.monotonic()
-        self._last_look = self._last_sign
-        return {"REDPAXOS_WATCHDOG_FILE": self._file} if self._file else {}
-
-    def seconds_left(self) -> float:
-        """Return for how long the command may still be silent."""
-        now = time.monotonic()
-        with suppress(FileNotFoundError):
-            touched_at = os.stat(self._file).st_mtime
-            if touched_at != self._touched_at:
-                # The wall clock may have been set since, but the sign came between the last look and this one.
-                age_seconds = time.time() - touched_at
-                self._last_sign = min(now, max(self._last_look, now - age_seconds))
-                self._touched_at = touched_at
-        self._last_look = now
-        return self._last_sign + self.seconds - now
 
 
 def die_with(parent: int) -> Callable[[], None] | None:

@@ -335,9 +335,7 @@ def place_in_file(error: click.BadParameter) -> str:
     """Return the configuration file, key and value that caused this error; empty if the value is from elsewhere."""
     context = error.ctx
     parameter = error.param
-    if context is None or parameter is None:
-        return ""
-    if parameter.name is None:
+    if context is None or parameter is None or parameter.name is None:
         return ""
     if context.get_parameter_source(parameter.name) is not ParameterSource.DEFAULT_MAP:
         return ""

@@ -16,8 +16,10 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
+# With this many writes waiting, further ones are dropped.
 _WAITING_COUNT = 10_000
 _PAUSE_SECONDS = 0.05
+# How long the end of the process waits for output that is not written yet.
 _EXIT_SECONDS = 0.5
 
 
@@ -81,10 +83,12 @@ class BackgroundFile(io.RawIOBase):
         self._thread.join(_EXIT_SECONDS)
 
     def _write_waiting(self) -> None:
+        """Write what waits, in order, until finish() is called. This runs on the thread of the file."""
         while (text := self._waiting.get()) is not None:
             while text:
                 try:
-                    text = text[os.write(self._descriptor, text) :]
+                    written_count = os.write(self._descriptor, text)
+                    text = text[written_count:]
                 except BlockingIOError:
                     # Another process that shares the file has made it non-blocking.
                     time.sleep(_PAUSE_SECONDS)

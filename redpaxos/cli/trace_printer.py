@@ -22,6 +22,7 @@ from redpaxos.tracing.listener import Listener
 from redpaxos.transport.base import ServerTransport
 
 _CHECK_SECONDS = 0.25
+# If no node is heard for this long after the start, the trace says so.
 _SILENT_SECONDS = 3.0
 # A ladder's columns depend on all its rows. So each ladder has the events up to a pause, or this many.
 _PAUSE_SECONDS = 0.5

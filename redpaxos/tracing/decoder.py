@@ -40,11 +40,12 @@ class EventDecoder:
     def __init__(
         self, cluster: str, secret: Secret = b"", cluster_id: str = "", operation: DescribeOperation | None = None
     ) -> None:
-        """With `cluster_id`, frames of other clusters of this name are refused.
+        """Make a decoder. With `cluster_id`, it refuses the frames of other clusters of this name.
 
-        `operation` describes a state machine's operation.
+        `operation` returns the text for a state machine's operation.
         """
-        self.audiences: dict[str, set[str]] = {name: set() for name in BROADCAST_TARGETS}  # The nodes that were heard.
+        # The nodes that were heard, for each audience: a target such as `acceptors`, which stands for several nodes.
+        self.audiences: dict[str, set[str]] = {name: set() for name in BROADCAST_TARGETS}
         self._codec = Codec(cluster, secret)
         self._cluster_id = cluster_id
         self._operation = operation
@@ -141,7 +142,7 @@ class EventDecoder:
             self._unheard.pop((group, event.ballot, None), None)
 
     def _take_unheard(self, event: ProtocolEvent, slot: int | None) -> Iterator[ProtocolEvent]:
-        """Yield the vote of the sender's own acceptor in a slot, or for None its promise, if it can have given it."""
+        """Yield the own acceptor's unheard vote in a slot, or for None its promise, unless a higher promise forbids it."""
         answer = self._unheard.pop((event.group, event.ballot, slot), None)
         if answer is None or event.source not in self.audiences[ACCEPTORS]:
             return

@@ -10,8 +10,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from redpaxos.cli.child_process import Watchdog, environment_of
+from redpaxos.cli.child_environment import environment_of
 from redpaxos.cli.options import Cluster
+from redpaxos.cli.watchdog import Watchdog
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
 from tests.cli.conftest import Redpaxos
@@ -83,7 +84,7 @@ def test_a_command_that_hangs_is_stopped_and_the_lock_is_free(cluster: Redpaxos)
 
 def test_a_command_may_be_silent_for_as_long_as_the_watchdog_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = SimpleNamespace(monotonic=lambda: clock.seconds, time=lambda: clock.seconds + clock.set_to, seconds=0.0, set_to=1e9)
-    monkeypatch.setattr("redpaxos.cli.child_process.time", clock)
+    monkeypatch.setattr("redpaxos.cli.watchdog.time", clock)
     with Watchdog(60.0) as watchdog:
         file = Path(watchdog.start()["REDPAXOS_WATCHDOG_FILE"])
         clock.seconds = 50.0

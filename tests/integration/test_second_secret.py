@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 import redpaxos
 from redpaxos.cli import cli
-from redpaxos.cli.child_process import environment_of
+from redpaxos.cli.child_environment import environment_of
 from redpaxos.cli.options import Cluster
 
 pytestmark = pytest.mark.server

@@ -2,7 +2,7 @@
 
 file         the records of a backup; writes a file whole or not at all, and checks one
 scratch      a directory for what is not finished, which no backup leaves behind for good
-saving       turns a replica's state into a backup, decides which file it may replace, and says what it lacks
+saving       writes a replica's state as a backup, decides which file it may replace, and says what it lacks
 source       `redpaxos backup`: the state of a running cluster, or of one node without a quorum
 directories  `redpaxos backup --data-dir`: the state in the directories of stopped nodes
 restore      `redpaxos restore`

@@ -32,6 +32,7 @@ _PIECE_BYTES = 48_000
 _KEY_BYTES = 48
 _DECREE_THREAD_COUNT = 32
 _POLL_SECONDS = 0.003
+# How many revisions a restore skips if it cannot trust the clock.
 _REVISION_GAP = 10**9
 
 
@@ -56,8 +57,8 @@ def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0)
 def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> list[str]:
     """Return the nodes of the backup's own cluster that still answer.
 
-    `former` is a client with the header's name and id. Beside a restored cluster they are a second history: each lock
-    can have a holder in both.
+    `former` is a client with the header's name and id. Beside a restored cluster those nodes are a second history:
+    each lock can have a holder in both.
     """
     return [
         report.node
@@ -99,7 +100,7 @@ def _progress(cluster: Source, backup: BackupFile) -> Restoration:
         "decrees": next(cluster.decrees(), None),
     }
     if kinds := [kind for kind, some in found.items() if some]:
-        is_own = cluster.cluster_id and cluster.cluster_id == backup.header.cluster_id
+        is_own = bool(cluster.cluster_id) and cluster.cluster_id == backup.header.cluster_id
         which = "the backup's own cluster still answers, and" if is_own else "the cluster"
         raise RejectedError(
             f"{which} has other data ({', '.join(kinds)}): restore into a new one, with a new name and new directories"

@@ -1,6 +1,6 @@
 """Keep a backup's unfinished files in a private directory.
 
-The backup removes it at its end; after a kill, the next backup does.
+The backup removes the directory at its end; after a kill, the next backup does.
 """
 
 import fcntl
@@ -18,7 +18,7 @@ _LOCK = "lock"
 def scratch_in(parent: Path) -> Iterator[Path]:
     """Make a directory in `parent`, and remove it afterwards.
 
-    First remove those that killed backups have left there.
+    First remove the directories that killed backups have left there.
     """
     for other in parent.glob(_NAME.format("*")):
         _remove_if_abandoned(other)

@@ -147,7 +147,7 @@ def decided_members(client: Client, reports: Reports, deadline: float) -> Member
 def announce(client: Client, members: Membership) -> None:
     """Ask every proposer for the decree of these members.
 
-    One that has missed the decision learns it, and restarts with them.
+    A proposer that has missed the decision learns it in this way, and restarts with these members.
     """
     thread = thread_of(client)
     with suppress(NotDoneError):

@@ -32,7 +32,11 @@ class MemberCommand:
         insists: bool = False,
         tell: Callable[[str], None] = lambda reason: None,
     ) -> None:
-        """`tell` gets each reason for which the command waits for more than a moment, once."""
+        """Make a command that has `timeout` seconds for all its changes.
+
+        With `insists`, it allows an even number of members. `tell` gets each reason for which the command waits for
+        more than a moment, once.
+        """
         self._tell = tell
         self._client = client
         self._deadline = time.monotonic() + timeout
@@ -72,6 +76,7 @@ class MemberCommand:
         """Remove these members, the silent ones first."""
         members = self._members()
         left = members
+        # An earlier run has removed the former members. A name that never was a member stays, and is refused below.
         leaving = [name for name in dict.fromkeys(names) if name in members.members or name not in members.former]
         for name in leaving:
             left = _refuse_impossible(partial(left.without, name, 0))
@@ -118,6 +123,7 @@ class MemberCommand:
         self._has_begun = True
         newcomers = set() if members.has_shrunk else {name for name, _ in members.newcomers[-1:]}
         expected = (voters(self.reports) & {*members.members}) | newcomers
+        # The change is decided, so it is no failure if the nodes need longer than the command waits.
         with suppress(OutcomeUnknownError):
             self._retry(partial(self._require_settled, members, expected), tells=False)
         return members

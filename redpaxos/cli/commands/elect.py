@@ -57,11 +57,12 @@ def elect(
 
 
 def _print_leader(name: str, claim: "Claim | None", *, as_json: bool) -> None:
-    print_result(
-        {"lock": name, "holder": claim and claim.holder, "token": claim and claim.token},
-        f"{name} has no leader" if claim is None else f"{claim.holder} leads {name}, token {claim.token}",
-        as_json=as_json,
-    )
+    """Print who leads the election `name`. `claim` is the leader's hold on the lock, or None if nobody leads."""
+    if claim is None:
+        print_result({"lock": name, "holder": None, "token": None}, f"{name} has no leader", as_json=as_json)
+        return
+    record = {"lock": name, "holder": claim.holder, "token": claim.token}
+    print_result(record, f"{claim.holder} leads {name}, token {claim.token}", as_json=as_json)
 
 
 @contextmanager

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from redpaxos.client import Client
     from redpaxos.kv import Branch, Change, Condition, Consistency, Deleted, Found, Item, Operation, Written
 
+# How long `kv watch` waits for the store's revision, which it needs only for a warning.
 _WARNING_SECONDS = 1.0
 _TXN_COUNT = 128
 _TXN_HELP = """Execute one list of operations if all conditions hold, and another list if not, in one atomic step.

@@ -8,19 +8,24 @@ from typing import TYPE_CHECKING
 
 import click
 
-from redpaxos.cli.child_process import Supervised, Watchdog, environment_of
+from redpaxos.cli.child_environment import environment_of
+from redpaxos.cli.child_process import Supervised
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Name, Seconds, SynonymGroup, Text, timeout_option, with_cluster
 from redpaxos.cli.output import print_result
 from redpaxos.cli.output_thread import write_in_background
+from redpaxos.cli.watchdog import Watchdog
 from redpaxos.errors import LockLostError, NotDoneError, OtherClusterError, OutcomeUnknownError
 
 if TYPE_CHECKING:
     from redpaxos.locks import Lock
 
+# The pause between attempts to reach the cluster, before the command runs.
 _PAUSE_SECONDS = 1.0
+# The longest wait for one answer on whether the lock is still held.
 _PATIENCE_SECONDS = 2.0
+# How long a command that hangs gets to end, before it is killed.
 _END_SECONDS = 5.0
 # Shares of the lock's ttl, counted from when the cluster last confirmed the lock. After them this process asks the
 # cluster again, stops the command, and kills the command.
@@ -36,9 +41,8 @@ class LockGroup(SynonymGroup):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Put `run` before arguments that begin with no command."""
-        if not args:
-            return super().parse_args(ctx, args)
-        if args[0] in ctx.help_option_names or self.get_command(ctx, args[0]):
+        wants_help = not args or args[0] in ctx.help_option_names
+        if wants_help or self.get_command(ctx, args[0]):
             return super().parse_args(ctx, args)
         if args[0] in _VERBS:
             ctx.fail(
@@ -162,7 +166,7 @@ def run(
     patience = math.inf if wait is None else wait
     deadline = time.monotonic() + patience
     reported = ""
-    with Supervised(command) as supervised, Watchdog(watchdog) as signs:
+    with Supervised(command) as supervised, Watchdog(watchdog) as life_signs:
         while True:
             try:
                 with cluster.connect() as client:
@@ -173,7 +177,7 @@ def run(
                     # The command may use the cluster too, and its token means something only there.
                     if client.cluster_id:
                         environment["REDPAXOS_CLUSTER_ID"] = client.cluster_id
-                    code, was_sure = run_held(held, ttl, supervised, signs, **environment)
+                    code, was_sure = run_held(held, ttl, supervised, life_signs, **environment)
                     try:
                         held.release(timeout=timeout)
                     except OutcomeUnknownError:
@@ -208,9 +212,11 @@ def run_held(
 ) -> tuple[int, bool]:
     """Run the command. Return its exit code, and whether the lock was certainly held until it ended.
 
+    While the command runs, this process asks the cluster again and again whether it still holds the lock.
     Raises NotDoneError if the command was not started, and LockLostError if it had to be stopped.
     """
     watchdog = watchdog or Watchdog()
+    # When the last question that confirmed the lock was sent. The lock cannot expire before `ttl` has passed since.
     confirmed_at = time.monotonic()
     if not held.holds(timeout=ttl * _ASK_SHARE):
         raise NotDoneError(f"lock {held.name!r} was lost before the command was started")

@@ -16,8 +16,10 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET
 if TYPE_CHECKING:
     from redpaxos.admin.health import Health
 
+# How long --check waits for the node itself, and then for the other nodes' reports.
 _CHECK_SECONDS = 3.0
 _OTHERS_SECONDS = 0.5
+# How long to listen for nodes that wait to become members.
 _WAITING_SECONDS = 0.1
 _COLUMNS = ("node", "actors", "phase", "leader", "ballot", "slots", "revision", "refused")
 _COLOURS = {"leading": "green", "waiting": "yellow", "restoring": "yellow", "stalled": "red", "no answer": "red"}

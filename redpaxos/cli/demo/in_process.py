@@ -42,6 +42,7 @@ class InProcessStage(Stage):
     def failure(self, node: str) -> str:
         """Return why the node has stopped, or an empty string if it runs."""
         try:
-            return "it has stopped" if node not in self._nodes or self._nodes[node].wait(0.0) else ""
+            has_stopped = node not in self._nodes or self._nodes[node].wait(0.0)
         except NodeFailedError as error:
             return str(error)
+        return "it has stopped" if has_stopped else ""

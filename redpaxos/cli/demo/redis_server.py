@@ -95,8 +95,9 @@ class EmbeddedServer:
         import redis
 
         process = self._process
+        assert process is not None
         with self.client() as client:
-            while process is not None and process.poll() is None and time.monotonic() < deadline:
+            while process.poll() is None and time.monotonic() < deadline:
                 try:
                     client.ping()
                 except redis.RedisError:

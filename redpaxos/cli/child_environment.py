@@ -1,0 +1,49 @@
+"""Tell the command of `lock run` how to reach the cluster, through environment variables."""
+
+import os
+import re
+import shlex
+import sys
+from urllib.parse import quote
+
+from redpaxos.cli.options import Cluster
+from redpaxos.transport.credentials import WithLogin
+
+# The options of a URL that name a file, if its path is relative. In a URL a slash may be written as %2F.
+_RELATIVE_FILES = re.compile(r"(?<=[?&])(ssl_(?:ca_certs|ca_path|certfile|keyfile)=)(?!/|%2F|&| |$)", re.IGNORECASE)
+# What these files contain may be read only once, or only by this process.
+_OPEN_FILES = ("/dev/", "/proc/")
+
+
+def environment_of(cluster: Cluster) -> dict[str, str]:
+    """Return the environment variables by which a command reaches the same cluster as this process.
+
+    They cover options from any source, and their paths are absolute, because the command may change its directory.
+    """
+    url = _RELATIVE_FILES.sub(lambda option: f"{option[1]}{quote(os.getcwd())}/", " ".join(cluster.redis))
+    variables = {"REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": url}
+    if cluster.secret:
+        variables["REDPAXOS_SECRET_FILE"] = _lasting_file(cluster.secret_file, cluster.secret)
+    if cluster.second_secret:
+        variables["REDPAXOS_SECOND_SECRET_FILE"] = _lasting_file(cluster.second_secret_file, cluster.second_secret)
+    login = cluster.servers
+    if isinstance(login, WithLogin):
+        variables |= {"REDPAXOS_LOGIN_FILE": login.file, "REDPAXOS_LOGIN_COMMAND": shlex.join(login.command)}
+    if os.environ.get("REDPAXOS_CONFIG") and os.path.isfile(cluster.config_file):
+        # Otherwise the command reads no configuration file, and its other options stay as they are.
+        variables["REDPAXOS_CONFIG"] = os.path.abspath(cluster.config_file)
+    return variables
+
+
+def _lasting_file(given: str, secret: bytes) -> str:
+    """Return the path of a file from which the command can read the secret.
+
+    A pipe can be read only once. So a secret that came from one is copied to a file in the memory of this process.
+    """
+    path = os.path.abspath(given)
+    can_be_read_again = os.path.isfile(path) and not path.startswith(_OPEN_FILES)
+    if can_be_read_again or sys.platform != "linux":
+        return path
+    file = os.memfd_create("redpaxos-secret")
+    os.write(file, secret)
+    return f"/proc/{os.getpid()}/fd/{file}"

@@ -1,0 +1,60 @@
+"""Notice when the command of `lock run --watchdog` hangs."""
+
+import math
+import os
+import tempfile
+import time
+from contextlib import suppress
+from typing import Self
+
+import click
+
+
+class Watchdog:
+    """Tells for how long a command may still be silent, inside a `with` statement. Without `seconds`, for ever.
+
+    The command has to touch a file from time to time, as a sign of life: touch "$REDPAXOS_WATCHDOG_FILE".
+    """
+
+    def __init__(self, seconds: float | None = None) -> None:
+        self.seconds = math.inf if seconds is None else seconds
+        self._directory: tempfile.TemporaryDirectory[str] | None = None
+        self._file = ""
+        self._touched_at = 0.0  # By the wall clock; 0 before the first sign.
+        # By the monotonic clock: when the command last gave a sign, and when the file was last looked at.
+        self._last_sign = 0.0
+        self._last_look = 0.0
+
+    def __enter__(self) -> Self:
+        if self.seconds < math.inf:
+            try:
+                self._directory = tempfile.TemporaryDirectory(prefix="redpaxos-watchdog-")
+            except OSError as error:
+                raise click.BadParameter(
+                    f"cannot make a file to touch: {error.strerror}", param_hint="--watchdog"
+                ) from error
+            self._file = os.path.join(self._directory.name, "touched")
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        if self._directory is not None:
+            self._directory.cleanup()
+
+    def start(self) -> dict[str, str]:
+        """Count from now, and return the environment variable that the command needs."""
+        self._last_sign = time.monotonic()
+        self._last_look = self._last_sign
+        return {"REDPAXOS_WATCHDOG_FILE": self._file} if self._file else {}
+
+    def seconds_left(self) -> float:
+        """Return for how long the command may still be silent."""
+        now = time.monotonic()
+        with suppress(FileNotFoundError):
+            touched_at = os.stat(self._file).st_mtime
+            if touched_at != self._touched_at:
+                # The wall clock may have been set since, but the sign came between the last look and this one.
+                age_seconds = time.time() - touched_at
+                self._last_sign = min(now, max(self._last_look, now - age_seconds))
+                self._touched_at = touched_at
+        self._last_look = now
+        return self._last_sign + self.seconds - now
