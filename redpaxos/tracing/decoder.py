@@ -142,7 +142,7 @@ class EventDecoder:
             self._unheard.pop((group, event.ballot, None), None)
 
     def _take_unheard(self, event: ProtocolEvent, slot: int | None) -> Iterator[ProtocolEvent]:
-        """Yield the own acceptor's unheard vote in a slot, or for None its promise, unless a higher promise forbids it."""
+        """Yield the own acceptor's unheard vote in a slot, or for None its promise, unless a promise forbids it."""
         answer = self._unheard.pop((event.group, event.ballot, slot), None)
         if answer is None or event.source not in self.audiences[ACCEPTORS]:
             return
