@@ -30,7 +30,8 @@ _CONNECTION_COUNT = 12  # Of three nodes.
 _FULL_SHARE = 0.9
 _MIB = 1024 * 1024
 _BUFFER_BYTES = 2 * MAX_PAYLOAD_BYTES  # Also the default of Redis.
-# Valkey 9 does not copy a message of this size or more into a subscriber's buffer, and does not count it against the limit either.
+# Valkey 9 does not copy a message of this size or more into a subscriber's buffer, and does not count it against the
+# limit either.
 _UNCOUNTED_SIZE = "min-string-size-avoid-copy-reply"
 _ABOUT_LOGIN = re.compile(r"login|password|credential|\bauth", re.IGNORECASE)
 _ABOUT_TLS = re.compile(r"certificate|PEM|TLS")
@@ -224,7 +225,8 @@ def _channel_commands(channels: Channels, node: str, has_patterns: bool) -> Iter
 def _facts(server: Address) -> dict[str, str]:
     """Return the fields of HELLO, INFO and CONFIG GET, as far as the server allows these commands."""
     facts: dict[str, str] = {}
-    for command in ("INFO", "CONFIG GET maxclients", "CONFIG GET client-output-buffer-limit", f"CONFIG GET {_UNCOUNTED_SIZE}", "HELLO 2"):
+    settings = ("maxclients", "client-output-buffer-limit", _UNCOUNTED_SIZE)
+    for command in ("INFO", *(f"CONFIG GET {name}" for name in settings), "HELLO 2"):
         with suppress(TransportDownError):
             facts |= _fields(_ask_once(server, *command.split()))
     return facts
@@ -298,4 +300,10 @@ def _buffer(facts: dict[str, str]) -> Finding:
         return Finding("buffer", "ok", "no limit for subscribers")
     if limit < _BUFFER_BYTES:
         return Finding("buffer", "warning", f"a subscriber is cut off when it is {limit / _MIB:g} MiB behind; {need}")
+    if uncounted_bytes := _number(facts, _UNCOUNTED_SIZE):
+        danger = (
+            f"the limit may miss messages of {uncounted_bytes} bytes or more, "
+            "so a frozen subscriber can fill the server's memory"
+        )
+        return Finding("buffer", "warning", f"{danger}; set {_UNCOUNTED_SIZE} to 0")
     return Finding("buffer", "ok", f"a subscriber may be {limit / _MIB:g} MiB behind")

@@ -1,5 +1,6 @@
 """Tell the command of `lock run` how to reach the cluster, through environment variables."""
 
+import ctypes
 import os
 import re
 import shlex
@@ -13,6 +14,7 @@ from redpaxos.transport.credentials import WithLogin
 _RELATIVE_FILES = re.compile(r"(?<=[?&])(ssl_(?:ca_certs|ca_path|certfile|keyfile)=)(?!/|%2F|&| |$)", re.IGNORECASE)
 # What these files contain may be read only once, or only by this process.
 _OPEN_FILES = ("/dev/", "/proc/")
+_MFD_CLOEXEC = 1
 
 
 def environment_of(cluster: Cluster) -> dict[str, str]:
@@ -44,6 +46,7 @@ def _lasting_file(given: str, secret: bytes) -> str:
     can_be_read_again = os.path.isfile(path) and not path.startswith(_OPEN_FILES)
     if can_be_read_again or sys.platform != "linux":
         return path
-    file = os.memfd_create("redpaxos-secret")
+    # Some builds of Python, such as those of conda-forge, have no os.memfd_create().
+    file = ctypes.CDLL(None).memfd_create(b"redpaxos-secret", _MFD_CLOEXEC)
     os.write(file, secret)
     return f"/proc/{os.getpid()}/fd/{file}"
