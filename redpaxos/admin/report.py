@@ -1,7 +1,7 @@
 """Read what the actors of a node say about themselves into one typed report of that node.
 
-Only this file knows the keys of the actors' JSON. A key that a later release adds is ignored, and one that an earlier release lacks has
-its default here. None means that the node has no such role, or does not tell.
+Only this file knows the keys of the actors' JSON. A key that a later release adds is ignored, and one that an earlier
+release lacks has its default here. None means that the node has no such role, or does not tell.
 """
 
 import math
@@ -20,6 +20,7 @@ RawReport = dict[str, Any]
 
 # A server with less than this share of what the busiest one gets is on standby: heartbeats and probes go everywhere.
 _CARRYING_SHARE = 0.5
+# The keys of an answer that as_json() shows once for the node, and not for each actor.
 _OF_NODE = ("node", "kind", "actors", "members")
 
 
@@ -133,9 +134,17 @@ class Report(Struct, frozen=True):
 
     def as_json(self) -> dict[str, Any]:
         """Return the node as `status -o json` shows it. An actor that did not answer is None."""
-        actors = {kind: {key: value for key, value in raw.items() if key not in _OF_NODE} for kind, raw in self.answers.items()}
+        actors = {
+            kind: {key: value for key, value in raw.items() if key not in _OF_NODE}
+            for kind, raw in self.answers.items()
+        }
         servers = [msgspec.to_builtins(server) for server in self.servers]
-        return {"node": self.node, "members": list(self.members), "actors": dict.fromkeys(self.actors) | actors, "servers": servers}
+        return {
+            "node": self.node,
+            "members": list(self.members),
+            "actors": dict.fromkeys(self.actors) | actors,
+            "servers": servers,
+        }
 
 
 def read_reports(answers: Iterable[RawReport]) -> list[Report]:
@@ -151,13 +160,15 @@ def until_complete(node: str, answers: Iterable[RawReport]) -> list[RawReport]:
     """Return the answers of one node, as soon as all its actors have answered."""
     found = []
     for raw in answers:
-        found += [raw] if raw["node"] == node else []
+        if raw["node"] == node:
+            found.append(raw)
         if any(not report.silent_actors for report in read_reports(found)):
             break
     return found
 
 
 def _report(answers: dict[str, RawReport]) -> Report:
+    """Merge the answers of one node's actors, given by kind of actor, into the node's report."""
     fields = {key: value for raw in answers.values() for key, value in raw.items()}
     for key in fields.keys() & _COMBINED:
         fields[key] = _COMBINED[key]([raw[key] for raw in answers.values() if key in raw])
@@ -166,13 +177,17 @@ def _report(answers: dict[str, RawReport]) -> Report:
 
 
 def _servers(of_actors: list[list[dict[str, Any]]]) -> list[Server]:
+    """Merge what each actor of a node says of the Redis servers into one Server for each address."""
     sent: Counter[str] = Counter()
     problems: dict[str, str] = {}
     views = [server for servers in of_actors for server in servers]
     for server in views:
         sent[server["address"]] += server.get("sent", 0)
         problems[server["address"]] = problems.get(server["address"]) or server.get("problem", "")
-    states = {address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby" for address, count in sent.items()}
+    states = {
+        address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby"
+        for address, count in sent.items()
+    }
     found = []
     for address, problem in problems.items():
         if problem:
@@ -190,7 +205,7 @@ def _shortest(views: list[dict[str, Any]], address: str, key: str) -> float | No
     return min((seconds for seconds in times if seconds is not None), default=None)
 
 
-# How the values of a node's actors make one. For any other key they agree, or the proposer's counts.
+# How the values that a node's actors give for a key are combined. For other keys they agree, or the proposer's counts.
 _COMBINED: dict[str, Callable[..., Any]] = {
     "servers": _servers,
     "refused": lambda counts: dict(sum(map(Counter, counts), Counter[str]())),

@@ -3,18 +3,20 @@
 The exit code tells scripts what became of a request. A failure prints one line to standard error.
 Commands import slow modules where they use them, so that `--help` and usage errors are quick.
 
-    commands/       the commands
-    options         options that several commands share, and other words for commands, such as `kv set`
-    input           values from an argument or from standard input
-    output          results as text or as JSON; escapes what would control the terminal
-    exit_codes      from an exception to an exit code and a one-line message
-    demo/           shows how three nodes survive the loss of their leader
-    terminal        the screen of `status --watch`
-    logs            log lines as text or JSON, with bursts folded into one
-    slot_printer    the output of `log slots`
-    trace_printer   the output of `trace`
-    output_thread   writes the output of `node run` and `lock run`, so that nothing waits for its reader
-    child_process   the command that `lock run` starts: its environment, its signals, and whether it hangs
+    commands/          the commands
+    options            options that several commands share, and other words for commands, such as `kv set`
+    input              values from an argument or from standard input
+    output             results as text or as JSON; escapes what would control the terminal
+    exit_codes         from an exception to an exit code and a one-line message
+    demo/              shows how three nodes survive the loss of their leader
+    terminal           the screen of `status --watch`
+    logs               log lines as text or JSON, with bursts folded into one
+    slot_printer       the output of `log slots`
+    trace_printer      the output of `trace`
+    output_thread      writes the output of `node run` and `lock run`, so that nothing waits for its reader
+    child_process      runs the command of `lock run`, forwards signals to it, and stops it
+    child_environment  tells that command how to reach the cluster
+    watchdog           notices when that command hangs
 """
 
 import click
@@ -53,23 +55,27 @@ Exit codes:
 130  interrupted by Ctrl-C
 141  the program that read the output has ended
 
-Options can also come from the environment variables that the help of each command names, or from a TOML file (--config).
-The command line overrides the environment, and the environment overrides the file.
+Options can also come from the environment variables that the help of each command names, or from a TOML file
+(--config). The command line overrides the environment, and the environment overrides the file.
 """
 
 
 @click.group(
     cls=OneLineGroup,
     epilog=_EPILOG,
-    context_settings={"help_option_names": ["-h", "--help"], "auto_envvar_prefix": "REDPAXOS", "max_content_width": 100},
+    context_settings={
+        "help_option_names": ["-h", "--help"],
+        "auto_envvar_prefix": "REDPAXOS",
+        "max_content_width": 100,
+    },
 )
 @click.version_option(__version__, message="%(prog)s %(version)s")
 def cli() -> None:
     """Paxos for the Redis you already run.
 
-    Redis only carries messages. The nodes keep the data on their own disks, and agree on a log of values, on decrees (names whose value
-    is decided once), on a key-value store and on locks.
-    New here? `redpaxos demo` shows three nodes that agree, lose their leader and continue.
+    Redis only carries messages. The nodes keep the data on their own disks, and agree on a log of values, on decrees
+    (names whose value is decided once), on a key-value store and on locks. New here? `redpaxos demo` shows three nodes
+    that agree, lose their leader and continue.
     """
 
 

@@ -1,6 +1,7 @@
 """Write standard output and standard error on threads of their own, so that nothing else waits for their readers.
 
-A log service may be away, and a terminal may be stopped. All the same a node has to vote, and `lock run` has to keep its lock.
+A log service may be away, and a terminal may be stopped. All the same a node has to vote, and `lock run` has to keep
+its lock.
 """
 
 import atexit
@@ -15,13 +16,18 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
+# With this many writes waiting, further ones are dropped.
 _WAITING_COUNT = 10_000
 _PAUSE_SECONDS = 0.05
+# How long the end of the process waits for output that is not written yet.
 _EXIT_SECONDS = 0.5
 
 
 def write_in_background() -> None:
-    """Write the output of this process in the background from now on. Streams without a file, as in tests, stay as they are."""
+    """Write the output of this process in the background from now on.
+
+    Streams without a file, as in tests, stay as they are.
+    """
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         try:
@@ -64,7 +70,9 @@ class BackgroundFile(io.RawIOBase):
             self._dropped_count += 1
             return len(text)
         if self._dropped_count:
-            self._waiting.put(b"redpaxos: nobody read this output, and %d lines were dropped here\n" % self._dropped_count)
+            self._waiting.put(
+                b"redpaxos: nobody read this output, and %d lines were dropped here\n" % self._dropped_count
+            )
             self._dropped_count = 0
         self._waiting.put(text)
         return len(text)
@@ -75,10 +83,12 @@ class BackgroundFile(io.RawIOBase):
         self._thread.join(_EXIT_SECONDS)
 
     def _write_waiting(self) -> None:
+        """Write what waits, in order, until finish() is called. This runs on the thread of the file."""
         while (text := self._waiting.get()) is not None:
             while text:
                 try:
-                    text = text[os.write(self._descriptor, text) :]
+                    written_count = os.write(self._descriptor, text)
+                    text = text[written_count:]
                 except BlockingIOError:
                     # Another process that shares the file has made it non-blocking.
                     time.sleep(_PAUSE_SECONDS)

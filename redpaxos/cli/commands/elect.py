@@ -21,18 +21,27 @@ if TYPE_CHECKING:
 @click.argument("name", type=Name(may_be_empty=False))
 @click.argument("holder", type=Text(may_be_empty=False), required=False)
 @click.option("-l", "--listen", is_flag=True, help="Do not campaign: print who leads, now and at each change.")
-@click.option("--ttl", type=Seconds(), default=10.0, show_default=True, help="Another candidate leads if this one is silent for this long.")
+@click.option(
+    "--ttl",
+    type=Seconds(),
+    default=10.0,
+    show_default=True,
+    help="Another candidate leads if this one is silent for this long.",
+)
 @client_options()
-def elect(*, name: str, holder: str | None, listen: bool, ttl: float, cluster: Cluster, timeout: float, as_json: bool) -> None:
+def elect(
+    *, name: str, holder: str | None, listen: bool, ttl: float, cluster: Cluster, timeout: float, as_json: bool
+) -> None:
     """Campaign as HOLDER in the election NAME. Print one line when elected, and lead until SIGTERM or Ctrl-C.
 
-    The election is the lock NAME, so `redpaxos lock` and `cluster.lead()` in Python take part in it too. If leadership is lost, this exits
-    with 5 before another candidate can lead. To run a command only while leading, use `redpaxos lock NAME --holder HOLDER COMMAND`.
-    To choose the leader of the cluster itself, use `redpaxos lead transfer`.
+    The election is the lock NAME, so `redpaxos lock` and `cluster.lead()` in Python take part in it too. If leadership
+    is lost, this exits with 5 before another candidate can lead. To run a command only while leading, use `redpaxos
+    lock NAME --holder HOLDER COMMAND`. To choose the leader of the cluster itself, use `redpaxos lead transfer`.
     """
     from redpaxos.locks import Claim
 
-    if listen == (holder is not None):
+    campaigns = holder is not None
+    if listen == campaigns:
         raise click.UsageError("use either HOLDER, to campaign under that name, or --listen")
     with _ended_by_sigterm(), cluster.connect() as client:
         if holder is None:
@@ -48,16 +57,17 @@ def elect(*, name: str, holder: str | None, listen: bool, ttl: float, cluster: C
 
 
 def _print_leader(name: str, claim: "Claim | None", *, as_json: bool) -> None:
-    print_result(
-        {"lock": name, "holder": claim and claim.holder, "token": claim and claim.token},
-        f"{name} has no leader" if claim is None else f"{claim.holder} leads {name}, token {claim.token}",
-        as_json=as_json,
-    )
+    """Print who leads the election `name`. `claim` is the leader's hold on the lock, or None if nobody leads."""
+    if claim is None:
+        print_result({"lock": name, "holder": None, "token": None}, f"{name} has no leader", as_json=as_json)
+        return
+    record = {"lock": name, "holder": claim.holder, "token": claim.token}
+    print_result(record, f"{claim.holder} leads {name}, token {claim.token}", as_json=as_json)
 
 
 @contextmanager
 def _ended_by_sigterm() -> Iterator[None]:
-    """Let SIGTERM leave the `with` in order, with exit code 0."""
+    """Let SIGTERM leave the `with` block, so that its clean-up runs, and exit with 0."""
     former = signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(0))
     try:
         yield

@@ -26,7 +26,8 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 # These ask other programs to open their files again, which a node never has to do.
 _OTHER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
 _POLL_SECONDS = 0.05
-# Python handles a signal that comes just before a wait, or that another thread got, only after that wait. So none may be long.
+# Python handles a signal that comes just before a wait, or that another thread got, only after that wait. So none may
+# be long.
 _SIGNAL_SECONDS = 0.5
 
 
@@ -58,12 +59,15 @@ def node() -> None:
     metavar="NAMES",
     help="All nodes whose acceptors vote, such as n1,n2,n3; the same on every node.",
 )
-@env_option("--roles", default="acceptor,proposer,learner", callback=split_names, metavar="ROLES", help="Roles of this node.")
+@env_option(
+    "--roles", default="acceptor,proposer,learner", callback=split_names, metavar="ROLES", help="Roles of this node."
+)
 @env_option(
     "--data-dir",
     type=FilePath(),
     metavar="DIR",
-    help="Data directory, on a disk of its own. A copy of it is no backup: use redpaxos backup.  [default: ./redpaxos-data/NAME]",
+    help="Data directory, on a disk of its own. A copy of it is no backup: use redpaxos backup.  "
+    "[default: ./redpaxos-data/NAME]",
 )
 @env_option(
     "--storage",
@@ -85,23 +89,47 @@ def node() -> None:
     help="The available node with the highest priority leads. A node with 0 never leads.",
 )
 @env_option(
-    "--replaces", default="", metavar="MEMBER", help="Take the place of this member, whose disk is lost. It may be this node's own name."
+    "--replaces",
+    default="",
+    metavar="MEMBER",
+    help="Take the place of this member, whose disk is lost. It may be this node's own name.",
 )
 @env_option("--joins", is_flag=True, help="Join a running cluster as an additional member.")
 @env_option("--waits", is_flag=True, help="On an empty directory, wait for `redpaxos member add` or `member replace`.")
-@env_option("--rejoins", is_flag=True, help="On an empty directory, replace the member of this name, whose disk is lost.")
-@env_option("--http", default="", metavar="HOST:PORT", help="Serve a status page, /metrics, /live and /ready: read-only, with no password.")
-@env_option("--log-format", type=click.Choice(["text", "json"]), default="text", help="Log as text, or as one JSON object per line.")
+@env_option(
+    "--rejoins", is_flag=True, help="On an empty directory, replace the member of this name, whose disk is lost."
+)
+@env_option(
+    "--http",
+    default="",
+    metavar="HOST:PORT",
+    help="Serve a status page, /metrics, /live and /ready: read-only, with no password.",
+)
+@env_option(
+    "--log-format",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    help="Log as text, or as one JSON object per line.",
+)
 @with_cluster
 @output_option
 @click.pass_context
 def run(
-    context: click.Context, /, *, node_name: str, data_dir: str | None, log_format: str, cluster: Cluster, as_json: bool, **options: Any
+    context: click.Context,
+    /,
+    *,
+    node_name: str,
+    data_dir: str | None,
+    log_format: str,
+    cluster: Cluster,
+    as_json: bool,
+    **options: Any,
 ) -> int:
-    """Run the node NAME until SIGTERM or Ctrl-C. It then stops within about a second, and a leader transfers leadership first.
+    """Run the node NAME until SIGTERM or Ctrl-C.
+    It then stops within about a second, and a leader transfers leadership first.
 
-    The node prints one line when it is up, and logs state changes to standard error. A node that has lost its disk needs --waits,
-    --rejoins or --replaces.
+    The node prints one line when it is up, and logs state changes to standard error. A node that has lost its disk
+    needs --waits, --rejoins or --replaces.
     """
     from redpaxos.cli.logs import FoldingHandler, JsonLines
     from redpaxos.errors import NodeFailedError
@@ -113,7 +141,9 @@ def run(
     context.call_on_close(handler.end_bursts)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     logging.getLogger("pykka").addFilter(_is_unexplained)
-    handler.addFilter(lambda record: record.msg != STOPS or log_format == "json")  # The last line of the output says the same.
+    if log_format != "json":
+        # The last line of the output says the same as this record.
+        handler.addFilter(lambda record: record.msg != STOPS)
     options |= {
         "name": node_name,
         "cluster": cluster.name,
@@ -146,10 +176,13 @@ def _await_end(running: "Node", *, as_json: bool) -> None:
     else:
         click.echo(f"node {config.name} of cluster {config.cluster} is up")
     _tune_interpreter()
+    # A node starts its actors again when the members change. Each such start is an incarnation.
     count = running.incarnation_count
     while not running.wait(_SIGNAL_SECONDS):
-        if count != (count := running.incarnation_count):
-            # Free the objects of the former incarnation.
+        former_count = count
+        count = running.incarnation_count
+        if count != former_count:
+            # The objects of the former incarnation are frozen, so the collector would never free them.
             gc.unfreeze()
             gc.collect()
             gc.freeze()
@@ -165,28 +198,51 @@ def _tune_interpreter() -> None:
 
 
 def _is_unexplained(record: logging.LogRecord) -> bool:
-    """Return whether to log this record of Pykka. Errors of Redis, a store or a state are left out, since the last line explains them."""
+    """Return whether to log this record of Pykka.
+
+    Errors of Redis, a store or a state are left out, because the node's last line explains them.
+    """
     from redpaxos.actors.storage.base import StorageError
     from redpaxos.paxos.errors import ConflictingStoresError, OldCopyError, StateDiffersError
     from redpaxos.paxos.joining.peers import PeerStoreMismatchError
     from redpaxos.transport.base import TransportError
 
-    explained = TransportError | StorageError | PeerStoreMismatchError | OldCopyError | ConflictingStoresError | StateDiffersError
+    explained = (
+        TransportError
+        | StorageError
+        | PeerStoreMismatchError
+        | OldCopyError
+        | ConflictingStoresError
+        | StateDiffersError
+    )
     return not (record.exc_info and isinstance(record.exc_info[1], explained))
 
 
 def _handle_signals(running: "Node") -> None:
-    """Let the node leave on a signal to stop, and ignore those meant for other programs. Without a terminal, SIGHUP is one of these."""
+    """Let the node leave on a signal to stop, and ignore the signals that are meant for other programs.
+
+    Without a terminal, SIGHUP is ignored too.
+    """
 
     def leave(number: int) -> None:
-        _log.info("node %s stops, because it got %s", running.config.name, signal.Signals(number).name, extra={"event": "stopping"})
+        _log.info(
+            "node %s stops, because it got %s",
+            running.config.name,
+            signal.Signals(number).name,
+            extra={"event": "stopping"},
+        )
         running.leave()
 
-    for number in _OTHER_SIGNALS if foreground_group() is not None else (*_OTHER_SIGNALS, signal.SIGHUP):
+    def leave_on_new_thread(number: int, frame: object) -> None:
+        # Leaving needs its own thread, because the interrupted thread may hold a lock that leaving needs.
+        threading.Thread(target=leave, args=(number,), name="redpaxos-stop").start()
+
+    has_terminal = foreground_group() is not None
+    ignored = _OTHER_SIGNALS if has_terminal else (*_OTHER_SIGNALS, signal.SIGHUP)
+    for number in ignored:
         if signal.getsignal(number) == signal.SIG_DFL:
             signal.signal(number, signal.SIG_IGN)
     for number in _STOP_SIGNALS:
         # Under nohup the node outlives its terminal.
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
-            # Leaving needs its own thread, because the interrupted one may hold a lock that it needs.
-            signal.signal(number, lambda got, _: threading.Thread(target=leave, args=(got,), name="redpaxos-stop").start())
+            signal.signal(number, leave_on_new_thread)

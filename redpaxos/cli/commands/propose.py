@@ -14,10 +14,14 @@ from redpaxos.cli.options import Cluster, Name
 from redpaxos.cli.output import print_decision
 from redpaxos.errors import IdUsedError, UndecidedError
 
-_ID_HELP = "Id of this request, which is executed only once. If the outcome is unknown, repeat the request with the same id."
+_ID_HELP = (
+    "Id of this request, which is executed only once. If the outcome is unknown, repeat the request with the same id."
+)
 
 _id_option = click.option("--id", "request_id", type=Name(may_be_empty=False), metavar="ID", help=_ID_HELP)
-_string_option = click.option("--string", "as_string", is_flag=True, help="Send VALUE as a string, even if it looks like JSON.")
+_string_option = click.option(
+    "--string", "as_string", is_flag=True, help="Send VALUE as a string, even if it looks like JSON."
+)
 
 
 @click.command()
@@ -25,13 +29,15 @@ _string_option = click.option("--string", "as_string", is_flag=True, help="Send 
 @_id_option
 @_string_option
 @client_options()
-def propose(*, value: str, request_id: str | None, as_string: bool, cluster: Cluster, timeout: float, as_json: bool) -> int:
+def propose(
+    *, value: str, request_id: str | None, as_string: bool, cluster: Cluster, timeout: float, as_json: bool
+) -> int:
     """Append VALUE to the log, and print its revision.
 
-    VALUE is sent as JSON if it is valid JSON, and otherwise as a string: 42 is a number, '"42"' and hello are strings. Unless you add
-    --string, three kinds of VALUE are refused: an empty one, invalid JSON that begins with {, [ or ", and JSON behind a comment or in a
-    code fence.
-    Use - to read VALUE from standard input. Write -- before a value that begins with a dash: redpaxos propose -- -5
+    VALUE is sent as JSON if it is valid JSON, and otherwise as a string: 42 is a number, '"42"' and hello are strings.
+    Unless you add --string, three kinds of VALUE are refused: an empty one, invalid JSON that begins with {, [ or ",
+    and JSON behind a comment or in a code fence. Use - to read VALUE from standard input. Write -- before a value that
+    begins with a dash: redpaxos propose -- -5
 
     If the --id was already used for another value, prints that value, appends nothing and exits with 3.
     """
@@ -46,7 +52,8 @@ def propose(*, value: str, request_id: str | None, as_string: bool, cluster: Clu
             decision = client.propose(proposal, id=request_id, timeout=timeout)
         except IdUsedError as error:
             say(f"id {request_id} was already used for another value, which is printed; VALUE was not appended")
-            decision, code = error.decision, ExitCode.NO
+            decision = error.decision
+            code = ExitCode.NO
     print_decision(LOG, decision, as_json=as_json)
     return code
 
@@ -66,7 +73,9 @@ def _repeatable(request_id: str) -> Iterator[None]:
 @click.argument("value", required=False)
 @_id_option
 @_string_option
-@click.option("--mine", is_flag=True, help="Exit with 3 unless VALUE won, as proposed now or earlier with the same --id.")
+@click.option(
+    "--mine", is_flag=True, help="Exit with 3 unless VALUE won, as proposed now or earlier with the same --id."
+)
 @client_options()
 def decide(
     *,
@@ -85,7 +94,8 @@ def decide(
     """
     from redpaxos.paxos.groups import decree_group
 
-    if value is None and (mine or as_string or request_id is not None):
+    needs_value = mine or as_string or request_id is not None
+    if needs_value and value is None:
         raise click.UsageError("--mine, --id and --string need a VALUE")
     if not 0 < len(name) <= 128:
         raise click.BadParameter(f"a decree's name has 1 to 128 characters, found {len(name)}", param_hint="NAME")

@@ -10,7 +10,14 @@ from rich.console import Console
 from rich.markup import escape
 from rich.text import Text
 
-_COLOURS = {"n1": "cyan", "n2": "magenta", "n3": "yellow", "alice": "bright_blue", "bob": "bright_red", "redis": "white"}
+_COLOURS = {
+    "n1": "cyan",
+    "n2": "magenta",
+    "n3": "yellow",
+    "alice": "bright_blue",
+    "bob": "bright_red",
+    "redis": "white",
+}
 _WIDTH = 78
 _NAME_WIDTH = 7
 
@@ -66,13 +73,13 @@ class Narrator:
         self._print(f"    [green]chosen[/]  {revision}  [bold]{value}[/]  {_ballot(message)}")
 
     def event(self, name: str, text: str) -> None:
-        """Print a turning point for a node, such as its election or its crash."""
+        """Print an important event of a node, such as its election or its crash."""
         self._print(f"    {_name(name)} [bold]{escape(text)}[/]")
 
     def log_of(self, node: str, entry_count: int, digest: str, *, agrees: bool) -> None:
         """Print the length and the digest of one node's log."""
-        mark = "[green]✓[/]" if agrees else "[red]✗[/]"
-        self._print(f"    {_name(node)} {entry_count} entries  [dim]sha256[/] {digest[:16]}…  {mark}")
+        symbol = "[green]✓[/]" if agrees else "[red]✗[/]"
+        self._print(f"    {_name(node)} {entry_count} entries  [dim]sha256[/] {digest[:16]}…  {symbol}")
 
     def verdict(self, text: str) -> None:
         """Print that every check has passed."""
@@ -80,7 +87,9 @@ class Narrator:
 
     def failed(self, reason: str) -> None:
         """Print to standard error which check has failed."""
-        Console(stderr=True, highlight=False, soft_wrap=True).print(f"\n  [bold red]✗ The demo failed:[/] {escape(reason)}")
+        Console(stderr=True, highlight=False, soft_wrap=True).print(
+            f"\n  [bold red]✗ The demo failed:[/] {escape(reason)}"
+        )
 
     def gone(self) -> None:
         """Print that the cluster of `--keep` has ended."""

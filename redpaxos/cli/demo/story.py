@@ -1,7 +1,7 @@
 """The steps of the demo, and the checks after each.
 
-The demo prints each line only after the event has happened, and raises DemoError if anything contradicts what Paxos guarantees. Every wait
-is for a condition, with a deadline.
+The demo prints each line only after the event has happened, and raises DemoError if anything contradicts what Paxos
+guarantees. Every wait is for a condition, with a deadline.
 """
 
 import json
@@ -28,7 +28,9 @@ _DEADLINE_SECONDS = 15.0
 _AGAIN_SECONDS = 2.0
 _POLL_SECONDS = 0.005
 _DECREE = "colour"
-_PROPOSE, _CHOSEN, _REJECTED = (f"redpaxos:{CLUSTER}:{name}" for name in ("propose", "chosen", "rejected"))
+_PROPOSE = f"redpaxos:{CLUSTER}:propose"
+_CHOSEN = f"redpaxos:{CLUSTER}:chosen"
+_REJECTED = f"redpaxos:{CLUSTER}:rejected"
 
 Found = TypeVar("Found")
 Message = dict[str, Any]
@@ -49,7 +51,9 @@ class Story:
     def tell(self) -> None:
         """Run all chapters. Raises DemoError if a check fails."""
         began = time.monotonic()
-        self._narrator.title("redpaxos demo", "Three nodes agree, lose their leader and continue. Everything here really happens.")
+        self._narrator.title(
+            "redpaxos demo", "Three nodes agree, lose their leader and continue. Everything here really happens."
+        )
         self._narrator.chapter("Redis and three nodes")
         for server in self._stage.open():
             self._narrator.about("redis", f"{server}: carries the messages, stores no data")
@@ -63,11 +67,12 @@ class Story:
         self._lose_server()
         self._bring_back(self._lose_leader())
         self._compare(winner)
+        took = time.monotonic() - began
         self._narrator.verdict(
-            f"The same {len(self._proposed)} values in the same order on every node, after {time.monotonic() - began:.1f} s."
+            f"The same {len(self._proposed)} values in the same order on every node, after {took:.1f} s."
         )
 
-    # ---- chapters ----------------------------------------------------------------------------------------------------------------
+    # ---- chapters ----------------------------------------------------------------------------------------------------
 
     def _start_nodes(self) -> None:
         for node in NODES:
@@ -75,7 +80,9 @@ class Story:
         began = time.monotonic()
         health = self._await_leader(among=NODES)
         ballot = ballot_text(health.ballot) if health.ballot is not None else "?"
-        self._narrator.event(health.leader, f"leads: a majority promised it ballot {ballot} ({time.monotonic() - began:.1f} s)")
+        self._narrator.event(
+            health.leader, f"leads: a majority promised it ballot {ballot} ({time.monotonic() - began:.1f} s)"
+        )
 
     def _decide_colour(self) -> Message:
         """Let two clients propose different values for one decree, and check that both get the value that won."""
@@ -83,13 +90,17 @@ class Story:
         self._narrator.say(f"They publish on the channel {_PROPOSE}, as redis-cli could:")
         proposed = {"alice": "blue", "bob": "red"}
         proposals = {person: [{"decree": _DECREE, "value": value}] for person, value in proposed.items()}
-        heard = self._publish_until(proposals, lambda: [message for message in self._heard if message.get("decree") == _DECREE])
+        heard = self._publish_until(
+            proposals, lambda: [message for message in self._heard if message.get("decree") == _DECREE]
+        )
         self._narrator.say(f"The cluster announces the winner on the channel {_CHOSEN}:")
         self._narrator.decided(heard[0])
         for person, value in proposed.items():
             answer = self._client.decide(_DECREE, value)
             if (answer.value, list(answer.ballot)) != (heard[0]["value"], heard[0]["ballot"]):
-                raise DemoError(f"{person} got {answer.value!r} for {_DECREE}, but the cluster announced {heard[0]['value']!r}")
+                raise DemoError(
+                    f"{person} got {answer.value!r} for {_DECREE}, but the cluster announced {heard[0]['value']!r}"
+                )
             self._narrator.about(person, f"proposes {value} again, and gets the answer: it is {answer.value}")
         return heard[0]
 
@@ -101,7 +112,8 @@ class Story:
     def _lose_server(self) -> None:
         """Kill one of two servers, and check that more values are chosen."""
         before = self._await_leader(among=NODES)
-        if not (how := self._stage.kill_server()):
+        how = self._stage.kill_server()
+        if not how:
             return
         began = time.monotonic()
         self._narrator.chapter("A Redis dies, and nobody notices")
@@ -122,24 +134,32 @@ class Story:
         self._append(alice=["alice 3", "alice 4"], bob=["bob 3", "bob 4"])
         took = time.monotonic() - began
         others = tuple(node for node in NODES if node != leader)
-        self._narrator.event(self._await_leader(among=others).leader, f"leads; all four values were chosen {took:.1f} s after the kill")
+        self._narrator.event(
+            self._await_leader(among=others).leader, f"leads; all four values were chosen {took:.1f} s after the kill"
+        )
         return leader
 
     def _bring_back(self, node: str) -> None:
+        """Start the killed node again, and wait until it has every revision."""
         self._narrator.chapter("It comes back, and catches up")
         self._narrator.say("Its promises and votes are on its disk. It asks the others for what it missed:")
         end_revision = self._client.end_revision()
         began = time.monotonic()
         self._narrator.about(node, f"{self._stage.start(node)}, with its former disk")
         self._await(f"{node} to catch up", [node], lambda: self._end_revision_of(node) >= end_revision)
-        self._narrator.event(node, f"has all {end_revision - 1} revisions again ({time.monotonic() - began:.1f} s after its start)")
+        self._narrator.event(
+            node, f"has all {end_revision - 1} revisions again ({time.monotonic() - began:.1f} s after its start)"
+        )
 
     def _compare(self, winner: Message) -> None:
         """Check that all nodes have the same log, byte by byte, and that the decree has kept its value."""
         self._narrator.chapter("Do they agree?")
         self._narrator.say("The whole log, read from each node separately:")
         logs = {node: list(self._client.entries(node=node)) for node in NODES}
-        digests = {node: sha256(b"\n".join(chosen_text(LOG, entry) for entry in entries)).hexdigest() for node, entries in logs.items()}
+        digests = {
+            node: sha256(b"\n".join(chosen_text(LOG, entry) for entry in entries)).hexdigest()
+            for node, entries in logs.items()
+        }
         for node in NODES:
             self._narrator.log_of(node, len(logs[node]), digests[node], agrees=digests[node] == digests[NODES[0]])
         if len(set(digests.values())) != 1:
@@ -150,25 +170,36 @@ class Story:
         colour = self._client.decision(_DECREE)
         if colour.value != winner["value"]:
             raise DemoError(f"{_DECREE} has changed from {winner['value']!r} to {colour.value!r}")
-        self._narrator.say(f"Each of the {len(ids)} proposals is in the log once, and {_DECREE} is still {colour.value}.")
+        self._narrator.say(
+            f"Each of the {len(ids)} proposals is in the log once, and {_DECREE} is still {colour.value}."
+        )
 
-    # ---- proposals ---------------------------------------------------------------------------------------------------------------
+    # ---- proposals ---------------------------------------------------------------------------------------------------
 
     def _append(self, **values: Sequence[str]) -> None:
-        """Let both clients publish their values at the same time, and print the chosen values in the order of the log."""
-        proposals = {person: [{"value": value, "id": value.replace(" ", "-")} for value in own] for person, own in values.items()}
+        """Let both clients publish their values at the same time, and print the chosen values in the log's order."""
+        proposals = {
+            person: [{"value": value, "id": value.replace(" ", "-")} for value in own] for person, own in values.items()
+        }
         ids = {proposal["id"] for own in proposals.values() for proposal in own}
         self._proposed += sorted(ids)
 
         def chosen() -> list[Message]:
-            found = {message["id"]: message for message in self._heard if message["group"] == LOG and message["id"] in ids}
-            return sorted(found.values(), key=lambda message: int(message["revision"])) if len(found) == len(ids) else []
+            found = {
+                message["id"]: message for message in self._heard if message["group"] == LOG and message["id"] in ids
+            }
+            if len(found) < len(ids):
+                return []
+            return sorted(found.values(), key=lambda message: int(message["revision"]))
 
         for message in self._publish_until(proposals, chosen):
             self._narrator.chosen(message)
 
     def _publish_until(self, proposals: dict[str, list[Message]], look: Callable[[], list[Message]]) -> list[Message]:
-        """Let the people publish at the same moment, until `look` finds the results. Pub/sub may lose messages; repeating an id is safe."""
+        """Let the people publish at the same moment, until `look` finds the results.
+
+        Pub/sub may lose messages; repeating an id is safe.
+        """
         for person, own in proposals.items():
             for proposal in own:
                 self._narrator.published(person, proposal)
@@ -178,7 +209,9 @@ class Story:
                 people.map(partial(self._publish, threading.Barrier(len(proposals))), proposals.values())
             if heard := self._poll(look, _AGAIN_SECONDS):
                 return heard
-            self._narrator.say("Some results are missing, so all proposals are published again. Each is executed only once.")
+            self._narrator.say(
+                "Some results are missing, so all proposals are published again. Each is executed only once."
+            )
         rejected = f"; rejected: {self._rejections[-1]}" if self._rejections else ""
         raise DemoError(f"not all proposals were chosen within {_DEADLINE_SECONDS} s{rejected}")
 
@@ -188,7 +221,7 @@ class Story:
         for proposal in proposals:
             self._stage.redis.publish(_PROPOSE, json.dumps(proposal))
 
-    # ---- waiting -----------------------------------------------------------------------------------------------------------------
+    # ---- waiting -----------------------------------------------------------------------------------------------------
 
     def _await_leader(self, *, among: Sequence[str]) -> Health:
         """Wait until one of these nodes leads and all of them answer, and return the health of the cluster."""
@@ -200,21 +233,28 @@ class Story:
         return self._await("a leader", among, look)
 
     def _end_revision_of(self, node: str) -> int:
+        """Return the first revision that a node lacks, or 0 if the node does not answer."""
         reports = read_reports(until_complete(node, self._client.reports(node=node, timeout=0.3)))
         return next((report.revision + 1 for report in reports if report.revision is not None), 0)
 
     def _await(self, what: str, nodes: Sequence[str], look: Callable[[], Found | None]) -> Found:
-        """Wait until `look` finds something, and return it. Raises DemoError after a time-out, or if one of the nodes has ended."""
-        if not (found := self._poll(look, _DEADLINE_SECONDS, nodes)):
+        """Wait until `look` finds something, and return it.
+
+        Raises DemoError after a time-out, or if one of the nodes has ended.
+        """
+        found = self._poll(look, _DEADLINE_SECONDS, nodes)
+        if not found:
             raise DemoError(f"timed out after {_DEADLINE_SECONDS} s, waiting for {what}")
         return found
 
     def _poll(self, look: Callable[[], Found], seconds: float, nodes: Sequence[str] = ()) -> Found:
         """Return what `look` finds, as soon as that is something or the time is over."""
         deadline = time.monotonic() + seconds
-        while not (found := look()) and time.monotonic() < deadline:
+        while True:
+            found = look()
+            if found or time.monotonic() >= deadline:
+                return found
             for node in nodes:
                 if reason := self._stage.failure(node):
                     raise DemoError(f"{node} has ended: {reason}")
             time.sleep(_POLL_SECONDS)
-        return found
