@@ -39,7 +39,9 @@ class LearnerActor(RoleActor):
 
     def make_role_group(self, group: str) -> RoleGroup:
         """Make the learner of this group from what it has stored."""
-        return assemble_learner(self._wiring.context, group, self._wiring.storage, former=self.take_former_replica(group))
+        return assemble_learner(
+            self._wiring.context, group, self._wiring.storage, former=self.take_former_replica(group)
+        )
 
     def on_stop(self) -> None:
         """Save a last snapshot if that is quick, so that the next start has less to execute."""
@@ -91,18 +93,25 @@ class LearnerActor(RoleActor):
         if part.digest:
             self._outbox.catch_up()
             self._wiring.storage.write((), sync=True)
-        self._wiring.storage.snapshot_file.save(part, None if self._log.role(Replica).is_without_state else self._can_restore)
+        self._wiring.storage.snapshot_file.save(
+            part, None if self._log.role(Replica).is_without_state else self._can_restore
+        )
 
     def _can_restore(self, parts: Iterable[SnapshotPart]) -> bool:
         """Return whether users' state machines can be restored from a snapshot. Runs on the snapshot file's thread."""
         standard = dict(STANDARD_MACHINES)
         try:
-            machines = {name: checked(name, make()) for name, make in self._wiring.context.machines if make is not standard.get(name)}
+            machines = {
+                name: checked(name, make())
+                for name, make in self._wiring.context.machines
+                if make is not standard.get(name)
+            }
             if machines:
                 verify_snapshot((part.content for part in parts if not part.digest), machines)
         except Exception as error:
             self._wiring.host.warn(
-                "snapshot_unusable", f"{self._node} keeps its whole log, because its snapshot cannot be restored: {error}"
+                "snapshot_unusable",
+                f"{self._node} keeps its whole log, because its snapshot cannot be restored: {error}",
             )
             return False
         return True

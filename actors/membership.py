@@ -76,7 +76,9 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
         if node in latest.returned and not acceptor.has_seat(seat := latest.seat_of(node)):
             stores[ACCEPTOR_STORE].write((acceptor.note_seat(seat),), sync=True)
     elif node in latest.returned:
-        raise StoreMismatchError(f"node {node} has the name of a member that came back on a new disk, but no acceptor: use another name")
+        raise StoreMismatchError(
+            f"node {node} has the name of a member that came back on a new disk, but no acceptor: use another name"
+        )
     for name, store in stores.items():
         if facts[name].later_members.number < latest.number:
             # The cluster has turned to the release that these members need. Record that release, so that older nodes cannot read this

@@ -79,7 +79,9 @@ class NodeEvents:
             self._wiring.host.retired()
         if self._has_learned_members:
             self._has_learned_members, context = False, self._wiring.context
-            if (members := learned_members(context.node, context.membership, self._wiring.storage)) != context.membership:
+            if (
+                members := learned_members(context.node, context.membership, self._wiring.storage)
+            ) != context.membership:
                 self._wiring.host.restart_with(members)
         if self._will_restart:
             # The roles in memory are outdated. The next incarnation begins with what is on disk.
@@ -89,7 +91,9 @@ class NodeEvents:
     def report(self) -> dict[str, Any]:
         """Return the changes of leader that this incarnation has seen."""
         now = self._wiring.clock()
-        changes = [{"seconds_ago": (now - at) / 1000, "leader": leader, "cause": cause} for at, leader, cause in self._changes]
+        changes = [
+            {"seconds_ago": (now - at) / 1000, "leader": leader, "cause": cause} for at, leader, cause in self._changes
+        ]
         return {"leader_change_count": self._change_count, "leader_changes": changes}
 
     def _note_leadership(self, message: local.LocalMessage) -> None:
@@ -111,4 +115,6 @@ class NodeEvents:
             return f"{former} handed over: it was stopping, was asked to, or has a lower priority"
         if self._leaderless_since is None:
             return f"{former} handed over or fell silent, and was replaced before this node missed it"
-        return f"{former} fell silent or lost its quorum; the election took {(now - self._leaderless_since) / 1000:.2f} s"
+        return (
+            f"{former} fell silent or lost its quorum; the election took {(now - self._leaderless_since) / 1000:.2f} s"
+        )

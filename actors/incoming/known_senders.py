@@ -17,7 +17,9 @@ from redpaxos.paxos.messages.wire import CLIENT_MESSAGES
 # Anyone may publish under any name, so the table is cleared when it has so many channels.
 _CHANNEL_COUNT = 1000
 
-_header_of = attrgetter("source", "store", "store_id", "incarnation", "quorum", "addressee", "release", "offer", "cluster_id")
+_header_of = attrgetter(
+    "source", "store", "store_id", "incarnation", "quorum", "addressee", "release", "offer", "cluster_id"
+)
 
 
 class _KnownSender(Struct, gc=False):

@@ -32,4 +32,7 @@ class Rejections:
             senders.add(sender)
             line = f"{self._actor_name} {warning[:_LENGTH]}{'…' if len(warning) > _LENGTH else ''}"
             # A warning may quote a client's text, which must not forge lines of the log.
-            self._warn("refused", "".join(character if character.isprintable() else repr(character)[1:-1] for character in line))
+            self._warn(
+                "refused",
+                "".join(character if character.isprintable() else repr(character)[1:-1] for character in line),
+            )
