@@ -1,6 +1,7 @@
 """Keep the role groups of decrees in memory as long as they are used.
 
-Everything that a role group must not forget is in the store. So one that waits for nothing can be evicted, and is made again when needed.
+Everything that a role group must not forget is in the store. So one that waits for nothing can be evicted, and is made
+again when needed.
 """
 
 from collections import Counter, OrderedDict
@@ -51,12 +52,18 @@ class ActiveGroups:
                 self._all_bytes += len(record.value)
 
     def evict_idle(self, timers: Timers) -> None:
-        """Evict the least recently used idle role groups, if there are too many. Called when everything is written."""
+        """Evict the least recently used role groups without a timer, if too many or too large ones are in memory.
+
+        The actor calls this when everything is written.
+        """
         if len(self._active_groups) <= _ROLE_GROUP_COUNT and self._all_bytes <= _DECREE_BYTES:
             return
+        # A quarter of the room is freed, so that the next cycles need not search again.
+        kept_count = _ROLE_GROUP_COUNT * 3 // 4
+        kept_bytes = _DECREE_BYTES * 3 // 4
         busy = timers.groups()
         for group in [group for group in self._active_groups if group not in busy]:
-            if len(self._active_groups) <= _ROLE_GROUP_COUNT * 3 // 4 and self._all_bytes <= _DECREE_BYTES * 3 // 4:
+            if len(self._active_groups) <= kept_count and self._all_bytes <= kept_bytes:
                 return
             del self._active_groups[group]
             self._all_bytes -= self._bytes.pop(group, 0)

@@ -1,7 +1,7 @@
 """Name the channels of a cluster.
 
-An internal channel names its audience and its sender, so that a Redis ACL can let each node publish only in its own name.
-The part in braces keeps the channels on one shard of a Redis Cluster; its number is always 0.
+An internal channel names its audience and its sender, so that a Redis ACL can let each node publish only in its own
+name. The part in braces keeps the channels on one shard of a Redis Cluster; its number is always 0.
 """
 
 import re
@@ -26,8 +26,9 @@ def check_name(kind: str, name: str) -> str:
     if not isinstance(name, str):
         raise ConfigurationError(f"the name of a {kind} must be text, found {reprlib.repr(name)}")
     if not _NAME.fullmatch(name) or name in BROADCAST_TARGETS:
+        reserved = ", ".join(sorted(BROADCAST_TARGETS))
         raise ConfigurationError(
-            f"{kind} {name!r} is not a valid name: use 1 to 64 letters, digits, '.', '_' or '-', not {', '.join(sorted(BROADCAST_TARGETS))}"
+            f"{kind} {name!r} is not a valid name: use 1 to 64 letters, digits, '.', '_' or '-', not {reserved}"
         )
     if kind != "cluster" and name.startswith(CLIENT_PREFIX):
         raise ConfigurationError(f"{kind} {name!r} is not a valid name: only clients' names begin with {CLIENT_PREFIX}")

@@ -39,9 +39,8 @@ class LearnerActor(RoleActor):
 
     def make_role_group(self, group: str) -> RoleGroup:
         """Make the learner of this group from what it has stored."""
-        return assemble_learner(
-            self._wiring.context, group, self._wiring.storage, former=self.take_former_replica(group)
-        )
+        former = self.take_former_replica(group)
+        return assemble_learner(self._wiring.context, group, self._wiring.storage, former=former)
 
     def on_stop(self) -> None:
         """Save a last snapshot if that is quick, so that the next start has less to execute."""
@@ -54,7 +53,8 @@ class LearnerActor(RoleActor):
         """Return the log's replica of the previous incarnation, once; None for a decree."""
         if group != LOG:
             return None
-        former, self._wiring.former = self._wiring.former, None
+        former = self._wiring.former
+        self._wiring.former = None
         return former
 
     def keep_for_restart(self) -> None:
@@ -86,16 +86,15 @@ class LearnerActor(RoleActor):
         }
 
     def save(self, part: SnapshotPart) -> None:
-        """Save a part of a snapshot. Sync the log before the last part, because a snapshot that is ahead of its log is useless.
-
-        The log is truncated below a snapshot, so the snapshot is tested first. One that was copied from another replica was tested there.
-        """
+        """Save a part of a snapshot. Only the last part has a digest."""
         if part.digest:
+            # The log is synced first, because a snapshot that is ahead of its log is useless.
             self._outbox.catch_up()
             self._wiring.storage.write((), sync=True)
-        self._wiring.storage.snapshot_file.save(
-            part, None if self._log.role(Replica).is_without_state else self._can_restore
-        )
+        # The log is truncated below a snapshot, so the snapshot is tested first. A replica without state has copied
+        # the snapshot from another replica, which has tested it.
+        test = None if self._log.role(Replica).is_without_state else self._can_restore
+        self._wiring.storage.snapshot_file.save(part, test)
 
     def _can_restore(self, parts: Iterable[SnapshotPart]) -> bool:
         """Return whether users' state machines can be restored from a snapshot. Runs on the snapshot file's thread."""

@@ -1,4 +1,8 @@
-"""Record the members in a node's stores before it starts, and refuse stores to which paxos/joining/seats.py objects."""
+"""Record the members in a node's stores before it starts, and refuse stores that do not fit them.
+
+A *seat* is a member's place in the cluster. It belongs to one acceptor store, so a name that comes back on a new disk
+gets a new seat. paxos/joining/seats.py has the rules, and returns an *objection* as text if one is broken.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -26,13 +30,19 @@ class BannedStoreError(StoreMismatchError):
 
 
 def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[str]) -> None:
-    """Record the members. Once the node has taken part, raise StoreMismatchError if it is given any that never were members."""
+    """Record the cluster's first members in each store.
+
+    Once the node has taken part, raise StoreMismatchError if it is given any that never were members.
+    """
     asked = first_members(members)
     for name, store in stores.items():
         facts = StoreFacts(store)
-        if facts.first_members == asked.shown or (facts.first_members and facts.later_members.follows(asked)):
+        if facts.first_members == asked.shown:
             continue
-        if objection := objection_to_correction(node, name, stores, asked):
+        if facts.first_members and facts.later_members.follows(asked):
+            continue
+        objection = objection_to_correction(node, name, stores, asked)
+        if objection:
             raise StoreMismatchError(objection)
         store.write((facts.note_first_members(asked),), sync=True)
 
@@ -42,14 +52,18 @@ def check_peer_stores(node: str, stores: Mapping[str, Storage]) -> None:
     for name, store in stores.items():
         if StoreFacts(store).is_copied:
             raise BannedStoreError(str(StoreBehindError(node, name, "another process")))
-    if objection := objection_to_stores(node, stores):
+    objection = objection_to_stores(node, stores)
+    if objection:
         raise StoreMismatchError(objection)
 
 
 def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> None:
     """Raise StoreMismatchError if a store belongs to another cluster than the one with the given id."""
+    if not given:
+        return
     for name, store in stores.items():
-        if given and (found := recorded_cluster_id(store.peer_stores())) not in ("", given):
+        found = recorded_cluster_id(store.peer_stores())
+        if found not in ("", given):
             raise StoreMismatchError(
                 f"the {name} store of node {node} belongs to the cluster with the id {found}, expected {given}: "
                 "check --cluster-id and --data-dir"
@@ -67,24 +81,35 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
     Raise StoreMismatchError if the acceptor's store does not belong to a member.
     """
     facts = {name: StoreFacts(store) for name, store in stores.items()}
-    latest = max([known, *(each.later_members for each in facts.values())], key=lambda later: later.number)
-    if (log := stores.get("log")) is not None:
-        latest = learned_members(node, latest, log)
-    if (acceptor := facts.get(ACCEPTOR_STORE)) is not None:
-        if objection := objection_to_seat(node, acceptor, latest):
-            raise (FormerSeatError if acceptor.is_admitted and node in latest.members else NoSeatError)(objection)
-        if node in latest.returned and not acceptor.has_seat(seat := latest.seat_of(node)):
-            stores[ACCEPTOR_STORE].write((acceptor.note_seat(seat),), sync=True)
+    candidates = [known, *(each.later_members for each in facts.values())]
+    latest = max(candidates, key=lambda members: members.number)
+    if "log" in stores:
+        latest = learned_members(node, latest, stores["log"])
+    if ACCEPTOR_STORE in stores:
+        _take_seat(node, stores[ACCEPTOR_STORE], facts[ACCEPTOR_STORE], latest)
     elif node in latest.returned:
         raise StoreMismatchError(
             f"node {node} has the name of a member that came back on a new disk, but no acceptor: use another name"
         )
     for name, store in stores.items():
         if facts[name].later_members.number < latest.number:
-            # The cluster has turned to the release that these members need. Record that release, so that older nodes cannot read this
-            # node's messages about the members.
+            # The cluster has turned to the release that these members need. Record that release, so that older nodes
+            # cannot read this node's messages about the members.
             store.write((facts[name].note_later_members(latest), *Releases().turn_to(latest.needed_release)), sync=True)
     return latest
+
+
+def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Membership) -> None:
+    """Raise NoSeatError if the members have no seat for this store. Record the seat of a name that has come back."""
+    objection = objection_to_seat(node, facts, members)
+    if objection:
+        if facts.is_admitted and node in members.members:
+            raise FormerSeatError(objection)
+        raise NoSeatError(objection)
+    if node in members.returned:
+        seat = members.seat_of(node)
+        if not facts.has_seat(seat):
+            acceptor.write((facts.note_seat(seat),), sync=True)
 
 
 def joined_membership(node: str, acceptor: Storage) -> Membership | None:

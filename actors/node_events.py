@@ -43,14 +43,17 @@ class NodeEvents:
         self._actor_name = actor_name
         self._wiring = wiring
         self._rejections = rejections
-        self._has_retired = self._will_restart = self._has_learned_members = False
+        self._has_retired = False
+        self._will_restart = False
+        self._has_learned_members = False
         # Whether notify_node() may have anything to tell.
         self.has_news = False
         # The latest terms of leadership: when each began, its leader, and why. Then how many there were.
         self._changes: deque[tuple[int, str, str]] = deque(maxlen=_CHANGE_COUNT)
         self._change_count = 0
-        # Since when this node has known no leader, if it knows none, and whether it takes part in a transfer of leadership.
+        # Since when this node has known no leader; None while it knows one.
         self._leaderless_since: int | None = None
+        # Whether this node takes part in a transfer of leadership.
         self._is_transfer = False
 
     def collect(self, group: str, messages: Iterable[local.LocalMessage]) -> None:
@@ -62,6 +65,7 @@ class NodeEvents:
             elif isinstance(message, local.MembersDecided):
                 self._has_learned_members = True
             elif isinstance(message, local.IdDrawn):
+                # The cluster agrees on its id by a decree, so the id that this node has drawn is only proposed.
                 founding = Command(message.cluster_id, founding_value(message.release))
                 self._wiring.mailbox.put_local(LocalDelivery(FOUNDING, local.Propose((founding,))))
             elif isinstance(message, local.ConflictingVotes):
@@ -69,7 +73,8 @@ class NodeEvents:
             elif type(message) in _TRANSITIONS and not is_decree(group):
                 self._wiring.host.trace(_TRANSITIONS[type(message)], f"{self._actor_name} {group}: {message}")
                 self._note_leadership(message)
-                self._will_restart = self._will_restart or isinstance(message, _RESTART_CAUSES)
+                if isinstance(message, _RESTART_CAUSES):
+                    self._will_restart = True
 
     def notify_node(self) -> None:
         """Tell the node about the events, after everything before them was written and sent."""
@@ -78,10 +83,10 @@ class NodeEvents:
             self._has_retired = False
             self._wiring.host.retired()
         if self._has_learned_members:
-            self._has_learned_members, context = False, self._wiring.context
-            if (
-                members := learned_members(context.node, context.membership, self._wiring.storage)
-            ) != context.membership:
+            self._has_learned_members = False
+            context = self._wiring.context
+            members = learned_members(context.node, context.membership, self._wiring.storage)
+            if members != context.membership:
                 self._wiring.host.restart_with(members)
         if self._will_restart:
             # The roles in memory are outdated. The next incarnation begins with what is on disk.
@@ -91,18 +96,21 @@ class NodeEvents:
     def report(self) -> dict[str, Any]:
         """Return the changes of leader that this incarnation has seen."""
         now = self._wiring.clock()
-        changes = [
-            {"seconds_ago": (now - at) / 1000, "leader": leader, "cause": cause} for at, leader, cause in self._changes
-        ]
+        changes = []
+        for began_at, leader, cause in self._changes:
+            changes.append({"seconds_ago": (now - began_at) / 1000, "leader": leader, "cause": cause})
         return {"leader_change_count": self._change_count, "leader_changes": changes}
 
     def _note_leadership(self, message: local.LocalMessage) -> None:
+        """Keep what the report says about changes of leader. `Following` without a leader means that none is known."""
         now = self._wiring.clock()
         if isinstance(message, local.TakeLeadership | local.PauseProposing | local.ResumeProposing):
             self._is_transfer = not isinstance(message, local.ResumeProposing)
         elif isinstance(message, local.Following) and message.leader:
             self._changes.append((now, message.leader, self._cause(now)))
-            self._change_count, self._leaderless_since, self._is_transfer = self._change_count + 1, None, False
+            self._change_count += 1
+            self._leaderless_since = None
+            self._is_transfer = False
         elif isinstance(message, local.Following) and self._leaderless_since is None:
             self._leaderless_since = now
 
@@ -110,11 +118,10 @@ class NodeEvents:
         """Say why a term begins, as far as this node can tell."""
         if not self._changes:
             return "the first leader after this node's start"
-        former = self._changes[-1][1]
+        _, former, _ = self._changes[-1]
         if self._is_transfer:
             return f"{former} handed over: it was stopping, was asked to, or has a lower priority"
         if self._leaderless_since is None:
             return f"{former} handed over or fell silent, and was replaced before this node missed it"
-        return (
-            f"{former} fell silent or lost its quorum; the election took {(now - self._leaderless_since) / 1000:.2f} s"
-        )
+        election_seconds = (now - self._leaderless_since) / 1000
+        return f"{former} fell silent or lost its quorum; the election took {election_seconds:.2f} s"

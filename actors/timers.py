@@ -1,7 +1,7 @@
 """Keep all timers of an actor in one table, which the actor's own thread checks while it waits for messages.
 
-A timer may be restarted or cancelled while its expiry waits in the mailbox. So each start gets a new generation, and only the expiry of
-the running generation counts.
+A timer may be restarted or cancelled while its expiry waits in the mailbox. So each start gets a new generation, and
+only the expiry of the running generation counts.
 """
 
 import heapq
@@ -50,7 +50,8 @@ class Timers:
             if not isinstance(timer, StartTimer):
                 self._running.pop(key, None)
                 continue
-            self.generation = self._running[key] = self.generation + 1
+            self.generation += 1
+            self._running[key] = self.generation
             seconds = timer.after_seconds + self._random.random() * timer.jitter_seconds
             if self._scheduler is None:
                 heapq.heappush(self._heap, (time.monotonic() + seconds, self.generation, key))
@@ -58,11 +59,12 @@ class Timers:
                 self._scheduler.after(seconds, partial(self._expire, key, self.generation))
 
     def run_due(self, longest_seconds: float) -> float:
-        """Let what is due expire, in order of time. Return the seconds until the next timer, at most `longest_seconds`."""
+        """Let the due timers expire, in order. Return the seconds until the next one, at most `longest_seconds`."""
         while self._heap:
             due, generation, key = self._heap[0]
             if self._running.get(key) == generation:
-                if (seconds := due - time.monotonic()) > 0:
+                seconds = due - time.monotonic()
+                if seconds > 0:
                     return min(seconds, longest_seconds)
                 self._expire(key, generation)
             heapq.heappop(self._heap)

@@ -1,5 +1,7 @@
 """From effects to frames.
 
-outbox   writes the records of a cycle, then sends its messages in frames
-framing  divides many or large messages among frames
+outbox     writes the records of a cycle, then sends its messages in frames
+routes     the channel of each message, and whether the node's other actor gets it directly
+envelopes  the header of each frame
+framing    divides many or large messages among frames, and merges acknowledgements
 """

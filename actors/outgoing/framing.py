@@ -1,4 +1,4 @@
-"""Divide messages among frames of moderate size, by an estimate of their bytes."""
+"""Divide messages among frames of moderate size, by an estimate of their bytes, and merge acknowledgements."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
@@ -8,8 +8,19 @@ from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.log import SlotsPage
 from redpaxos.paxos.messages.reads import Answer
 from redpaxos.paxos.messages.replicas import SnapshotPage
-from redpaxos.paxos.messages.wire import Accept, ChosenPage, Decided, LogPage, Outcome, Promise, Results, VotesPage
+from redpaxos.paxos.messages.wire import (
+    Accept,
+    Accepted,
+    ChosenPage,
+    Decided,
+    LogPage,
+    Outcome,
+    Promise,
+    Results,
+    VotesPage,
+)
 
+# About what a message, or one part of a large message, takes beside its content.
 SMALL_BYTES = 64
 _FRAME_BYTES = 256 * 1024
 
@@ -17,6 +28,34 @@ _FRAME_BYTES = 256 * 1024
 def in_frames(letters: Sequence[Letter]) -> Iterator[tuple[Letter, ...]]:
     """Return the letters of each frame."""
     return in_pages(letters, _letter_bytes, _FRAME_BYTES)
+
+
+def merge_accepted(letters: Iterable[Letter]) -> list[Letter]:
+    """Merge acknowledgements of consecutive slots of one group and ballot into one range. The order stays the same."""
+    merged: list[Letter] = []
+    for letter in letters:
+        joined = _join(merged[-1], letter) if merged else None
+        if joined is None:
+            merged.append(letter)
+        else:
+            merged[-1] = joined
+    return merged
+
+
+def _join(earlier: Letter, later: Letter) -> Letter | None:
+    """Return both acknowledgements as one, or None if the later one does not continue the earlier one."""
+    first = earlier.message
+    second = later.message
+    if not isinstance(first, Accepted) or not isinstance(second, Accepted):
+        return None
+    if first.value_digest or second.value_digest:
+        # A digest names the value of one slot, so it cannot stand for a range.
+        return None
+    if earlier.group != later.group or first.ballot != second.ballot:
+        return None
+    if first.last_slot + 1 != second.first_slot:
+        return None
+    return Letter(earlier.group, Accepted(first.ballot, first.first_slot, second.last_slot))
 
 
 def _letter_bytes(letter: Letter) -> int:

@@ -45,7 +45,7 @@ class LaneStage(Stage):
         self._searched_count = 0
         # The actor's thread would release this lock while it waits.
         self.mailbox._running.release()  # noqa: SLF001
-        self.actor._loopback_check.is_heard = True  # noqa: SLF001 - the stage's transport delivers nothing.
+        self.actor._frame_checks.loopback.is_heard = True  # noqa: SLF001 - the stage's transport delivers nothing.
         self.drain()
 
     def hand_over(self, channel, payload):

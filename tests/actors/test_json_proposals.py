@@ -2,7 +2,8 @@
 
 import json
 
-from redpaxos.actors.proposer import JsonQueue, ProposerActor
+from redpaxos.actors.incoming.json_queue import JsonQueue
+from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.wiring import WAKE
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import decode_batch

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.proposer import DecreeQueue
+from redpaxos.actors.incoming.decree_queue import DecreeQueue
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.groups import decree_group, members_group
 from redpaxos.paxos.messages.codec import Letter

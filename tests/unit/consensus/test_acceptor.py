@@ -4,10 +4,9 @@ import pytest
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
-from redpaxos.paxos.consensus.acceptor import Acceptor, first_vote, merge_accepted
+from redpaxos.paxos.consensus.acceptor import Acceptor, first_vote
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskVotes, Heartbeat, Nack, Prepare, ProbeReply, Promise, Vote, VotesPage
@@ -283,30 +282,6 @@ def test_a_leader_is_confirmed_only_while_no_higher_ballot_is_promised() -> None
     assert acceptor.handle("p2", ConfirmLeader(FIRST, 7)) == sending("p2", Nack(FIRST, FIRST))
     acceptor.handle("p1", Prepare(SECOND, 0))
     assert acceptor.handle("p1", ConfirmLeader(FIRST, 8)) == sending("p1", Nack(FIRST, SECOND))
-
-
-# ---- acknowledgements ------------------------------------------------------------------------------------------------------------
-
-
-def accepted(first_slot: int, last_slot: int, ballot: Ballot = FIRST, group: str = LOG) -> Letter:
-    """Return a letter with an acknowledgement."""
-    return Letter(group, Accepted(ballot, first_slot, last_slot))
-
-
-def test_acknowledgements_of_consecutive_slots_become_one_range() -> None:
-    assert merge_accepted([accepted(3, 3), accepted(4, 6), accepted(7, 7)]) == [accepted(3, 7)]
-
-
-def test_acknowledgements_are_not_merged_over_gaps_ballots_groups_and_other_letters() -> None:
-    nack = Letter(LOG, Nack(FIRST, SECOND))
-    letters = [accepted(0, 0), accepted(2, 2), accepted(3, 3, SECOND), accepted(4, 4, SECOND, "decree:a"), nack, accepted(5, 5, SECOND)]
-    assert merge_accepted(letters) == letters
-    assert merge_accepted([]) == []
-
-
-def test_acknowledgements_that_name_their_values_are_not_merged() -> None:
-    letters = [Letter(LOG, Accepted(FIRST, slot, slot, digest)) for slot, digest in enumerate((0, 7, 0, 8, 9))]
-    assert merge_accepted(letters) == letters
 
 
 def test_a_heartbeat_below_the_promise_is_refused() -> None:

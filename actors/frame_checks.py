@@ -1,0 +1,124 @@
+"""Decide whether an actor's roles may have a frame, and report the frames that are refused.
+
+A frame has to pass three checks, in this order:
+
+1. `Peers` checks the sender's name, store and members.
+2. The *lineage* checks that the sender's store is no old copy. It may hold the frame until the store has shown that.
+3. The duplicate filter checks that the frame's number is new.
+
+A sender whose frame has passed becomes a *known sender*, and its next frame may skip these checks.
+"""
+
+from redpaxos.actors.incoming.known_senders import KnownSenders
+from redpaxos.actors.incoming.loopback import LoopbackCheck
+from redpaxos.actors.incoming.rejections import Rejections
+from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
+from redpaxos.actors.lineage_driver import LineageDriver
+from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos.effects import Send
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.joining.lineage import Lineage
+from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers
+from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.wire import AskReport
+
+# The index of the byte that names a frame's wire version.
+_VERSION_INDEX = 2
+
+
+class FrameChecks:
+    """The checks of the frames that arrive at one actor."""
+
+    def __init__(
+        self,
+        wiring: Wiring,
+        outbox: Outbox,
+        rejections: Rejections,
+        *,
+        peers: Peers,
+        known_senders: KnownSenders,
+        lineage: Lineage,
+        lineage_driver: LineageDriver,
+    ) -> None:
+        self._node = wiring.context.node
+        self._outbox = outbox
+        self._rejections = rejections
+        self._peers = peers
+        self._known_senders = known_senders
+        self._lineage = lineage
+        self._lineage_driver = lineage_driver
+        self.duplicate_filter = DuplicateFilter()
+        self.loopback = LoopbackCheck(self._node, wiring.clock)
+
+    def passes_all(self, channel: str, envelope: Envelope) -> bool:
+        """Return whether the roles may have the frame now, or raise what Peers and the lineage raise."""
+        # The store is checked first. A new store numbers its frames from 1, and these must not count as duplicates.
+        self._outbox.records += self._peers.check_envelope(channel, envelope)
+        if not self.loopback.is_heard:
+            self.check_loopback(channel, envelope.source)
+        if not self._lineage.has_turned:
+            self._lineage_driver.start_if_turned()
+        effects = self._lineage.receive(channel, envelope)
+        if effects is not None:
+            # The lineage holds the frame, or the frame was for the lineage itself.
+            self._lineage_driver.apply(effects)
+            return False
+        if not self.is_fresh(channel, envelope):
+            return False
+        self._note_known_sender(channel, envelope)
+        return True
+
+    def is_fresh(self, channel: str, envelope: Envelope) -> bool:
+        """Note the frame's number, and return False for a duplicate."""
+        # The filter may begin a new count here, which the known sender of this channel would not see.
+        self._known_senders.pop(channel, None)
+        sender = (channel, envelope.store_id)
+        if self.duplicate_filter.is_fresh(sender, envelope.incarnation, envelope.sequence):
+            return True
+        if envelope.mark is not None:
+            # A node repeats numbers if its machine was reverted. It learns that from the highest number that came here.
+            highest = self.duplicate_filter.highest(sender, envelope.incarnation)
+            self._outbox.lineage_sends += self._lineage.note_repeated(channel, envelope, highest).send
+        return False
+
+    def _note_known_sender(self, channel: str, envelope: Envelope) -> None:
+        """Let the channel's next frame skip the checks that this frame has passed, if they would end the same way."""
+        if not self._lineage.is_alive or not self._peers.passes_again(envelope):
+            return
+        # A witness is what the lineage knows of the sender's store. A client has no store, and needs no witness.
+        witness = self._lineage.witness_of(envelope)
+        is_client = not envelope.store_id
+        if is_client or witness is not None:
+            seen = self.duplicate_filter.seen((channel, envelope.store_id))
+            self._known_senders.add(channel, envelope, seen, None if is_client else witness)
+
+    def check_loopback(self, channel: str, source: str) -> None:
+        """Note that a frame came. Send the actor's message to itself again if that message is overdue."""
+        if channel in self._outbox.inner_channels:
+            # The node's other actor may have handed this frame over, which shows nothing about the transport.
+            return
+        if not self.loopback.is_missed(source):
+            return
+        self._outbox.sends.append((LOG, Send(self._node, AskReport())))
+        if self.loopback.is_mute and self.loopback.missed_count > 1:
+            warning = "hears others but not itself: check in ACL LOG if it may publish"
+            self._rejections.warn_once("unheard", self._node, warning)
+
+    def refuse_sender(self, channel: str, error: EnvelopeRejectedError) -> None:
+        """Count a frame whose sender Peers has rejected, and send the error's answer if it has one."""
+        if error.kind:
+            self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)
+        if not error.is_transient:
+            self._peers.note_refused(channel, str(error))
+        if error.answer is not None:
+            self._outbox.sends.append((LOG, error.answer))
+
+    def refuse_malformed(self, channel: str, payload: bytes, error: MalformedError) -> None:
+        """Count a malformed frame. Note another wire version or secret, so that the node's status can name it."""
+        self._rejections.refuse(error.kind, channel, f"{error}, on {channel}")
+        if error.kind == "wire version":
+            self._peers.note_version(channel, payload[_VERSION_INDEX])
+        if error.kind in ("wire version", "signature"):
+            self._peers.note_refused(channel, str(error))

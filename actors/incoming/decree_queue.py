@@ -1,0 +1,55 @@
+"""Queue the requests for new decrees while many decrees are open. More at a time would only make all of them slower."""
+
+from collections import OrderedDict
+
+from redpaxos.paxos.messages.local import JsonRequest
+from redpaxos.paxos.messages.wire import Query, Submit
+from redpaxos.paxos.values import Command
+
+_WAITING_DECREE_COUNT = 10_000
+# What a waiting request counts as, beside its values.
+_REQUEST_BYTES = 200
+
+DecreeRequest = Submit | Query | JsonRequest
+
+
+class DecreeQueue:
+    """The waiting requests for new decrees, oldest first, bounded by number and by bytes."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        self._left_bytes = limit_bytes
+        # By group, sender and what the request asks for. A client that waits long sends its request again, with another
+        # attempt number.
+        self.waiting: OrderedDict[tuple[str, str, object], DecreeRequest] = OrderedDict()
+
+    def put(self, group: str, source: str, message: DecreeRequest) -> bool:
+        """Add a request, or let it take the place of an earlier attempt. Return False if there is no room."""
+        asked_for = message.id if isinstance(message, Query) else _commands(message)
+        key = (group, source, asked_for)
+        if key not in self.waiting:
+            size_bytes = _size_bytes(message)
+            if len(self.waiting) >= _WAITING_DECREE_COUNT or size_bytes > self._left_bytes:
+                return False
+            self._left_bytes -= size_bytes
+        self.waiting[key] = message
+        return True
+
+    def take(self) -> tuple[str, str, DecreeRequest]:
+        """Return the oldest request, with its group and sender."""
+        (group, source, _), message = self.waiting.popitem(last=False)
+        self._left_bytes += _size_bytes(message)
+        return group, source, message
+
+
+def _size_bytes(message: DecreeRequest) -> int:
+    return _REQUEST_BYTES + sum(len(command.value) for command in _commands(message))
+
+
+def _commands(message: DecreeRequest) -> tuple[Command, ...]:
+    match message:
+        case Submit():
+            return message.commands
+        case JsonRequest() if message.command is not None:
+            return (message.command,)
+        case _:
+            return ()

@@ -1,0 +1,42 @@
+"""Notice that an actor hears other nodes, but not itself.
+
+If a Redis ACL forbids a node to publish, no message reports it. The node would receive from all others, reach none, and
+wait forever. So each actor sends a message to itself, and waits for that message to come back.
+"""
+
+from collections.abc import Callable
+
+_LOOPBACK_MILLISECONDS = 3000
+
+
+class LoopbackCheck:
+    """Waits for an actor's message to itself: at the actor's start, and again whenever `is_heard` is cleared."""
+
+    def __init__(self, node: str, clock: Callable[[], int]) -> None:
+        self._node = node
+        self._clock = clock
+        # When the check began, or when the message was last overdue.
+        self._since = clock()
+        # How often the message was overdue since the last one came.
+        self.missed_count = 0
+        self.is_heard = False
+        self._was_ever_heard = False
+        # Whether messages of others arrive, while the actor's own first one has not, or a later one stays overdue.
+        self.is_mute = False
+
+    def is_missed(self, source: str) -> bool:
+        """Note a message from `source`. Return whether the actor's own message is overdue, and has to be sent again."""
+        if source == self._node:
+            self.is_heard = True
+            self._was_ever_heard = True
+            self.missed_count = 0
+            self.is_mute = False
+            return False
+        now = self._clock()
+        is_overdue = now - self._since > _LOOPBACK_MILLISECONDS
+        if is_overdue:
+            self._since = now
+            self.missed_count += 1
+        # One slow sync can make the message overdue twice.
+        self.is_mute = self.missed_count > 2 or not self._was_ever_heard
+        return is_overdue

@@ -1,0 +1,78 @@
+"""Carry out what an actor's lineage wants.
+
+The *lineage* (paxos/joining/lineage.py) detects old copies of stores, and *twins*: two processes that run copies of one
+store. It holds back the frames of a store until that store has shown that it is no old copy. Like a role, the lineage
+is pure and returns effects. It begins its work when the cluster turns to release 4.
+"""
+
+from collections.abc import Callable
+
+from redpaxos.actors.incoming.rejections import Rejections
+from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.actors.timers import Timers
+from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos.effects import Effects
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.joining.lineage import Lineage
+from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.local import Message
+from redpaxos.paxos.storage.releases import LINEAGE_RELEASE
+
+LINEAGE_GROUP = ""
+"""Stands in place of a group's name in the timers of the lineage."""
+
+
+class LineageDriver:
+    """Connects the lineage of one actor to its outbox, its timers and its roles."""
+
+    def __init__(
+        self,
+        wiring: Wiring,
+        lineage: Lineage,
+        outbox: Outbox,
+        timers: Timers,
+        rejections: Rejections,
+        *,
+        dispatch: Callable[[str, str, Message], None],
+        resume: Callable[[str, Envelope], None],
+    ) -> None:
+        """`dispatch` gives a message to the roles of a group, and `resume` gives them a frame that was held."""
+        self._wiring = wiring
+        self._node = wiring.context.node
+        self._lineage = lineage
+        self._outbox = outbox
+        self._timers = timers
+        self._rejections = rejections
+        self._dispatch = dispatch
+        self._resume = resume
+
+    def start_if_turned(self) -> None:
+        """Start the lineage if the cluster has turned to its release. Call this only until the lineage has started."""
+        if self._wiring.context.releases.cluster >= LINEAGE_RELEASE:
+            self.apply(self._lineage.turn())
+
+    def apply(self, effects: Effects) -> None:
+        """Carry out effects of the lineage, and then resume the frames that it holds no longer."""
+        self._outbox.records += effects.persist
+        self._outbox.lineage_sends += effects.send
+        self._timers.change(LINEAGE_GROUP, effects.timers)
+        # The roles take back the answers of a doubted store first, so that no resumed frame completes a quorum with it.
+        for doubted in effects.send_local:
+            # Each decree that counts answers has a timer.
+            for group in sorted({LOG, *self._timers.groups()} - {LINEAGE_GROUP}):
+                self._dispatch(group, self._node, doubted)
+        if self._lineage.is_alive:
+            self._wiring.host.found_no_twin()
+        if self._lineage.heard:
+            self._restart_if_reverted()
+        while self._lineage.released:
+            self._resume(*self._lineage.released.popleft())
+
+    def _restart_if_reverted(self) -> None:
+        """Restart the node if another one has got more frames from this actor than the actor remembers sending."""
+        while self._lineage.heard:
+            heard = self._lineage.heard.pop()
+            if heard.sequence > self._outbox.sequence_counter.last(heard.channel):
+                warning = "has forgotten messages that it sent: its machine was reverted"
+                self._rejections.warn_once("reverted", self._node, warning)
+                self._wiring.host.restart_with(self._wiring.context.membership)
