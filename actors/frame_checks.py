@@ -12,10 +12,10 @@ A sender whose frame has passed becomes a *known sender*, and its next frame may
 from redpaxos.actors.incoming.known_senders import KnownSenders
 from redpaxos.actors.incoming.loopback import LoopbackCheck
 from redpaxos.actors.incoming.rejections import Rejections
-from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
 from redpaxos.actors.lineage_driver import LineageDriver
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.actors.wiring import Wiring
+from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.effects import Send
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from redpaxos.actors.base import RoleActor
-from redpaxos.actors.channels import LEARNER_SUFFIX
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.channels.names import LEARNER_SUFFIX
 from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.consensus.learner import Learner
 from redpaxos.paxos.context import STANDARD_MACHINES

@@ -27,6 +27,7 @@ For users
 
 Inside
     rpc/           sends a client's requests and receives the answers
+    channels/      the names of the channels, and the numbers of the frames on them
     admin/         what operators do: health, members, backups
     tracing/       shows the protocol: events, lines and ladders
     config         reads options and secrets, from the environment and the configuration file

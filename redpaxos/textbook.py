@@ -31,8 +31,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from redpaxos.actors.channels import Channels
 from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.channels.names import Channels
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, UndecidedError

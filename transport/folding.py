@@ -17,7 +17,7 @@ FORGET_SECONDS = 60.0
 """A subscriber that is silent for this long gets no more folded copies."""
 _LISTENER_COUNT = 100_000  # Anyone may publish under any name.
 
-# The names of actors/channels.py. No part has a colon, so a name that an ACL allows for one sender is never a folded channel.
+# The names of redpaxos/channels/names.py. No part has a colon, so a name that an ACL allows for one sender is never a folded channel.
 _CLUSTER = rb"redpaxos:\{[\w.-]{1,80}\}:"
 # A target that ends in `/others` is not folded, because its subscribers name each sender, and need no pattern.
 _TARGET = rb"[\w.-]{1,80}(?:/desk)?:from:"

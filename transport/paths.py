@@ -39,7 +39,7 @@ _SMALL_BYTES = 4096
 _TABLE_COUNT = 8192
 _ARRIVAL_COUNT = 2048
 
-# The names of actors/channels.py.
+# The names of redpaxos/channels/names.py.
 _CHANNEL = re.compile(r"redpaxos:\{[^:]{1,80}\}:([^:/]{1,80})(?:/desk|/others)?:from:([^:]{1,80})")
 _EVERYONE = "everyone"
 _AUDIENCES = ("acceptors", "learners")

@@ -10,7 +10,7 @@ from operator import attrgetter
 
 from msgspec import Struct
 
-from redpaxos.actors.incoming.sequence_numbers import Seen
+from redpaxos.channels.sequence_numbers import Seen
 from redpaxos.paxos.joining.witness import Witness
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import CLIENT_MESSAGES

@@ -6,7 +6,7 @@ without the transport. A leader's *partner* is an acceptor that gets its lone pr
 
 from msgspec import Struct
 
-from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
+from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
 from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, PARTNER_SUFFIX
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.wire import Accept, Accepted, Echo, Nack, ProbeReply, Promise, VotesPage

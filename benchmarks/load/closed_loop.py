@@ -10,7 +10,7 @@ from collections import Counter
 
 from benchmarks.load.base import Window
 from benchmarks.measuring import Job, Sample, histogram
-from redpaxos.actors.channels import Channels
+from redpaxos.channels.names import Channels
 from redpaxos.paxos.consensus.first_ballots import first_ballot_owner
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG, decree_group

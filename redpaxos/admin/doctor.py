@@ -14,7 +14,7 @@ from typing import Any, Literal, NamedTuple
 
 import redis
 
-from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
+from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.paxos.effects import BROADCAST_TARGETS
 from redpaxos.paxos.json_channels import PROPOSE
 from redpaxos.transport.base import MAX_PAYLOAD_BYTES, TransportDownError

@@ -65,7 +65,7 @@ class Cluster(NamedTuple):
 
     def connect(self) -> "Client":
         """Return a client of the cluster. Raises NotDoneError at once if Redis is unreachable, so that callers decide whether to wait."""
-        from redpaxos.actors.channels import check_name
+        from redpaxos.channels.names import check_name
         from redpaxos.client import Client
         from redpaxos.config import secret_in
         from redpaxos.transport.base import TransportDownError, TransportError

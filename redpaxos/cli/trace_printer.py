@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from typing import Literal, NamedTuple
 
-from redpaxos.actors.channels import Channels, check_name
+from redpaxos.channels.names import Channels, check_name
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster, quieten_transport
 from redpaxos.cli.output import print_json, print_line

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Self, Unpack
 
-from redpaxos.actors.channels import check_name
+from redpaxos.channels.names import check_name
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, ForgottenError, IdUsedError, RejectedError
 from redpaxos.kv import Condition, KeyValueStore

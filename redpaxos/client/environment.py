@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 from functools import partial
 from typing import Any, NamedTuple, Self
 
-from redpaxos.actors.channels import check_name
+from redpaxos.channels.names import check_name
 from redpaxos.client import Client
 from redpaxos.config import secret_in, servers_in, timeout_in
 from redpaxos.errors import AddressError, NotDoneError

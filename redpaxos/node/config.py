@@ -3,9 +3,9 @@
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.actors.channels import check_name
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
+from redpaxos.channels.names import check_name
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.membership import first_members

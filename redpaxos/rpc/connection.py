@@ -7,8 +7,8 @@ from itertools import count
 from random import Random
 from typing import TypeAlias
 
-from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
-from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
+from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
+from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError, OtherClusterError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.effects import BROADCAST_TARGETS
 from redpaxos.paxos.errors import MalformedError

@@ -17,7 +17,7 @@ from random import Random
 from typing import Any, NoReturn, Protocol, TypeVar
 from weakref import WeakMethod, WeakValueDictionary
 
-from redpaxos.actors.channels import CLIENT_PREFIX
+from redpaxos.channels.names import CLIENT_PREFIX
 from redpaxos.errors import CLOSED, FORKED, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Secret

@@ -9,9 +9,9 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Self, TypeVar
 
-from redpaxos.actors.channels import Channels
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
+from redpaxos.channels.names import Channels
 from redpaxos.client import Client
 from redpaxos.client.environment import connect_over
 from redpaxos.errors import AddressError

@@ -11,8 +11,8 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from redpaxos.actors.channels import OTHER_ACCEPTORS, Channels, check_name
-from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
+from redpaxos.channels.names import OTHER_ACCEPTORS, Channels, check_name
+from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, LEARNERS, PARTNER_SUFFIX
 from redpaxos.paxos.errors import ConfigurationError, MalformedError

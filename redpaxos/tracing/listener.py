@@ -8,7 +8,7 @@ import queue
 import threading
 import time
 
-from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
+from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PARTNER_SUFFIX
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.tracing.decoder import EventDecoder

@@ -3,9 +3,9 @@
 from collections import Counter
 
 from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX
 from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.proposer import ProposerActor
+from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.effects import PARTNER_SUFFIX

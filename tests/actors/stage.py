@@ -6,11 +6,11 @@ from random import Random
 
 from redpaxos.actors.acceptor import AcceptorActor
 from redpaxos.actors.base import RoleActor
-from redpaxos.actors.channels import Channels
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.wiring import WAKE, Host, Wiring
+from redpaxos.channels.names import Channels
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines, NodeContext
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.facts import ADMITTED

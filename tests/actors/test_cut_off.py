@@ -1,7 +1,7 @@
 """A learner that has lost only the leader learns from other nodes."""
 
-from redpaxos.actors.channels import LEARNER_SUFFIX
 from redpaxos.actors.learner import LearnerActor
+from redpaxos.channels.names import LEARNER_SUFFIX
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.messages.wire import AskChosen, ChosenPage, Probe, ProbeReply

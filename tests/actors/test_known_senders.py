@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.actors.incoming.known_senders import KnownSenders
-from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
+from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.witness import Witness

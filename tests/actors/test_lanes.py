@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.channels import OTHER_ACCEPTORS
 from redpaxos.actors.incoming.mailbox import FailedVisit, Mailbox
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.wiring import WAKE
+from redpaxos.channels.names import OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.codec import Letter

@@ -10,11 +10,11 @@ import pykka
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.channels import Channels
 from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.storage.base import StorageError, StoreMismatchError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.wiring import Wiring
+from redpaxos.channels.names import Channels
 from redpaxos.errors import NodeFailedError
 from redpaxos.node import MakeStorage, Node, NodeConfig
 from redpaxos.node.incarnation import Incarnation

@@ -241,7 +241,7 @@ def test_a_nodes_own_messages_of_any_incarnation_are_no_sign_of_a_copy() -> None
 
 
 def test_a_nodes_own_message_is_no_sign_of_a_copy_after_answers_to_very_many_clients(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.actors.incoming.sequence_numbers._CHANNEL_COUNT", 3)
+    monkeypatch.setattr("redpaxos.channels.sequence_numbers._CHANNEL_COUNT", 3)
     stage = Stage(ProposerActor)
     for number in range(10):
         stage.play(f"c{number}", AskReport(), target="n1", store="")

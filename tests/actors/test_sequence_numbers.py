@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter, SequenceCounter
+from redpaxos.channels.sequence_numbers import DuplicateFilter, SequenceCounter
 
 
 def fresh(sequences: DuplicateFilter, *numbers: int, channel: str = "c", incarnation: int = 1) -> list[bool]:
@@ -62,7 +62,7 @@ def test_each_channel_is_numbered_from_one() -> None:
 
 
 def test_no_number_is_given_twice_on_a_channel_that_was_forgotten_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.actors.incoming.sequence_numbers._CHANNEL_COUNT", 2)
+    monkeypatch.setattr("redpaxos.channels.sequence_numbers._CHANNEL_COUNT", 2)
     sequence_counter = SequenceCounter()
     assert [sequence_counter.next(channel) for channel in "aaabb"] == [1, 2, 3, 1, 2]
     # The least recently used channel is forgotten.

@@ -5,12 +5,12 @@ import threading
 import pytest
 
 from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.channels import LEARNER_SUFFIX, OTHER_ACCEPTORS
 from redpaxos.actors.incoming.mailbox import FailedVisit, Mailbox
 from redpaxos.actors.learner import LearnerActor
 from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.wiring import WAKE
+from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, decree_group

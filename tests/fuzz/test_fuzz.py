@@ -11,9 +11,9 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
-from redpaxos.actors.channels import Channels
 from redpaxos.actors.incoming.rejections import Rejections
-from redpaxos.actors.incoming.sequence_numbers import DuplicateFilter
+from redpaxos.channels.names import Channels
+from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos import json_channels
 from redpaxos.paxos.messages.codec import Codec, Envelope
 from redpaxos.rpc.connection import Connection

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from redpaxos.actors.channels import Channels
+from redpaxos.channels.names import Channels
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, WireMessage
 from redpaxos.paxos.storage.releases import RELEASE

@@ -9,8 +9,8 @@ import pytest
 
 import redpaxos
 from redpaxos.actors import acceptor
-from redpaxos.actors.channels import OTHER_ACCEPTORS, Channels
 from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
 from redpaxos.paxos.consensus import partners
 from redpaxos.paxos.effects import PARTNER_SUFFIX, StartTimer
 from redpaxos.paxos.joining import admission

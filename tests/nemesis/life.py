@@ -19,11 +19,11 @@ from random import Random
 from typing import Any
 
 from redpaxos.actors.base import RoleActor
-from redpaxos.actors.channels import Channels
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.membership import check_members, check_peer_stores
 from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.actors.wiring import WAKE, Host, Wiring
+from redpaxos.channels.names import Channels
 from redpaxos.node.config import NodeConfig
 from redpaxos.node.incarnation import actor_kinds
 from redpaxos.node.stores import disk_stores

@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
-from redpaxos.actors.channels import Channels
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.channels.names import Channels
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.messages.codec import Envelope, Letter

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from redpaxos.actors.channels import Channels
+from redpaxos.channels.names import Channels
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.simulation.runs.simulation import Simulation

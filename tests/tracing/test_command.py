@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 from click.testing import CliRunner
 
-from redpaxos.actors.channels import Channels
+from redpaxos.channels.names import Channels
 from redpaxos.cli import cli
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from redpaxos.actors.channels import OTHER_ACCEPTORS, Channels
+from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
 from redpaxos.cli.slot_printer import describe_operation
 from redpaxos.cli.trace_printer import Selection
 from redpaxos.paxos.ballot import END_SLOT, Ballot

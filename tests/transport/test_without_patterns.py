@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 import pytest
 import redis
 
-from redpaxos.actors.channels import OTHER_ACCEPTORS, Channels
+from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
 from redpaxos.transport.folding import FORGET_SECONDS, Folding
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis import contact

@@ -9,8 +9,8 @@ import threading
 from collections.abc import Collection
 from contextlib import suppress
 
-from redpaxos.actors.channels import Channels
 from redpaxos.actors.storage.base import StoreIdentity
+from redpaxos.channels.names import Channels
 from redpaxos.client import Client, thread_of
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG

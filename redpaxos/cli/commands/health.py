@@ -59,8 +59,8 @@ def doctor(*, urls: tuple[str, ...], redis: tuple[str, ...], cluster_name: str, 
     It prints one line each for TLS, the login, the commands, the round trip, the channels, the server's role and its limits.
     No node has to run. It changes nothing, and does not disturb a running cluster.
     """
-    from redpaxos.actors.channels import check_name
     from redpaxos.admin.doctor import examine
+    from redpaxos.channels.names import check_name
     from redpaxos.config import servers_in
     from redpaxos.transport.redis.urls import find_addresses
 

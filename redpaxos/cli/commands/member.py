@@ -76,9 +76,9 @@ def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_j
 
 
 def _carry_out(change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, insists: bool, as_json: bool) -> None:
-    from redpaxos.actors.channels import check_name
     from redpaxos.admin.members.changes import member_states
     from redpaxos.admin.members.steps import MemberCommand
+    from redpaxos.channels.names import check_name
 
     for name in names:
         check_name("node", name)

@@ -6,7 +6,7 @@ from typing import assert_never
 import msgspec
 from msgspec.structs import replace
 
-from redpaxos.actors.channels import LEARNER_SUFFIX, Channels
+from redpaxos.channels.names import LEARNER_SUFFIX, Channels
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError

@@ -5,7 +5,7 @@ The same plan always gives the same run. A failing run is shrunk by removing par
 
 from msgspec import Struct
 
-from redpaxos.actors.channels import Channels
+from redpaxos.channels.names import Channels
 from redpaxos.node import ROLES
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.scenarios.limits import Limit

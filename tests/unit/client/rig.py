@@ -4,7 +4,7 @@ import math
 from itertools import count
 from random import Random
 
-from redpaxos.actors.channels import LEARNER_SUFFIX, Channels
+from redpaxos.channels.names import LEARNER_SUFFIX, Channels
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
