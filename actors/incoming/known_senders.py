@@ -1,7 +1,8 @@
 """Let the next frame of a sender pass by one comparison, if the sender's last frame has passed every check.
 
-The checks of a frame read its header, its number and its mark. So a frame passes them again if it has the same header as
-the last one, the next number, and a mark that continues the last one. Any other frame gets all checks.
+The checks of a frame read its header, its number and its *mark*, which says how far the synced writes of the sender's
+store have got. So a frame passes them again if it has the same header as the last one, the next number, and a mark that
+continues the last one. Any other frame gets all checks.
 """
 
 from collections import Counter
@@ -9,7 +10,7 @@ from operator import attrgetter
 
 from msgspec import Struct
 
-from redpaxos.actors.incoming.sequence_numbers import Seen
+from redpaxos.channels.sequence_numbers import Seen
 from redpaxos.paxos.joining.witness import Witness
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import CLIENT_MESSAGES
@@ -17,7 +18,9 @@ from redpaxos.paxos.messages.wire import CLIENT_MESSAGES
 # Anyone may publish under any name, so the table is cleared when it has so many channels.
 _CHANNEL_COUNT = 1000
 
-_header_of = attrgetter("source", "store", "store_id", "incarnation", "quorum", "addressee", "release", "offer", "cluster_id")
+_header_of = attrgetter(
+    "source", "store", "store_id", "incarnation", "quorum", "addressee", "release", "offer", "cluster_id"
+)
 
 
 class _KnownSender(Struct, gc=False):
@@ -25,7 +28,7 @@ class _KnownSender(Struct, gc=False):
 
     header: object
     seen: Seen
-    # None for a client, which has no store.
+    # What this actor knows of the marks of the sender's store. None for a client, which has no store.
     witness: Witness | None
 
 

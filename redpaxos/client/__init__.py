@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Self, Unpack
 
-from redpaxos.actors.channels import check_name
+from redpaxos.channels.names import check_name
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, ForgottenError, IdUsedError, RejectedError
 from redpaxos.kv import Condition, KeyValueStore

@@ -18,7 +18,7 @@ from random import Random
 from typing import Any, NamedTuple, NoReturn, TypeVar
 from weakref import WeakMethod
 
-from redpaxos.actors.channels import CLIENT_PREFIX
+from redpaxos.channels.names import CLIENT_PREFIX
 from redpaxos.errors import CLOSED, FORKED, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Secret

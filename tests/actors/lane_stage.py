@@ -3,9 +3,9 @@
 from collections import Counter
 
 from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.channels import CLIENT_PREFIX, LEARNER_SUFFIX
 from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.proposer import ProposerActor
+from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.effects import PARTNER_SUFFIX
@@ -45,7 +45,7 @@ class LaneStage(Stage):
         self._searched_count = 0
         # The actor's thread would release this lock while it waits.
         self.mailbox._running.release()  # noqa: SLF001
-        self.actor._loopback_check.is_heard = True  # noqa: SLF001 - the stage's transport delivers nothing.
+        self.actor._frame_checks.loopback.is_heard = True  # noqa: SLF001 - the stage's transport delivers nothing.
         self.drain()
 
     def hand_over(self, channel, payload):

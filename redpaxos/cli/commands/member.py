@@ -88,9 +88,9 @@ def _carry_out(
     change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, insists: bool, as_json: bool
 ) -> None:
     """Check the `names` of the nodes, make the change, and print the new members. `insists` is --force."""
-    from redpaxos.actors.channels import check_name
     from redpaxos.admin.members.changes import member_states
     from redpaxos.admin.members.steps import MemberCommand
+    from redpaxos.channels.names import check_name
 
     for name in names:
         check_name("node", name)
