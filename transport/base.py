@@ -107,7 +107,9 @@ class TransportStats:
     @property
     def problem(self) -> str:
         """The servers without a connection, each with the reason."""
-        return ", and ".join(f"no connection to {server.address}: {server.problem}" for server in self.servers if server.problem)
+        return ", and ".join(
+            f"no connection to {server.address}: {server.problem}" for server in self.servers if server.problem
+        )
 
 
 class ServerTransport(Transport, Protocol):

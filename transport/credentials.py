@@ -159,7 +159,9 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
     """Return what a command prints. It runs without a shell and without a terminal. Raises OSError if it fails."""
     environment, nothing = os.environ | {SERVER_VARIABLE: server}, subprocess.DEVNULL
     given, code, until = b"", None, time.monotonic() + ASK_SECONDS
-    with subprocess.Popen(command, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing, env=environment, start_new_session=True) as child:
+    with subprocess.Popen(
+        command, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing, env=environment, start_new_session=True
+    ) as child:
         assert child.stdout is not None
         # The pipe may never end, if the command leaves an agent running. So the end of the command counts.
         os.set_blocking(child.stdout.fileno(), False)
@@ -173,7 +175,11 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
             end()
         atexit.unregister(end)
     if code != 0 and len(given) <= _LOGIN_BYTES:
-        raise OSError(f"it ended with code {code}; run it by hand to see why" if code else f"it did not end within {ASK_SECONDS:g} s")
+        raise OSError(
+            f"it ended with code {code}; run it by hand to see why"
+            if code
+            else f"it did not end within {ASK_SECONDS:g} s"
+        )
     return given
 
 

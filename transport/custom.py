@@ -60,7 +60,9 @@ def open_own(given: OwnTransport) -> Transport:
         return completed(given)
     if not _takes(given, ()):
         name = getattr(given, "__name__", type(given).__name__)
-        raise IncompleteTransportError(f"{name} needs arguments to open a transport: pass a function without any, as lambda: {name}(…)")
+        raise IncompleteTransportError(
+            f"{name} needs arguments to open a transport: pass a function without any, as lambda: {name}(…)"
+        )
     return completed(given())
 
 

@@ -69,7 +69,11 @@ class Folding:
 
     def unfold(self, reply: Any, now: float) -> list[bytes] | None:
         """Return the message that a pattern would have brought in place of a folded one, or None for any other reply."""
-        if type(reply) is not list or reply[0] not in (b"message", b"pmessage") or (folded := _FOLDED.fullmatch(reply[-2])) is None:
+        if (
+            type(reply) is not list
+            or reply[0] not in (b"message", b"pmessage")
+            or (folded := _FOLDED.fullmatch(reply[-2])) is None
+        ):
             return None
         sender, separator, payload = reply[-1].partition(b"\n")
         if not (sender and separator):
@@ -87,5 +91,7 @@ class Folding:
 
     def forget_silent(self, now: float) -> None:
         """Stop the copies for subscribers that have gone."""
-        self._heard_at = {channel: heard_at for channel, heard_at in self._heard_at.items() if heard_at > now - FORGET_SECONDS}
+        self._heard_at = {
+            channel: heard_at for channel, heard_at in self._heard_at.items() if heard_at > now - FORGET_SECONDS
+        }
         self.is_needed = self.lacks_patterns or bool(self._heard_at)

@@ -102,7 +102,9 @@ class Paths:
         route = self._routes.get(channel) or self._add_route(channel)
         if route is None:
             return self.relays.announcing
-        is_probe = now >= route.probe_at and (len(payload) <= _SMALL_BYTES or now >= route.probe_at + _LARGE_DELAY_SECONDS)
+        is_probe = now >= route.probe_at and (
+            len(payload) <= _SMALL_BYTES or now >= route.probe_at + _LARGE_DELAY_SECONDS
+        )
         servers = self._probe(route, now) if is_probe else route.servers
         if len(servers) == 1 < len(self._up) and len(payload) <= _KEPT_BYTES:
             route.kept.append((now, servers[0], payload))
@@ -151,7 +153,11 @@ class Paths:
         if now >= route.full_probe_at:
             route.full_probe_at = now + AVOID_SECONDS
         elif peer := self._nodes.get(route.target) or self._clients.get(route.target):
-            return tuple(server for server in servers if server in route.servers or peer.heard_at[server] > now - _UNHEARD_SECONDS)
+            return tuple(
+                server
+                for server in servers
+                if server in route.servers or peer.heard_at[server] > now - _UNHEARD_SECONDS
+            )
         return servers
 
     def _choose(self, target: str, now: float) -> tuple[Servers, Servers]:

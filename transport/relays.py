@@ -18,8 +18,12 @@ class Relays:
 
     def __init__(self) -> None:
         self._up: tuple[int, ...] = ()
-        self._missed: dict[tuple[int, int], int] = {}  # For each source and target, the heartbeats since one was passed on.
-        self._related: dict[int, set[int]] = {}  # For each server with a relay, all that relays connect it to, and itself.
+        self._missed: dict[
+            tuple[int, int], int
+        ] = {}  # For each source and target, the heartbeats since one was passed on.
+        self._related: dict[
+            int, set[int]
+        ] = {}  # For each server with a relay, all that relays connect it to, and itself.
         # How many copies each server has yet to bring of each payload, by its hash: the latest ones, and those before.
         self._expected: Counter[tuple[int, int]] = Counter()
         self._older_expected: Counter[tuple[int, int]] = Counter()

@@ -46,7 +46,9 @@ class _Endpoint:
         self.callbacks: dict[str, tuple[Deliver, ...]] = {}
         self._shared = shared
         # What transports over servers offer beyond the port.
-        vars(self).update({name: getattr(shared.transport, name) for name in ("polled", "stats") if hasattr(shared.transport, name)})
+        vars(self).update(
+            {name: getattr(shared.transport, name) for name in ("polled", "stats") if hasattr(shared.transport, name)}
+        )
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         self._if_open().subscribe(channel)

@@ -195,7 +195,9 @@ class Database:
 
     def set_format(self, release: int, *, has_journal: bool) -> None:
         """Change the store's format and add its tables, in one transaction of their own. Other releases see it after a checkpoint."""
-        new_tables = [table for name, table in schema.tables_of(release).items() if name not in schema.tables_of(self.release)]
+        new_tables = [
+            table for name, table in schema.tables_of(release).items() if name not in schema.tables_of(self.release)
+        ]
         number = f"PRAGMA user_version = {store_format(release, has_journal=has_journal)}"
         self._set_syncing(True)
         self._connection.executescript("; ".join(("BEGIN IMMEDIATE", *new_tables, number, "COMMIT")))
@@ -209,10 +211,13 @@ class Database:
     def shrink(self) -> None:
         """Give free pages back to the file system if they are most of the file, and memory and disk have room for a copy of the rest."""
         page_bytes, page_count, free_count = (
-            self._connection.execute(f"PRAGMA {name}").fetchone()[0] for name in ("page_size", "page_count", "freelist_count")
+            self._connection.execute(f"PRAGMA {name}").fetchone()[0]
+            for name in ("page_size", "page_count", "freelist_count")
         )
         free_bytes, used_bytes = free_count * page_bytes, (page_count - free_count) * page_bytes
-        if free_bytes > max(used_bytes, _SHRINK_BYTES) and used_bytes < min(_COPIED_BYTES, shutil.disk_usage(self.path).free * 3 // 4):
+        if free_bytes > max(used_bytes, _SHRINK_BYTES) and used_bytes < min(
+            _COPIED_BYTES, shutil.disk_usage(self.path).free * 3 // 4
+        ):
             self._connection.execute("VACUUM")
             self.checkpoint()
 
@@ -229,7 +234,9 @@ class Database:
         for record in records:
             match record:
                 case Voted(group, slot, ballot, value, inherited):
-                    rows.setdefault("voted", []).append(with_checksum("voted", group, slot, *ballot, value, int(inherited)))
+                    rows.setdefault("voted", []).append(
+                        with_checksum("voted", group, slot, *ballot, value, int(inherited))
+                    )
                 case Marked():
                     marked[record.store] = record
                 case KnownChosen(group, chosen_through):
@@ -271,7 +278,9 @@ class Database:
             if self._connection.executemany(schema.ADD_EXECUTED, rows).rowcount < len(rows):
                 # Ids that have expired are used again.
                 end = self._horizon(group).first_id_revision
-                self._connection.executemany(schema.REMOVE_EXECUTED, [(group, name, min(at, end)) for name, at in record.new_ids])
+                self._connection.executemany(
+                    schema.REMOVE_EXECUTED, [(group, name, min(at, end)) for name, at in record.new_ids]
+                )
                 self._connection.executemany(schema.ADD_EXECUTED, rows)
 
     def _horizon(self, group: str) -> Horizon:
@@ -288,7 +297,9 @@ class Database:
             case Removed(group, slot, first_revision, end_revision, ids):
                 self._connection.execute(schema.REMOVE_LEARNED, (group, slot))
                 self._connection.execute(schema.REMOVE_REVISION, (group, first_revision, slot))
-                self._connection.executemany(schema.REMOVE_EXECUTED, [(group, command_id, end_revision) for command_id in ids])
+                self._connection.executemany(
+                    schema.REMOVE_EXECUTED, [(group, command_id, end_revision) for command_id in ids]
+                )
             case _:
                 assert_never(record)
 

@@ -28,12 +28,16 @@ def damaged(path: Path, found: str, expected: str, advice: str = _NODE_IS_LOST) 
 
 def incomplete(path: Path, found: str, expected: str) -> StoreDamagedError:
     """Return the error for a store that lacks a file, perhaps because it was forgotten when the directory was moved."""
-    return damaged(path, found, expected, f"if the directory was moved, move all its files; if they are gone, {_NODE_IS_LOST}")
+    return damaged(
+        path, found, expected, f"if the directory was moved, move all its files; if they are gone, {_NODE_IS_LOST}"
+    )
 
 
 def store_in_use(path: Path) -> StoreInUseError:
     """Return the error for a store that another process, or another part of this one, has open."""
-    return StoreInUseError(f"{path} is held by another process: stop it first, or give this node a directory of its own")
+    return StoreInUseError(
+        f"{path} is held by another process: stop it first, or give this node a directory of its own"
+    )
 
 
 def as_storage_error(path: Path, error: sqlite3.Error | OSError | UnicodeDecodeError) -> StorageError:
@@ -41,7 +45,11 @@ def as_storage_error(path: Path, error: sqlite3.Error | OSError | UnicodeDecodeE
     if isinstance(error, UnicodeDecodeError):
         return damaged(path, str(error), "UTF-8")
     if isinstance(error, OSError):
-        return _full(path, str(error.strerror)) if error.errno in _NO_ROOM else _refused(path, error.strerror or str(error))
+        return (
+            _full(path, str(error.strerror))
+            if error.errno in _NO_ROOM
+            else _refused(path, error.strerror or str(error))
+        )
     # An error without a name comes from the sqlite3 module, which could not read a row.
     name: str = getattr(error, "sqlite_errorname", "SQLITE_CORRUPT")
     if name.startswith(_IN_USE):

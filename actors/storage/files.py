@@ -50,7 +50,10 @@ class SyncTimes:
         """Return the counts, and about the median and the longest time of the last minute; these are 0 if there was no sync."""
         self._count_new()
         since = time.monotonic() - _RECENT_SECONDS
-        recent, latest = (sorted(seconds for at, seconds in some if at > since) or [0.0] for some in (self._recent, self._latest.values()))
+        recent, latest = (
+            sorted(seconds for at, seconds in some if at > since) or [0.0]
+            for some in (self._recent, self._latest.values())
+        )
         times = {"median_seconds": recent[(len(recent) - 1) // 2], "longest_seconds": max(recent[-1], latest[-1])}
         return {"counts": self._counts.copy(), "sum_seconds": self._sum_seconds} | times
 

@@ -84,7 +84,9 @@ class Journal:
         if (place := self._place(size)) is None:
             return False
         header = _HEADER.pack(self._mark, number, self._synced_through, len(payload))
-        written = os.pwritev(self._descriptor, (header, _CHECKSUM.pack(zlib.crc32(payload, zlib.crc32(header))), payload), place)
+        written = os.pwritev(
+            self._descriptor, (header, _CHECKSUM.pack(zlib.crc32(payload, zlib.crc32(header))), payload), place
+        )
         if written != size:
             raise OSError(f"{written} of {size} bytes written")
         self._number = number
@@ -145,7 +147,9 @@ def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], 
         raise as_storage_error(path, error) from error
     mark = content[_TOP.size - _MARK_BYTES : _TOP.size]
     if content[: _TOP.size + _CHECKSUM.size] != _top(store_id, len(content), mark):
-        raise damaged(path, f"{len(content)} bytes that begin with {content[:64]!r}", f"the complete journal of store {store_id}")
+        raise damaged(
+            path, f"{len(content)} bytes that begin with {content[:64]!r}", f"the complete journal of store {store_id}"
+        )
     frames = {frame.number: frame for frame in _frames(content, mark)}
     followers = _following_frames(frames, applied)
     last = applied + len(followers)

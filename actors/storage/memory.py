@@ -83,7 +83,9 @@ class MemoryStorage:
     ) -> None:
         # With a given id, a run can be repeated, so the nonce is computed from the id.
         store_id = store_id or secrets.token_hex(16)
-        self.identity = StoreIdentity(cluster, node, store_id, boot_count, zlib.crc32(store_id.encode()) if nonce is None else nonce)
+        self.identity = StoreIdentity(
+            cluster, node, store_id, boot_count, zlib.crc32(store_id.encode()) if nonce is None else nonce
+        )
         self.snapshot_file = snapshot_file or MemorySnapshotFile()
         self._open = True
         self._promised: dict[str, Ballot] = {}
@@ -118,7 +120,9 @@ class MemoryStorage:
                 case Voted():
                     self._votes[record.group].put(record)
                 case KnownChosen():
-                    self._chosen_through[record.group] = max(record.chosen_through, self._chosen_through.get(record.group, 0))
+                    self._chosen_through[record.group] = max(
+                        record.chosen_through, self._chosen_through.get(record.group, 0)
+                    )
                 case RoundUsed():
                     self._rounds[record.group] = max(record.round, self._rounds.get(record.group, 0))
                 case Learned():
@@ -171,7 +175,9 @@ class MemoryStorage:
                 self._executed[record.group, command_id] = revision
         if record.command_count:
             insort(self._revisions[record.group], (record.first_revision, record.slot))
-        bare = Learned(record.group, record.slot, record.ballot, record.value, record.first_revision, record.command_count, ())
+        bare = Learned(
+            record.group, record.slot, record.ballot, record.value, record.first_revision, record.command_count, ()
+        )
         self._learned[record.group].put(bare)
 
     def _remove(self, record: Removed) -> None:
@@ -202,13 +208,19 @@ class MemoryStorage:
     def next_group(self, group: str) -> str:
         """Return the next group that has a promise, a vote or a learned slot."""
         self._require_open()
-        groups = self._promised.keys() | self._votes.keys() | {name for name, learned in self._learned.items() if learned.by_slot}
+        groups = (
+            self._promised.keys()
+            | self._votes.keys()
+            | {name for name, learned in self._learned.items() if learned.by_slot}
+        )
         return min((other for other in groups if other.encode() > group.encode()), key=str.encode, default="")
 
     def votes(self, group: str, first_slot: int, last_slot: int, limit_bytes: int) -> list[Voted]:
         """Return one page of votes in slot order."""
         self._require_open()
-        return first_page(self._votes[group].between(first_slot, last_slot), limit_bytes) if group in self._votes else []
+        return (
+            first_page(self._votes[group].between(first_slot, last_slot), limit_bytes) if group in self._votes else []
+        )
 
     def round_used(self, group: str) -> int:
         """Return the highest round that the proposer has reserved."""
@@ -218,7 +230,11 @@ class MemoryStorage:
     def learned(self, group: str, first_slot: int, limit_bytes: int) -> list[Learned]:
         """Return one page of learned values in slot order."""
         self._require_open()
-        return first_page(self._learned[group].between(first_slot, END_SLOT), limit_bytes) if group in self._learned else []
+        return (
+            first_page(self._learned[group].between(first_slot, END_SLOT), limit_bytes)
+            if group in self._learned
+            else []
+        )
 
     def learned_at_revision(self, group: str, revision: int) -> Learned | None:
         """Return the learned slot that has the revision, or the last one before it that has any command."""

@@ -51,7 +51,9 @@ _PRAGMAS = f"""
 _decode = msgspec.msgpack.Decoder(list[Record]).decode
 
 
-def open_database(path: Path, cluster: str, node: str, *, journal_bytes: int, before: CheckResult | None = None) -> tuple[Database, Guard]:
+def open_database(
+    path: Path, cluster: str, node: str, *, journal_bytes: int, before: CheckResult | None = None
+) -> tuple[Database, Guard]:
     """Return the database of this node's store, with all writes in it, and its guard. Raise StorageError if the store cannot be used.
 
     The store has a journal from now on, unless `journal_bytes` is 0. A new journal gets this size. What this process has checked `before`
@@ -62,7 +64,9 @@ def open_database(path: Path, cluster: str, node: str, *, journal_bytes: int, be
         guard = Guard(path)
         undo.callback(guard.close)
         try:
-            _create_if_missing(path, cluster, node, guard, schema.JOURNALED_PAGE_BYTES if journal_bytes else schema.PAGE_BYTES)
+            _create_if_missing(
+                path, cluster, node, guard, schema.JOURNALED_PAGE_BYTES if journal_bytes else schema.PAGE_BYTES
+            )
             _check_header(path)
             checkpointed_count = _checkpointed_count(path)
             connection = _connect_to_existing(path, JOURNALED_CHECKPOINT_BYTES if journal_bytes else CHECKPOINT_BYTES)
@@ -82,7 +86,9 @@ def open_database(path: Path, cluster: str, node: str, *, journal_bytes: int, be
             database.check(before)
             records = [record for frame in frames for record in _decode(frame.payload)]
             database.add_to_filters(records)
-            database.commit(records, owner._replace(boot_count=owner.boot_count + 1, write_count=write_count), sync=True)
+            database.commit(
+                records, owner._replace(boot_count=owner.boot_count + 1, write_count=write_count), sync=True
+            )
             _convert(database, journal_bytes)
             if before is None:
                 database.shrink()
@@ -158,7 +164,11 @@ def _refuse_short_log(path: Path, owner: Owner, guard: Guard, missing_write: int
     """
     guard.write(GuardMark(owner.store_id, missing_write))
     guard.sync()
-    raise damaged(path, f"{path.name}-wal that ends at write {owner.write_count}", "also the later writes that the database has from it")
+    raise damaged(
+        path,
+        f"{path.name}-wal that ends at write {owner.write_count}",
+        "also the later writes that the database has from it",
+    )
 
 
 def _connect_to_existing(path: Path, checkpoint_bytes: int) -> sqlite3.Connection:
@@ -190,9 +200,15 @@ def _read_owner(connection: sqlite3.Connection, path: Path) -> Owner:
 
 def _check_owner(path: Path, owner: Owner, cluster: str, node: str) -> None:
     """Raise StoreMismatchError if the store belongs to another cluster, node or file."""
-    for kind, found, expected in (("cluster", owner.cluster, cluster), ("node", owner.node, node), ("file", owner.name, path.name)):
+    for kind, found, expected in (
+        ("cluster", owner.cluster, cluster),
+        ("node", owner.node, node),
+        ("file", owner.name, path.name),
+    ):
         if found != expected:
-            raise StoreMismatchError(f"{path} belongs to {kind} {found!r}, expected {expected!r}: give each node its own directory")
+            raise StoreMismatchError(
+                f"{path} belongs to {kind} {found!r}, expected {expected!r}: give each node its own directory"
+            )
 
 
 def _check_mark(path: Path, owner: Owner, guard: Guard) -> None:
@@ -206,7 +222,11 @@ def _check_mark(path: Path, owner: Owner, guard: Guard) -> None:
     elif mark.store_id != owner.store_id:
         raise damaged(path, f"store {owner.store_id}", f"{mark.store_id} as in {path.name}-guard")
     elif mark.write_count > owner.write_count:
-        raise damaged(path, f"{owner.write_count} writes", f"at least {mark.write_count} as in {path.name}-guard: synced writes are lost")
+        raise damaged(
+            path,
+            f"{owner.write_count} writes",
+            f"at least {mark.write_count} as in {path.name}-guard: synced writes are lost",
+        )
 
 
 def _connect(path: Path, mode: str) -> sqlite3.Connection:
@@ -252,5 +272,7 @@ def _known_release(path: Path, format_number: int) -> int:
     release = release_of_store(format_number)
     if release not in KNOWN_RELEASES:
         writer = f"release {release} of redpaxos" if release > RELEASE else "a version before release 1"
-        raise StoreMismatchError(f"{path} has format {format_number}: {writer} wrote it, and this is release {RELEASE}; run that one")
+        raise StoreMismatchError(
+            f"{path} has format {format_number}: {writer} wrote it, and this is release {RELEASE}; run that one"
+        )
     return release

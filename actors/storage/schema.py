@@ -59,7 +59,9 @@ LATER_TABLES = {
 """The tables that a store gets when its cluster turns to each release. A store begins with those of release 1."""
 
 INSERT_STORE = "INSERT INTO store VALUES (?, ?, ?, ?, ?, ?, ?)"
-UPDATE_STORE = "UPDATE store SET name = ?, cluster = ?, node = ?, store_id = ?, boot_count = ?, write_count = ?, checksum = ?"
+UPDATE_STORE = (
+    "UPDATE store SET name = ?, cluster = ?, node = ?, store_id = ?, boot_count = ?, write_count = ?, checksum = ?"
+)
 CHANGE_STORE = "UPDATE store SET write_count = -1"
 WITHOUT_GROUP = ("store", "peer", "marked")
 """Tables whose rows belong to no group. In every other table, the first column is the group."""
@@ -119,7 +121,9 @@ _encode = msgspec.msgpack.Encoder().encode
 
 def tables_of(release: int) -> dict[str, str]:
     """Return the tables of a store of this release."""
-    return TABLES | {name: table for since, tables in LATER_TABLES.items() if since <= release for name, table in tables.items()}
+    return TABLES | {
+        name: table for since, tables in LATER_TABLES.items() if since <= release for name, table in tables.items()
+    }
 
 
 def checksum(table: str, columns: Row) -> int:

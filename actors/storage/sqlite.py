@@ -135,12 +135,18 @@ class SqliteStorage:
 
     def next_group(self, group: str) -> str:
         """Return the next group that has a promise, a vote or a learned slot."""
-        groups = [str(row[0]) for table, statement in schema.READ_NEXT_GROUP.items() for row in self._rows(table, statement, group)]
+        groups = [
+            str(row[0])
+            for table, statement in schema.READ_NEXT_GROUP.items()
+            for row in self._rows(table, statement, group)
+        ]
         return min(groups, key=str.encode, default="")
 
     def votes(self, group: str, first_slot: int, last_slot: int, limit_bytes: int) -> list[Voted]:
         """Return one page of votes in slot order."""
-        return first_page(map(_voted, self._read("voted", schema.READ_VOTED, group, first_slot, last_slot)), limit_bytes)
+        return first_page(
+            map(_voted, self._read("voted", schema.READ_VOTED, group, first_slot, last_slot)), limit_bytes
+        )
 
     def round_used(self, group: str) -> int:
         """Return the highest round that the proposer has reserved."""
@@ -180,7 +186,11 @@ class SqliteStorage:
     def revision_of(self, group: str, command_id: str) -> int | None:
         """Return the revision at which this command id was executed."""
         self._require_open()
-        row = self._read_one("executed", schema.READ_EXECUTED, group, command_id) if self._database.may_have(group, command_id) else None
+        row = (
+            self._read_one("executed", schema.READ_EXECUTED, group, command_id)
+            if self._database.may_have(group, command_id)
+            else None
+        )
         return int(row[2]) if row else None
 
     def marks(self) -> dict[str, tuple[Mark, ...]]:

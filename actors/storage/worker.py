@@ -17,7 +17,9 @@ class Worker:
     """One thread that calls functions in order."""
 
     def __init__(self, name: str) -> None:
-        self._queue: queue.SimpleQueue[tuple[Future[Any], Callable[..., Any], tuple[Any, ...]] | None] = queue.SimpleQueue()
+        self._queue: queue.SimpleQueue[tuple[Future[Any], Callable[..., Any], tuple[Any, ...]] | None] = (
+            queue.SimpleQueue()
+        )
         self._thread = make_thread(name, self._run)
 
     def submit(self, work: Callable[..., T], *arguments: Any) -> Future[T]:

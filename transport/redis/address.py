@@ -54,7 +54,9 @@ class Address:
         """The address for messages, without credentials."""
         if self.sentinels:
             return f"{','.join(sentinel.name for sentinel in self.sentinels)}/{self.service}"
-        return str(self.settings.get("path") or f"{self.settings.get('host', 'localhost')}:{self.settings.get('port', 6379)}")
+        return str(
+            self.settings.get("path") or f"{self.settings.get('host', 'localhost')}:{self.settings.get('port', 6379)}"
+        )
 
     @property
     def login(self) -> Login | None:
@@ -111,19 +113,26 @@ def addresses_of_client(client: Any) -> list[Address]:
         if _is_a(client, "Redis", "Valkey"):
             return [_address_of_pool(client.connection_pool)]
     except (ValueError, TypeError, redis.RedisError):
-        raise TransportUrlError(f"cannot use this {kind.__name__}: redis-py makes no connection with its settings") from None
+        raise TransportUrlError(
+            f"cannot use this {kind.__name__}: redis-py makes no connection with its settings"
+        ) from None
     if kind.__module__.startswith(("redis.asyncio", "valkey.asyncio")):
         library = kind.__module__.partition(".")[0]
         advice = f"give its URL or a {library}.{library.title()}, which blocks no event loop here"
         raise TransportUrlError(f"cannot use a client of {library}.asyncio: {advice}")
     if _is_a(client, "Sentinel", "Sentinel"):
         raise TransportUrlError("cannot use a Sentinel without a service: give sentinel.master_for(SERVICE)")
-    raise TransportUrlError(f"expected a URL such as redis://localhost:6379 or a redis.Redis, found an object of type {kind.__name__}")
+    raise TransportUrlError(
+        f"expected a URL such as redis://localhost:6379 or a redis.Redis, found an object of type {kind.__name__}"
+    )
 
 
 def nodes_of(client: Any) -> list[Node]:
     """Return the nodes that a cluster client knows, primaries first."""
-    return [node for _, node in sorted((node.server_type != "primary", (node.host, node.port)) for node in client.get_nodes())]
+    return [
+        node
+        for _, node in sorted((node.server_type != "primary", (node.host, node.port)) for node in client.get_nodes())
+    ]
 
 
 def _is_a(client: object, in_redis: str, in_valkey: str) -> bool:
@@ -138,12 +147,16 @@ def _address_of_pool(pool: Any, **changes: Any) -> Address:
     if is_valkey:
         # valkey-py is a fork of redis-py, so redis-py can connect with its settings.
         if manager is None and not kind.__module__.startswith("valkey."):
-            raise TransportUrlError(f"cannot use a client of valkey-py with the connection_class {kind.__name__}: give its URL")
+            raise TransportUrlError(
+                f"cannot use a client of valkey-py with the connection_class {kind.__name__}: give its URL"
+            )
         settings.setdefault("redis_connect_func", settings.pop("valkey_connect_func", None))
         settings = {name: value for name, value in settings.items() if not name.startswith("lib_")}
     if is_valkey or manager is not None:
         names = {"Connection", *(base.__name__ for base in kind.__mro__)}
-        kind = getattr(redis, next(name for name in ("SSLConnection", "UnixDomainSocketConnection", "Connection") if name in names))
+        kind = getattr(
+            redis, next(name for name in ("SSLConnection", "UnixDomainSocketConnection", "Connection") if name in names)
+        )
     address = make_address(kind, settings)
     if manager is None:
         return address
@@ -151,7 +164,9 @@ def _address_of_pool(pool: Any, **changes: Any) -> Address:
     if not sentinels:
         raise TransportUrlError("cannot use a Sentinel with an empty list of addresses")
     host, peer_count = getattr(manager, "_force_master_ip", None) or "", manager.min_other_sentinels
-    return replace(address, sentinels=sentinels, service=pool.service_name, forced_host=host, least_peer_count=peer_count)
+    return replace(
+        address, sentinels=sentinels, service=pool.service_name, forced_host=host, least_peer_count=peer_count
+    )
 
 
 def _cluster_nodes(client: Any) -> list[Address]:
@@ -160,5 +175,9 @@ def _cluster_nodes(client: Any) -> list[Address]:
     if not nodes:
         raise TransportUrlError("cannot use a cluster client that knows no node")
     client_of = getattr(client, "get_valkey_connection", None) or client.get_redis_connection
-    address = _address_of_pool(client_of(client.get_nodes()[0]).connection_pool, redis_connect_func=client.user_on_connect_func)
-    return [replace(address.at(*node), share=ClusterShare(client, place, len(nodes))) for place, node in enumerate(nodes)]
+    address = _address_of_pool(
+        client_of(client.get_nodes()[0]).connection_pool, redis_connect_func=client.user_on_connect_func
+    )
+    return [
+        replace(address.at(*node), share=ClusterShare(client, place, len(nodes))) for place, node in enumerate(nodes)
+    ]

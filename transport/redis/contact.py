@@ -39,8 +39,12 @@ class Contact:
     def __init__(self, server: int, link: Link, heartbeat_channel: Subscription) -> None:
         self.server = server  # Its place in the user's list.
         self.link = link
-        self.beat = secrets.token_bytes(8)  # The payload of its heartbeats, which tells them from those that anyone else publishes.
-        self.answers: dict[Subscription, str | None] = {}  # Empty if confirmed, else the server's refusal; None until it answers.
+        self.beat = secrets.token_bytes(
+            8
+        )  # The payload of its heartbeats, which tells them from those that anyone else publishes.
+        self.answers: dict[
+            Subscription, str | None
+        ] = {}  # Empty if confirmed, else the server's refusal; None until it answers.
         self.folding = Folding()
         self.is_ready = False
         self.is_idle = True  # Whether no socket has made progress since the last call of maintain().
@@ -54,7 +58,9 @@ class Contact:
         self._heartbeat: HeartbeatTracker | None = None  # None before the first request.
         self._round_trips = RoundTrips()
         self._unanswered: deque[Subscription] = deque()  # In the order in which the server will answer.
-        self._as_patterns: set[Subscription] = set()  # The patterns that were requested before the server's lack of patterns was known.
+        self._as_patterns: set[Subscription] = (
+            set()
+        )  # The patterns that were requested before the server's lack of patterns was known.
 
     def stats(self, address: str) -> ServerStats:
         """Return the state of the server. Any thread may call this."""
@@ -63,7 +69,9 @@ class Contact:
 
     def maintain(self, subscriptions: Subscriptions, now: float) -> str:
         """Request new subscriptions, and send or check the heartbeat. Returns why the contact is over, or an empty string."""
-        heartbeat = self._heartbeat = self._heartbeat or HeartbeatTracker(time.monotonic(), self.link.round_trip_seconds)
+        heartbeat = self._heartbeat = self._heartbeat or HeartbeatTracker(
+            time.monotonic(), self.link.round_trip_seconds
+        )
         wanted = (FOLDED_LISTENERS, *subscriptions.by_key.values(), SERVER_CHANGED, self._heartbeat_channel)
         if new := [each for each in wanted if each not in self.answers]:
             self.answers.update(dict.fromkeys(new))

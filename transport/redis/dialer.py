@@ -42,21 +42,30 @@ _CUT_OFF = "; if Redis was up, raise its client-output-buffer-limit for pubsub"
 _EXPIRED = "; the login has changed, so the old one may have expired: have each ready two minutes early"
 
 _log = logging.getLogger(__name__)
-_user_log = logging.getLogger("redpaxos")  # Commands silence the transport's own log, because they report a lost connection themselves.
+_user_log = logging.getLogger(
+    "redpaxos"
+)  # Commands silence the transport's own log, because they report a lost connection themselves.
 
 
 class Dialer:
     """Makes one contact after the other. The polling thread uses each, and ends it."""
 
     def __init__(
-        self, server: int, address: Address, heartbeat_channel: Subscription, wake: Callable[[], None], check_seconds: float
+        self,
+        server: int,
+        address: Address,
+        heartbeat_channel: Subscription,
+        wake: Callable[[], None],
+        check_seconds: float,
     ) -> None:
         """Start the thread. It calls `wake` after each attempt, and checks for a fail-over every `check_seconds` on average."""
         self.name = address.name
         self.contact: Contact | None = None
         self.problem = ""  # Why the last attempt or contact failed; empty before that, and while the server is used.
         self.loss = (-math.inf, "")  # When and why a contact that had been ready last ended.
-        self.mistake: BaseException | None = None  # The error of the first attempt, if it does not concern the connection.
+        self.mistake: BaseException | None = (
+            None  # The error of the first attempt, if it does not concern the connection.
+        )
         self.is_awaited = True  # Whether subscribe() waits for this server: not after a time-out, until its next echo.
         self.ready_count = 0
         self._server = server
@@ -76,7 +85,9 @@ class Dialer:
     def note_ready(self, contact: Contact) -> None:
         """Note that the contact has begun to carry payloads."""
         self.problem = ""
-        self.ready_count += not self._is_renewing  # A change to a new login is no lost connection, of which `status` would warn.
+        self.ready_count += (
+            not self._is_renewing
+        )  # A change to a new login is no lost connection, of which `status` would warn.
         if not self._is_renewing and self._credentials not in (None, contact.link.credentials):
             self.loss = time.monotonic(), self.loss[1].removesuffix(_CUT_OFF) + _EXPIRED
         self._credentials = contact.link.credentials
@@ -119,7 +130,9 @@ class Dialer:
         while not self._is_closed:
             try:
                 self._run_contacts()
-            except Exception as error:  # The dialer has to go on after any error, or its node would receive nothing any more.
+            except (
+                Exception
+            ) as error:  # The dialer has to go on after any error, or its node would receive nothing any more.
                 is_explained = isinstance(error, TransportDownError)
                 if not (self.problem or self.ready_count):
                     self.mistake = error.__cause__ if is_explained else error
@@ -171,14 +184,25 @@ class Dialer:
         self._may_be_full = True
         while not contact.ending and self._await_check():
             try:
-                if self._finder.find().name != address.name or (not self._address.sentinels and self._misses_heartbeats(address, contact)):
+                if self._finder.find().name != address.name or (
+                    not self._address.sentinels and self._misses_heartbeats(address, contact)
+                ):
                     contact.ending, self._moved_at = MOVED, time.monotonic()
-                elif login and login.supersedes(contact.link.credentials, time.monotonic() - began_at) and not self._is_full(contact):
+                elif (
+                    login
+                    and login.supersedes(contact.link.credentials, time.monotonic() - began_at)
+                    and not self._is_full(contact)
+                ):
                     successor, contact.ending = Link(address, self._heartbeat_channel.key), NEW_LOGIN
             except Exception as error:  # Nothing is known to have changed, and the next check may tell.
                 if isinstance(error, LoginRefusedError) and not is_refusal_logged:
                     is_refusal_logged = True
-                    _user_log.warning("%s: %s; the open connections stay in use", self.name, error, extra={"event": "redis_login_failed"})
+                    _user_log.warning(
+                        "%s: %s; the open connections stay in use",
+                        self.name,
+                        error,
+                        extra={"event": "redis_login_failed"},
+                    )
         self._wake()
         self._wait(self._is_contact_over, None)
         return successor
@@ -238,7 +262,9 @@ class Dialer:
         """Log why there is no connection, unless the last reason was the same."""
         if not self._is_closed and reason != self.problem:
             self.problem = reason
-            _log.warning("%s: %s; trying again", self.name, reason, exc_info=with_traceback, extra={"event": "redis_unreachable"})
+            _log.warning(
+                "%s: %s; trying again", self.name, reason, exc_info=with_traceback, extra={"event": "redis_unreachable"}
+            )
 
 
 def _is_cut_off(link: Link) -> bool:

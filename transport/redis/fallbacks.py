@@ -41,14 +41,21 @@ class Waker:
     def __init__(self) -> None:
         if hasattr(os, "eventfd"):
             self.descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-            self.ring, self.clear = partial(os.eventfd_write, self.descriptor, 1), partial(os.eventfd_read, self.descriptor)
+            self.ring, self.clear = (
+                partial(os.eventfd_write, self.descriptor, 1),
+                partial(os.eventfd_read, self.descriptor),
+            )
             finalize(self, os.close, self.descriptor).atexit = False
             return
         reading, writing = socket.socketpair()
         for end in (reading, writing):
             end.setblocking(False)
             finalize(self, end.close).atexit = False
-        self.descriptor, self.ring, self.clear = reading.fileno(), partial(writing.send, b"."), partial(reading.recv, 256)
+        self.descriptor, self.ring, self.clear = (
+            reading.fileno(),
+            partial(writing.send, b"."),
+            partial(reading.recv, 256),
+        )
 
 
 class SelectPoller:

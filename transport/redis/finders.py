@@ -65,7 +65,9 @@ class _Sentinels(Finder):
         match reply := self._ask("GET-MASTER-ADDR-BY-NAME"):
             case [bytes(host), bytes(port)] if port.isdigit():
                 if address.least_peer_count and len(self._ask_list("SENTINELS")) < address.least_peer_count:
-                    raise TransportDownError(f"it knows fewer other Sentinels than min_other_sentinels={address.least_peer_count}")
+                    raise TransportDownError(
+                        f"it knows fewer other Sentinels than min_other_sentinels={address.least_peer_count}"
+                    )
                 return address.at(address.forced_host or host.decode(errors="replace"), int(port))
             case None:
                 raise TransportDownError(f"it knows no service {address.service!r}")

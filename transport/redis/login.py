@@ -46,10 +46,16 @@ def connect(address: Address, credentials: Credentials | None = None) -> Any:
         except (redis.RedisError, OSError, ValueError) as error:
             _free(connection)
             reason = explain_failure(error, connection)
-            if login is None or credentials is None or not isinstance(error, redis.AuthenticationError | redis.ResponseError):
+            if (
+                login is None
+                or credentials is None
+                or not isinstance(error, redis.AuthenticationError | redis.ResponseError)
+            ):
                 raise TransportDownError(f"cannot connect: {reason}") from None
             if refused is not None:
-                raise LoginRefusedError(f"cannot connect: {credentials.hide_in(reason)}; check what {login.name} gives") from None
+                raise LoginRefusedError(
+                    f"cannot connect: {credentials.hide_in(reason)}; check what {login.name} gives"
+                ) from None
             credentials, refused = None, credentials
         else:
             return connection
@@ -106,7 +112,9 @@ def _free(connection: Any) -> None:
 
 def explain_reply(reply: str) -> str:
     """Return the first sentence of a server's error, since Redis explains its protected mode in a whole page."""
-    sentence = _UNKNOWN_COMMAND.sub(r"the server has no command \1, which redpaxos needs", reply.partition(". ")[0]).rstrip(". ")
+    sentence = _UNKNOWN_COMMAND.sub(
+        r"the server has no command \1, which redpaxos needs", reply.partition(". ")[0]
+    ).rstrip(". ")
     return next((f"{sentence}: {meaning}" for words, meaning in _FULL.items() if words in sentence), sentence)
 
 

@@ -34,7 +34,11 @@ def find_addresses(servers: object) -> list[Address]:
     addresses: list[Address] = []
     source, servers = (servers, servers.servers) if isinstance(servers, WithLogin) else (None, servers)
     for server in servers if isinstance(servers, list | tuple) else [servers]:
-        addresses += map(parse_url, _BETWEEN_URLS.split(server.strip())) if isinstance(server, str) else addresses_of_client(server)
+        addresses += (
+            map(parse_url, _BETWEEN_URLS.split(server.strip()))
+            if isinstance(server, str)
+            else addresses_of_client(server)
+        )
     names = [address.name for address in addresses]
     if not names:
         raise TransportUrlError("the list of servers is empty: give a URL such as redis://localhost:6379")
@@ -43,7 +47,9 @@ def find_addresses(servers: object) -> list[Address]:
     if twice := [name for name in names if names.count(name) > 1]:
         raise TransportUrlError(f"the server {twice[0]} is named twice; pub/sub is the same in all its databases")
     if source is not None and all(map(_has_login, addresses)):
-        raise TransportUrlError("--login-file and --login-command are for servers without a password: take it out of the URL or the client")
+        raise TransportUrlError(
+            "--login-file and --login-command are for servers without a password: take it out of the URL or the client"
+        )
     return [_with_login(address, source) for address in addresses]
 
 
@@ -72,7 +78,9 @@ def _ask_provider(name: str, provider: redis.CredentialProvider) -> tuple[str, .
         return provider.get_credentials()
     except Exception as error:
         mistake = None if isinstance(error, redis.RedisError | OSError | ValueError) else error
-        raise TransportDownError(f"{name} raised {type(error).__name__}; call its get_credentials() to see why") from mistake
+        raise TransportDownError(
+            f"{name} raised {type(error).__name__}; call its get_credentials() to see why"
+        ) from mistake
 
 
 def parse_url(url: str) -> Address:
@@ -98,7 +106,9 @@ def _behind_sentinels(parts: SplitResult) -> Address:
     credentials = {name: settings.pop(f"sentinel_{name}", None) for name in ("username", "password")}
     sentinel = make_address(pool.connection_class, settings | credentials)
     sentinels = tuple(sentinel.at(host, port or _SENTINEL_PORT) for host, port in _hosts(parts))
-    return replace(make_address(pool.connection_class, settings), sentinels=sentinels, service=unquote(parts.path.strip("/")))
+    return replace(
+        make_address(pool.connection_class, settings), sentinels=sentinels, service=unquote(parts.path.strip("/"))
+    )
 
 
 def _split(url: str) -> SplitResult:
@@ -137,7 +147,9 @@ def _address_problem(url: str) -> str:
     path = parts.path.strip("/")
     if scheme in _SENTINEL_SCHEMES:
         is_whole = all(hosts) and " " not in "".join(hosts) and re.fullmatch(r"[\w.:%-]+", path)
-        return "" if is_whole else f"expected {scheme}://HOST:PORT,HOST:PORT/SERVICE, with the addresses of the Sentinels"
+        return (
+            "" if is_whole else f"expected {scheme}://HOST:PORT,HOST:PORT/SERVICE, with the addresses of the Sentinels"
+        )
     if len(hosts) > 1 or " " in hosts[0] + path:
         return _SEVERAL
     shown = repr(path) if path.isalnum() else "its path"
