@@ -20,7 +20,7 @@ Deliver = Callable[[str, bytes], None]
 
 
 class TransportError(Exception):
-    """Base of every error that a transport raises. If it has no more exact class, the payload may have been published."""
+    """Base of every error of a transport. Unless a subclass says otherwise, the payload may have been published."""
 
 
 class TransportClosedError(TransportError):
@@ -44,31 +44,39 @@ class Transport(Protocol):
 
     - Payloads may be lost, duplicated, delayed or reordered; they are never altered or invented.
     - A publisher that subscribes to its own channel receives its own payloads.
-    - A subscriber gets one deliver call at a time. A payload that matches both a name and a prefix is delivered once for each.
+    - A subscriber gets one deliver call at a time. A payload that matches both a name and a prefix is delivered once
+      for each.
     - The transport reconnects by itself, with bounded back-off, and keeps its subscriptions.
     """
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
-        """Deliver every payload of a channel. A name that ends in `*` stands for all channels with the prefix before it.
+        """Deliver every payload of a channel.
 
-        Returns once the subscription is in force. If the server does not answer, it returns earlier, and the subscription begins later.
+        A name that ends in `*` stands for all channels with the prefix before it.
+
+        Returns once the subscription is in force. If the server does not answer, it returns earlier, and the
+        subscription begins later.
         Raises TransportError if every server that it reaches refuses (an ACL), and TransportClosedError after close().
-        A server without patterns refuses every prefix but those that folding.py knows, whose channels it delivers only by their prefix.
+        A server without patterns refuses every prefix but those that folding.py knows, whose channels it delivers only
+        by their prefix.
         """
         ...
 
     def publish(self, channel: str, payload: bytes) -> None:
         """Publish a payload without waiting for any receiver or server.
 
-        Raises TransportDownError, TransportClosedError or PayloadTooLargeError if it was not published, plain TransportError if it may
-        have been.
+        Raises TransportDownError, TransportClosedError or PayloadTooLargeError if it was not published, plain
+        TransportError if it may have been.
         """
         ...
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
-        """Publish several payloads, each on its channel, in this order and as cheaply as one. Some may arrive and others not.
+        """Publish several payloads, each on its channel, in this order and as cheaply as one.
 
-        A payload that is too large does not stop the others. Raises the errors of publish() if they apply to any payload.
+        Some may arrive and others not.
+
+        A payload that is too large does not stop the others. Raises the errors of publish() if they apply to any
+        payload.
         """
         ...
 
@@ -137,5 +145,8 @@ class HostingTransport(Protocol):
     """A transport that delivers on a thread of its own, and can share that thread."""
 
     def host(self, guest: Guest) -> tuple[Thread, Callable[[], None]] | None:
-        """Give the guest a turn after each delivery. Return the thread and a function that asks for a turn, or None if it has a guest."""
+        """Give the guest a turn after each delivery.
+
+        Return the thread and a function that asks for a turn, or None if it has a guest.
+        """
         ...

@@ -1,7 +1,7 @@
 """Convert channel names between text and the bytes that Redis sees.
 
-A name that ends in `*` stands for every channel with the prefix before the star. Every other character stands for itself, also the
-glob characters of Redis.
+A name that ends in `*` stands for every channel with the prefix before the star. Every other character stands for
+itself, also the glob characters of Redis.
 """
 
 import re
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from operator import methodcaller
 
 HEARTBEAT_PREFIX = "redpaxos:heartbeat:"
-"""Begins the channels of the transports' own heartbeats, which are never delivered, not even to a prefix that covers them."""
+"""Begins the channels of the transports' own heartbeats. No subscriber gets those, even if its prefix covers them."""
 
 _GLOB_CHARACTERS = re.compile(r"([\[\]?*\\])")
 

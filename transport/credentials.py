@@ -1,9 +1,11 @@
 """Keep a server's login up to date: from a file, from a command, or from the credential provider of a user's client.
 
-Each new connection asks the source, or joins a question that is under way. A command may take seconds, but a leader that is away for a
-third of a second is replaced. So the source runs on a thread of its own, and if it is slow, the connection tries the last answer first.
+Each new connection asks the source, or joins a question that is under way. A command may take seconds, but a leader
+that is away for a third of a second is replaced. So the source runs on a thread of its own, and if it is slow, the
+connection tries the last answer first.
 
-No message repeats what a source answered, nor a command's arguments or standard error, nor a provider's error: each may hold a secret.
+No message repeats what a source answered, nor a command's arguments or standard error, nor a provider's error: each may
+hold a secret.
 """
 
 import atexit
@@ -31,8 +33,10 @@ ASK_SECONDS = 30.0
 
 _BRIEF_SECONDS = 0.1
 """How long a connection waits for a new answer, if there is an old one to try."""
-_REST_SECONDS, _RETRY_SECONDS = 5.0, 1.0
-"""The pause between two questions while connecting or the source fails: if the last answer may still be right, and if it is not."""
+_REST_SECONDS = 5.0
+"""The pause between two questions while connecting or the source fails, if the last answer may still be right."""
+_RETRY_SECONDS = 1.0
+"""The same pause if there is no answer yet, or the server has refused the last one."""
 _LOOK_SECONDS = 30.0
 """How often the source is asked while no connection opens."""
 _RENEW_SECONDS = 300.0
@@ -69,58 +73,87 @@ class Login:
         self._changed = threading.Condition()
         self._answer: Credentials | None = None  # The last one; a later failure leaves it in use.
         self._error: Exception | None = None  # Why the last question failed.
-        self._is_asking = self._is_repeated = False  # The latter if the last two answers were the same.
-        self._asked_at = self._rest_until = self._retry_at = -math.inf
+        self._is_asking = False
+        self._is_repeated = False  # Whether the last two answers were the same.
+        self._asked_at = -math.inf
+        self._rest_until = -math.inf  # Until then the source is not asked, unless a new answer is urgent.
+        self._retry_at = -math.inf  # Until then the source is not asked, even if a new answer is urgent.
 
     def get(self, refused: Credentials | None = None) -> Credentials:
-        """Return the login for a new connection; another one if the server has `refused` the last. Raises the source's error."""
+        """Return the login for a new connection; another one if the server has `refused` the last.
+
+        Raises the source's error.
+        """
         with self._changed:
-            is_urgent = self._answer in (None, refused)
-            if self._answer is not None and refused is not None and not is_urgent:
+            is_urgent = self._answer in (None, refused)  # There is no answer that the connection could try.
+            has_other_answer = refused is not None and not is_urgent
+            if self._answer is not None and has_other_answer:
                 return self._answer
-            if self._is_cheap or time.monotonic() >= (self._retry_at if is_urgent else self._rest_until):
+            may_ask_at = self._retry_at if is_urgent else self._rest_until
+            if self._is_cheap or time.monotonic() >= may_ask_at:
                 self._start_asking()
-                self._retry_at = self._asked_at + _RETRY_SECONDS if refused else self._retry_at
-            # Beyond the command's own limit, whose error says more.
+                if refused:
+                    self._retry_at = self._asked_at + _RETRY_SECONDS
+            # An urgent caller waits beyond the command's own limit, because the command's error says more.
             seconds = ASK_SECONDS + _RETRY_SECONDS if is_urgent else _BRIEF_SECONDS
             self._changed.wait_for(lambda: not self._is_asking, self._asked_at + seconds - time.monotonic())
-            if self._answer is not None and not (is_urgent and (self._is_asking or self._error)):
+            is_unanswered = self._is_asking or self._error is not None
+            lacks_urgent_answer = is_urgent and is_unanswered
+            if self._answer is not None and not lacks_urgent_answer:
                 return self._answer
             if self._is_asking or self._error is None:
                 raise TransportDownError(f"{self.name} gives no answer within {ASK_SECONDS:g} s")
             raise self._error.with_traceback(None)
 
     def rest(self) -> None:
-        """Note that an attempt to connect has failed. The next ones follow quickly, and a command must not run for each."""
+        """Note that an attempt to connect has failed.
+
+        The next ones follow quickly, and a command must not run for each.
+        """
         self._rest_until = max(self._rest_until, self._asked_at + _REST_SECONDS)
 
     def supersedes(self, used: object, age_seconds: float) -> bool:
         """Return whether connections of this age and login should be replaced, before the server ends them."""
-        answer = self.get() if self._is_cheap or time.monotonic() >= self._asked_at + _LOOK_SECONDS else self._answer
-        return answer != used and (self._is_cheap or self._is_repeated or age_seconds >= _RENEW_SECONDS)
+        is_look_due = self._is_cheap or time.monotonic() >= self._asked_at + _LOOK_SECONDS
+        answer = self.get() if is_look_due else self._answer
+        if answer == used:
+            return False
+        # Some sources give another token at each question, so a new answer alone does not show that the old one ends.
+        is_real_change = self._is_cheap or self._is_repeated
+        return is_real_change or age_seconds >= _RENEW_SECONDS
 
     def _start_asking(self) -> None:
         if not self._is_asking:
             start_thread("transport login", self._run)
-            self._is_asking, self._asked_at = True, time.monotonic()
+            self._is_asking = True
+            self._asked_at = time.monotonic()
 
     def _run(self) -> None:
-        answer, error = self._answer, None
+        """Ask the source once, and wake the threads that wait for the answer."""
+        answer = self._answer
+        error = None
         try:
             answer = Credentials(tuple(self._ask() or ()))
             self._is_repeated = answer == self._answer
         except Exception as raised:
-            error, now = raised, time.monotonic()
-            self._rest_until, self._retry_at = now + _REST_SECONDS, now + _RETRY_SECONDS
+            error = raised
+            now = time.monotonic()
+            self._rest_until = now + _REST_SECONDS
+            self._retry_at = now + _RETRY_SECONDS
             if answer is not None and self._error is None:
                 _log.warning("%s; the last login stays in use", raised, extra={"event": "redis_login_failed"})
         with self._changed:
-            self._answer, self._error, self._is_asking = answer, error, False
+            self._answer = answer
+            self._error = error
+            self._is_asking = False
             self._changed.notify_all()
 
 
 class WithLogin:
-    """Servers, and the file or the command that has their login. All transports that are opened with it share the answers."""
+    """Servers, and the file or the command that has their login.
+
+    All transports that are opened with it share the answers.
+    """
 
     def __init__(self, servers: object, file: str = "", command: tuple[str, ...] = ()) -> None:
         self.servers = servers
@@ -129,14 +162,20 @@ class WithLogin:
         self._logins: dict[str, Login] = {}
 
     def login_for(self, server: str, user: str | None) -> Login:
-        """Return the login of a server. `user` is the name in its URL, which counts if the source gives only a password."""
+        """Return the login of a server.
+
+        `user` is the name in its URL, which counts if the source gives only a password.
+        """
         name = f"the login file {self.file}" if self.file else f"the login command {self.command[0]}"
         read = partial(_read_file, self.file) if self.file else partial(_run_command, self.command, server)
         return self._logins.setdefault(server, Login(name, partial(_words, name, read, user), is_cheap=bool(self.file)))
 
 
 def _words(name: str, read: Callable[[], bytes], user: str | None) -> tuple[str | bytes, ...]:
-    """Return the arguments of AUTH in what a source gives: a line with the password, which may follow a line with the user."""
+    """Read a source, and return the arguments of AUTH.
+
+    The source gives a line with the password, which may follow a line with the user.
+    """
     try:
         given = read()
     except OSError as error:
@@ -145,9 +184,16 @@ def _words(name: str, read: Callable[[], bytes], user: str | None) -> tuple[str 
     if len(given) > _LOGIN_BYTES:
         raise TransportDownError(f"{name} gives more than {_LOGIN_BYTES} bytes")
     if len(lines) not in (1, 2) or not all(lines):
-        found = f"{len(lines)} lines" if lines[2:] else "an empty line" if lines else "nothing"
-        raise TransportDownError(f"{name} gives {found}; expected a password, or a user and a password on two lines")
+        expected = "a password, or a user and a password on two lines"
+        raise TransportDownError(f"{name} gives {_describe(lines)}; expected {expected}")
     return (user, *lines) if user and len(lines) == 1 else tuple(lines)
+
+
+def _describe(lines: list[bytes]) -> str:
+    """Say what is wrong with lines that are no login, without repeating them."""
+    if len(lines) > 2:
+        return f"{len(lines)} lines"
+    return "an empty line" if lines else "nothing"
 
 
 def _read_file(path: str) -> bytes:
@@ -157,8 +203,11 @@ def _read_file(path: str) -> bytes:
 
 def _run_command(command: tuple[str, ...], server: str) -> bytes:
     """Return what a command prints. It runs without a shell and without a terminal. Raises OSError if it fails."""
-    environment, nothing = os.environ | {SERVER_VARIABLE: server}, subprocess.DEVNULL
-    given, code, until = b"", None, time.monotonic() + ASK_SECONDS
+    environment = os.environ | {SERVER_VARIABLE: server}
+    nothing = subprocess.DEVNULL
+    given = b""
+    code = None  # The exit code; None while the command runs.
+    until = time.monotonic() + ASK_SECONDS
     with subprocess.Popen(
         command, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing, env=environment, start_new_session=True
     ) as child:
@@ -166,25 +215,28 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
         # The pipe may never end, if the command leaves an agent running. So the end of the command counts.
         os.set_blocking(child.stdout.fileno(), False)
         end = atexit.register(partial(_end_group, child, os.getpid()))
-        while code is None and len(given) <= _LOGIN_BYTES and time.monotonic() < until:
+        while code is None and time.monotonic() < until:
             with suppress(subprocess.TimeoutExpired):
                 code = child.wait(_READ_SECONDS)
             with suppress(BlockingIOError):
                 given += os.read(child.stdout.fileno(), _LOGIN_BYTES + 1)
+            if len(given) > _LOGIN_BYTES:
+                break
         if code is None:
             end()
         atexit.unregister(end)
-    if code != 0 and len(given) <= _LOGIN_BYTES:
-        raise OSError(
-            f"it ended with code {code}; run it by hand to see why"
-            if code
-            else f"it did not end within {ASK_SECONDS:g} s"
-        )
-    return given
+    if code == 0 or len(given) > _LOGIN_BYTES:  # The caller refuses an answer that is too long.
+        return given
+    if code is None:
+        raise OSError(f"it did not end within {ASK_SECONDS:g} s")
+    raise OSError(f"it ended with code {code}; run it by hand to see why")
 
 
 def _end_group(child: subprocess.Popen[bytes], parent: int) -> None:
     """Kill a command and all that it started, but not from a fork of its parent."""
     if os.getpid() == parent:
         with suppress(OSError):
-            os.killpg(child.pid, signal.SIGKILL) if hasattr(os, "killpg") else child.kill()
+            if hasattr(os, "killpg"):
+                os.killpg(child.pid, signal.SIGKILL)
+            else:
+                child.kill()

@@ -19,7 +19,9 @@ _PARAMETERS = {"subscribe": ("channel", "deliver"), "publish": ("channel", "payl
 
 
 class PubSub(Protocol):
-    """The three methods that a transport of your own needs. It may lose, repeat, delay and reorder payloads, but not alter them::
+    """The three methods that a transport of your own needs.
+
+    It may lose, repeat, delay and reorder payloads, but not alter them::
 
         redpaxos.connect(transport=lambda: MyTransport("broker.example"), cluster="demo")
 
@@ -27,13 +29,16 @@ class PubSub(Protocol):
     """
 
     def subscribe(self, channel: str, deliver: Callable[[str, bytes], None]) -> None:
-        """Call `deliver(channel, payload)`, from any thread, for each payload of this channel, also for those of this transport.
+        """Call `deliver(channel, payload)`, from any thread, for each payload of this channel, also for your own.
 
         A final `*` stands for any rest of a name. Payloads of other channels may be delivered too, and are dropped.
         """
 
     def publish(self, channel: str, payload: bytes) -> None:
-        """Send a payload to all subscribers, without waiting for them. After an exception the payload counts as perhaps lost."""
+        """Send a payload to all subscribers, without waiting for them.
+
+        After an exception the payload counts as perhaps lost.
+        """
 
     def close(self) -> None:
         """End the transport's threads and connections. This is called once, perhaps within a call of `deliver`."""
@@ -48,14 +53,20 @@ class IncompleteTransportError(TransportUrlError):
 
 
 def completed(transport: PubSub) -> Transport:
-    """Return a transport with the whole port; one with `publish_together` has it already. Raises IncompleteTransportError."""
+    """Return a transport with the whole port; one with `publish_together` has it already.
+
+    Raises IncompleteTransportError.
+    """
     if faults := list(_faults(transport)):
         raise IncompleteTransportError(f"{type(transport).__name__} is not a transport: {'; '.join(faults)}")
     return cast(Transport, transport) if hasattr(transport, "publish_together") else _Completed(transport)
 
 
 def open_own(given: OwnTransport) -> Transport:
-    """Return the given transport, or one more from the given function, with the whole port. Raises IncompleteTransportError."""
+    """Return the given transport, or one more from the given function, with the whole port.
+
+    Raises IncompleteTransportError.
+    """
     if not callable(given):
         return completed(given)
     if not _takes(given, ()):
@@ -67,8 +78,10 @@ def open_own(given: OwnTransport) -> Transport:
 
 
 def _faults(transport: object) -> Iterator[str]:
+    """Yield what is wrong with each of the three methods."""
     for name, parameters in _PARAMETERS.items():
-        method, wanted = getattr(transport, name, None), f"{name}({', '.join(parameters)})"
+        method = getattr(transport, name, None)
+        wanted = f"{name}({', '.join(parameters)})"
         if not callable(method):
             yield f"it lacks {wanted}"
         elif inspect.iscoroutinefunction(method):
@@ -78,6 +91,7 @@ def _faults(transport: object) -> Iterator[str]:
 
 
 def _takes(function: Callable[..., object], arguments: tuple[str, ...]) -> bool:
+    """Return whether the function can be called with so many arguments."""
     try:
         with suppress(ValueError):  # A function in C may have no signature.
             inspect.signature(function).bind(*arguments)
@@ -92,7 +106,8 @@ class _Completed:
     def __init__(self, transport: PubSub) -> None:
         self._transport = transport
         # Two locks, because a subscribe() may wait for the thread that delivers.
-        self._calling, self._delivering = threading.RLock(), threading.RLock()
+        self._calling = threading.RLock()
+        self._delivering = threading.RLock()
         self._is_closed = False
         self._is_failing = False  # Whether the last call raised, so that an outage is logged once.
 
@@ -116,7 +131,8 @@ class _Completed:
 
     def close(self) -> None:
         with self._calling:
-            was_closed, self._is_closed = self._is_closed, True
+            was_closed = self._is_closed
+            self._is_closed = True
         with self._delivering:  # A delivery that is under way ends first.
             if was_closed:
                 return
@@ -127,6 +143,7 @@ class _Completed:
 
     @contextmanager
     def _call(self, method: str) -> Iterator[None]:
+        """Surround one call of the PubSub: exclude other calls, and raise its errors as TransportError."""
         with _delivering_afterwards(), self._calling:
             if self._is_closed:
                 raise TransportClosedError("the transport is closed")
@@ -141,8 +158,10 @@ class _Completed:
             self._is_failing = False
 
     def _receive(self, name: str, deliver: Deliver, channel: str | bytes, payload: bytes) -> None:
+        """Deliver what the PubSub has received for the subscription `name`, unless it belongs to another channel."""
         channel = channel if isinstance(channel, str) else decode_name(channel)
-        if channel != name and not (is_prefix(name) and channel.startswith(name[:-1])):
+        has_prefix = is_prefix(name) and channel.startswith(name[:-1])
+        if channel != name and not has_prefix:
             return
         with _delivering_afterwards() as due:
             due.append(partial(self._deliver, deliver, channel, bytes(payload)))
@@ -160,13 +179,15 @@ class _Completed:
 def _delivering_afterwards() -> Iterator[deque[Callable[[], None]]]:
     """Yield this thread's deliveries, which the outermost block makes at its end.
 
-    A PubSub may deliver within publish(), also for other PubSubs. If the subscriber ran there and published, it would hold the locks of
-    one transport while it waits for those of another, and a second thread could do the reverse.
+    A PubSub may deliver within publish(), also for other PubSubs. If the subscriber ran there and published, it would
+    hold the locks of one transport while it waits for those of another, and a second thread could do the reverse.
     """
-    if (due := getattr(_thread, "due", None)) is not None:
+    due = getattr(_thread, "due", None)
+    if due is not None:
         yield due
         return
-    due = _thread.due = deque()
+    due = deque()
+    _thread.due = due
     try:
         yield due
     finally:

@@ -1,12 +1,15 @@
-"""Reach subscribers that cannot use PSUBSCRIBE, by folding the sender's name from the channel into the payload. Times are arguments.
+"""Reach subscribers that cannot use PSUBSCRIBE, by folding the sender's name from the channel into the payload.
 
-Such a subscriber takes the channel `…:TARGET:from:` in place of the pattern `…:TARGET:from:*`. A payload for `…:TARGET:from:SENDER` is
-published there as `SENDER`, a line feed and the payload. Every receiver unfolds it, so the transport's users see no difference.
+Such a subscriber takes the channel `…:TARGET:from:` in place of the pattern `…:TARGET:from:*`. A payload for
+`…:TARGET:from:SENDER` is published there as `SENDER`, a line feed and the payload. Every receiver unfolds it, so the
+transport's users see no difference.
 
-Each connection decides for itself, so only some servers of a cluster may lack the command. If only some users of one server do, the others
-add a folded copy for them. They know of such a client from its requests, and of such a node from the announcement with its heartbeats.
+Each connection decides for itself, so only some servers of a cluster may lack the command. If only some users of one
+server do, the others add a folded copy for them. They know of such a client from its requests, and of such a node from
+the announcement with its heartbeats.
 
-The pattern also matches the folded channel. That gives no publisher a new right: an ACL that ties a user to one sender refuses the channel.
+The pattern also matches the folded channel. That gives no publisher a new right: an ACL that ties a user to one sender
+refuses the channel.
 """
 
 import re
@@ -17,7 +20,8 @@ FORGET_SECONDS = 60.0
 """A subscriber that is silent for this long gets no more folded copies."""
 _LISTENER_COUNT = 100_000  # Anyone may publish under any name.
 
-# The names of actors/channels.py. No part has a colon, so a name that an ACL allows for one sender is never a folded channel.
+# The names of actors/channels.py.
+# No part has a colon, so a name that an ACL allows for one sender is never a folded channel.
 _CLUSTER = rb"redpaxos:\{[\w.-]{1,80}\}:"
 # A target that ends in `/others` is not folded, because its subscribers name each sender, and need no pattern.
 _TARGET = rb"[\w.-]{1,80}(?:/desk)?:from:"
@@ -41,17 +45,22 @@ class Folding:
 
     @property
     def announcement(self) -> bytes:
-        """The folded channels of a node, which may have to be reached before it has sent anything; empty if there are none."""
+        """The folded channels of this node, which others may have to reach before it has sent anything; or empty."""
         return b" ".join(self._own)
 
     def do_without_patterns(self) -> None:
         """Fold everything from now on."""
-        self.lacks_patterns = self.is_needed = True
+        self.lacks_patterns = True
+        self.is_needed = True
 
     def channel_for(self, pattern: bytes) -> bytes | None:
         """Return the channel to take in place of a pattern, or None if the pattern has to be requested."""
-        if not (self.lacks_patterns and pattern.endswith(b"*") and is_folded(channel := pattern[:-1])):
+        if not self.lacks_patterns or not pattern.endswith(b"*"):
             return None
+        channel = pattern[:-1]
+        if not is_folded(channel):
+            return None
+        # A client needs no announcement, because others learn of it from its requests.
         if b"}:client-" not in channel and channel not in self._own:
             self._own.append(channel)
         return channel
@@ -60,34 +69,44 @@ class Folding:
         """Yield the PUBLISH commands to send in place of these."""
         for command in commands:
             head = _PUBLISH.match(command)
-            if head is None or not self.lacks_patterns:
+            if head is None:  # Its channel has no folded form.
                 yield command
-            if head is not None and (self.lacks_patterns or head[1] in self._heard_at):
-                channel, sender, size = head.groups()
-                parts = len(channel), channel, len(sender) + 1 + int(size), sender, command[head.end() :]
+                continue
+            if not self.lacks_patterns:
+                yield command
+            channel, sender, size = head.groups()
+            if self.lacks_patterns or channel in self._heard_at:
+                folded_size = len(sender) + 1 + int(size)
+                payload_and_end = command[head.end() :]
+                parts = len(channel), channel, folded_size, sender, payload_and_end
                 yield b"*3\r\n$7\r\nPUBLISH\r\n$%d\r\n%b\r\n$%d\r\n%b\n%b" % parts
 
     def unfold(self, reply: Any, now: float) -> list[bytes] | None:
-        """Return the message that a pattern would have brought in place of a folded one, or None for any other reply."""
-        if (
-            type(reply) is not list
-            or reply[0] not in (b"message", b"pmessage")
-            or (folded := _FOLDED.fullmatch(reply[-2])) is None
-        ):
+        """Return the message that a pattern would have brought in place of a folded one; None for other replies."""
+        # A message is [b"message", channel, payload] or [b"pmessage", pattern, channel, payload].
+        if type(reply) is not list or reply[0] not in (b"message", b"pmessage"):
+            return None
+        channel = reply[-2]
+        folded = _FOLDED.fullmatch(channel)
+        if folded is None:
             return None
         sender, separator, payload = reply[-1].partition(b"\n")
         if not (sender and separator):
             return None
         if sender.startswith(b"client-"):
             self.note_listeners([b"%b%b:from:" % (folded[1], sender)], now)
-        return [b"pmessage", reply[1] if reply[0] == b"pmessage" else reply[1] + b"*", reply[-2] + sender, payload]
+        pattern = reply[1] if reply[0] == b"pmessage" else channel + b"*"
+        return [b"pmessage", pattern, channel + sender, payload]
 
     def note_listeners(self, channels: Iterable[bytes], now: float) -> None:
         """Note that others have subscribed to these folded channels."""
-        for channel in () if self.lacks_patterns else filter(is_folded, channels):
+        if self.lacks_patterns:  # This connection folds everything anyway.
+            return
+        for channel in filter(is_folded, channels):
             if len(self._heard_at) >= _LISTENER_COUNT:
                 self._heard_at = {}
-            self._heard_at[channel], self.is_needed = now, True
+            self._heard_at[channel] = now
+            self.is_needed = True
 
     def forget_silent(self, now: float) -> None:
         """Stop the copies for subscribers that have gone."""

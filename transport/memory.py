@@ -1,7 +1,8 @@
 """Connect the endpoints of one process through a hub, which loses nothing and keeps the order of publishing.
 
-There is no delivery thread. The first thread to publish while the hub is idle delivers payloads until the queue is empty. Meanwhile
-other threads, and deliver functions themselves, only add to the queue. So no deliver call runs inside another or holds a lock.
+There is no delivery thread. The first thread to publish while the hub is idle delivers payloads until the queue is
+empty. Meanwhile other threads, and deliver functions themselves, only add to the queue. So no deliver call runs inside
+another or holds a lock.
 """
 
 import logging
@@ -48,7 +49,8 @@ class MemoryTransport:
     def receive(self, channel: str, payload: bytes) -> None:
         """Deliver a payload to the matching subscriptions. The hub makes one such call at a time."""
         for name, callbacks in self._callbacks.items():
-            if name == channel or (is_prefix(name) and channel.startswith(name[:-1])):
+            has_prefix = is_prefix(name) and channel.startswith(name[:-1])
+            if name == channel or has_prefix:
                 for deliver in callbacks:
                     self._deliver(deliver, channel, payload)
 
@@ -99,10 +101,12 @@ class MemoryHub:
                 pass
         except BaseException:  # Such as Ctrl-C: the next publisher delivers the rest.
             with self.lock:
-                self._delivering_thread = self._receiver = None
+                self._delivering_thread = None
+                self._receiver = None
             raise
 
     def _deliver_next(self) -> bool:
+        """Deliver the oldest payload to every endpoint. If there is none, leave the hub idle and return False."""
         with self.lock:
             if not self._queue:
                 self._delivering_thread = None

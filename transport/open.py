@@ -32,7 +32,10 @@ def open_transport(servers: Servers, *, wait_seconds: float = 0.0) -> ServerTran
 
 
 def fill_standard_descriptors() -> None:
-    """Open /dev/null for each of the descriptors 0 to 2 that is closed. What a library prints must not go into a socket or a store."""
+    """Open /dev/null for each of the descriptors 0 to 2 that is closed.
+
+    What a library prints must not go into a socket or a store.
+    """
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)
     os.close(descriptor)

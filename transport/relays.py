@@ -1,7 +1,8 @@
-"""Know which servers pass on to each other what is published, as the nodes of a Redis Cluster do, or a primary to its replicas.
+"""Know which servers pass on to each other what is published. Such a pair of servers is a relay.
 
-On a channel that names no sender, equal payloads are different messages, unless such servers each bring one. A transport finds these
-servers by its own heartbeats. Times are arguments.
+The nodes of a Redis Cluster are relays, and so is a primary with a replica. On a channel that names no sender, equal
+payloads are different messages, unless such servers each bring one. A transport finds the relays by its own
+heartbeats. Times are arguments.
 """
 
 from collections import Counter
@@ -18,16 +19,14 @@ class Relays:
 
     def __init__(self) -> None:
         self._up: tuple[int, ...] = ()
-        self._missed: dict[
-            tuple[int, int], int
-        ] = {}  # For each source and target, the heartbeats since one was passed on.
-        self._related: dict[
-            int, set[int]
-        ] = {}  # For each server with a relay, all that relays connect it to, and itself.
+        # For each source and target, the heartbeats since one was passed on.
+        self._missed: dict[tuple[int, int], int] = {}
+        # For each server with a relay, all servers that relays connect it to, and itself.
+        self._related: dict[int, set[int]] = {}
         # How many copies each server has yet to bring of each payload, by its hash: the latest ones, and those before.
         self._expected: Counter[tuple[int, int]] = Counter()
         self._older_expected: Counter[tuple[int, int]] = Counter()
-        self._turned_at = 0.0
+        self._expected_since = 0.0  # When `_expected` was begun anew.
         self.announcing: tuple[int, ...] = ()  # The servers that together reach the subscribers of all.
 
     def set_up(self, servers: tuple[int, ...]) -> None:
@@ -40,17 +39,21 @@ class Relays:
         if source != target:
             self._missed[source, target] = 0
         else:
-            for pair in self._missed:
-                self._missed[pair] += pair[0] == source and pair[1] in self._up
+            # The heartbeat counts as missed at each connected target, until that target delivers it too.
+            for relay_source, relay_target in self._missed:
+                if relay_source == source and relay_target in self._up:
+                    self._missed[relay_source, relay_target] += 1
         self._update()
 
     def is_new(self, server: int, channel: str, payload: bytes, now: float) -> bool:
         """Return False if a payload is the copy of one that a related server has brought."""
         if server not in self._related:
             return True
-        if (seconds := now - self._turned_at) > COPY_SECONDS:
+        seconds = now - self._expected_since
+        if seconds > COPY_SECONDS:
             self._older_expected = self._expected if seconds < 2 * COPY_SECONDS else Counter()
-            self._expected, self._turned_at = Counter(), now
+            self._expected = Counter()
+            self._expected_since = now
         key = hash((channel, payload))
         for expected in (self._older_expected, self._expected):
             if expected[server, key]:
@@ -60,6 +63,7 @@ class Relays:
         return True
 
     def _update(self) -> None:
+        """Forget dead relays, group the related servers, and leave out of `announcing` what a sure relay reaches."""
         self._missed = {pair: count for pair, count in self._missed.items() if count < _FORGET_COUNT}
         self._related = {}
         for source, target in self._missed:

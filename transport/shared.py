@@ -9,7 +9,10 @@ from redpaxos.transport.base import Deliver, Transport, TransportClosedError
 
 
 class SharedTransport:
-    """A transport of which each call returns one more endpoint. Its subscriptions last until it is closed, since the port ends none."""
+    """A transport of which each call returns one more endpoint.
+
+    Its subscriptions last until it is closed, since the port ends none.
+    """
 
     def __init__(self, transport: Transport, subscribe: Callable[[str, Deliver], None] | None = None) -> None:
         """`subscribe` takes the place of the transport's own, if only the thread that polls it may call that."""
@@ -23,7 +26,8 @@ class SharedTransport:
     def __call__(self) -> Transport:
         if os.getpid() != self._process:
             raise TransportClosedError("a forked process cannot use its parent's transport, and has to connect itself")
-        self.endpoints.add(endpoint := _Endpoint(self))
+        endpoint = _Endpoint(self)
+        self.endpoints.add(endpoint)
         return endpoint
 
     def subscribe(self, name: str) -> None:
@@ -46,9 +50,9 @@ class _Endpoint:
         self.callbacks: dict[str, tuple[Deliver, ...]] = {}
         self._shared = shared
         # What transports over servers offer beyond the port.
-        vars(self).update(
-            {name: getattr(shared.transport, name) for name in ("polled", "stats") if hasattr(shared.transport, name)}
-        )
+        for name in ("polled", "stats"):
+            if hasattr(shared.transport, name):
+                setattr(self, name, getattr(shared.transport, name))
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         self._if_open().subscribe(channel)

@@ -1,7 +1,8 @@
 """Make every thread of the library, so that none of them goes on in a forked child.
 
-Only the thread that forks exists in the child. But gevent and eventlet turn threads into greenlets, which the child inherits: it would run
-a second copy of a node on the same files, read its parent's sockets, and renew its parent's locks. So the child suspends them for good.
+Only the thread that forks exists in the child. But gevent and eventlet turn threads into greenlets, which the child
+inherits: it would run a second copy of a node on the same files, read its parent's sockets, and renew its parent's
+locks. So the child suspends them for good.
 """
 
 import os
@@ -13,7 +14,7 @@ from contextvars import Context
 from types import FrameType
 from typing import Any, NoReturn
 
-OWN_MARK = "is_of_redpaxos"
+OWN_FLAG = "is_of_redpaxos"
 """The attribute that tells these threads from a program's, which may have any name."""
 
 _SCHEDULERS = ("gevent", "eventlet")
@@ -21,9 +22,12 @@ _greenlets: set[Any] = set()  # The running threads that are greenlets.
 
 
 def make_thread(name: str, run: Callable[[], object]) -> threading.Thread:
-    """Return a daemon thread with a new context. A thread that inherits the context of an asyncio task would wait as the task does."""
+    """Return a daemon thread with a new context.
+
+    A thread that inherits the context of an asyncio task would wait as the task does.
+    """
     thread = threading.Thread(target=Context().run, args=(_run, run, os.getpid()), name=name, daemon=True)
-    setattr(thread, OWN_MARK, True)
+    setattr(thread, OWN_FLAG, True)
     return thread
 
 
@@ -35,11 +39,13 @@ def start_thread(name: str, run: Callable[[], object]) -> threading.Thread:
 
 
 def _run(run: Callable[[], object], process: int) -> None:
-    current = sys.modules["greenlet"].getcurrent() if any(name in sys.modules for name in _SCHEDULERS) else None
+    """Be the body of a thread. If the thread is a greenlet, list it, so that a forked child can suspend it."""
+    has_scheduler = any(name in sys.modules for name in _SCHEDULERS)
+    current = sys.modules["greenlet"].getcurrent() if has_scheduler else None
     if current is not None and current.parent is not None:
         _greenlets.add(current)
     try:
-        if os.getpid() == process:  # The fork may have come between start() and the first turn.
+        if os.getpid() == process:  # The fork may have come between start() and this line.
             run()
     finally:
         _greenlets.discard(current)
@@ -53,15 +59,16 @@ def _suspend_inherited() -> None:
 def _suspend(inherited: Any) -> None:
     """End the wait of a greenlet, and suspend it for good as soon as the exception leaves the scheduler's code.
 
-    So the scheduler stops watching the greenlet's sockets and timers, but no `finally` of ours or of a leader's work closes or releases
-    anything. Only a trace function runs between an exception and its handlers.
+    So the scheduler stops watching the greenlet's sockets and timers, but no `finally` of ours or of a leader's work
+    closes or unlocks anything. Only a trace function runs between an exception and its handlers.
     """
     import greenlet
 
     forking = greenlet.getcurrent()
 
     def stay_away() -> NoReturn:
-        # Python never unwinds a greenlet that its own stack refers to. A late wake-up or timeout goes back to the scheduler.
+        # Python never unwinds a greenlet that its own stack refers to.
+        # A late wake-up or timeout goes back to the scheduler.
         successor = forking
         while True:
             with suppress(BaseException):

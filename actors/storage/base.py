@@ -54,7 +54,10 @@ class StoreIdentity(Struct, frozen=True):
 
     @property
     def incarnation(self) -> int:
-        """Return a number that no other incarnation of the node has. It is below 2^62, and grows with each opening of the store."""
+        """Return a number that no other incarnation of the node has.
+
+        It is below 2^62, and grows with each opening of the store.
+        """
         return (self.boot_count << NONCE_BITS) + self.nonce
 
 
@@ -62,7 +65,10 @@ class SnapshotFile(SnapshotReader, Protocol):
     """Keeps one snapshot, and the draft of the next one. Part 0 begins a draft, and drops an unfinished one."""
 
     def save(self, part: SnapshotPart, can_restore: RestoreCheck | None = None) -> None:
-        """Add a part to the draft. After the last part, the draft replaces the snapshot, unless `can_restore` returns False."""
+        """Add a part to the draft.
+
+        After the last part, the draft replaces the snapshot, unless `can_restore` returns False.
+        """
         ...
 
     def set_aside(self) -> None:
@@ -89,8 +95,9 @@ class Storage(StoreReader, Protocol):
     def write(self, records: Sequence[Record], *, sync: bool) -> None:
         """Apply all records or none.
 
-        With `sync`, they are on disk when this returns. Without it, they are on disk after the next synced write; a power failure before
-        that may lose them, the last ones first. After a StorageError, they may or may not be on disk.
+        With `sync`, they are on disk when this returns. Without it, they are on disk after the next synced write; a
+        power failure before that may lose them, the last ones first. After a StorageError, they may or may not be on
+        disk.
 
         - Promised, Voted and Marked replace the earlier record.
         - KnownChosen, RoundUsed and Truncated never decrease.

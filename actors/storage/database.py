@@ -33,8 +33,9 @@ from redpaxos.paxos.storage.records import (
 )
 from redpaxos.paxos.storage.releases import release_of_store, store_format
 
-# A file shrinks only by more than the first, and only to less than the second.
+# A file shrinks only if that frees more than this.
 _SHRINK_BYTES = 16 * 1024 * 1024
+# A file shrinks only if less than this is in use, because SQLite copies that part in memory.
 _COPIED_BYTES = 512 * 1024 * 1024
 _FIRST_BITS = 1 << 23
 _BITS_A_NAME = 16
@@ -43,9 +44,10 @@ _BITS_A_NAME = 16
 class BloomFilter:
     """The names in a store, so that a query for an unknown name needs no look-up.
 
-    Bloom filters ("Space/time trade-offs in hash coding with allowable errors", 1970), each twice as large as the one before, so that any
-    number of names fits. They find every name that was added, and by mistake about one in a hundred others. They take 2 to 4 bytes for
-    each name, and at least 1 MiB. Only one thread may add names, because a name that two threads add at once could be lost for good.
+    Bloom filters ("Space/time trade-offs in hash coding with allowable errors", 1970), each twice as large as the one
+    before, so that any number of names fits. They find every name that was added, and by mistake about one in a hundred
+    others. They take 2 to 4 bytes for each name, and at least 1 MiB. Only one thread may add names, because a name that
+    two threads add at once could be lost for good.
     """
 
     def __init__(self) -> None:
@@ -65,6 +67,7 @@ class BloomFilter:
         self._room -= 1
         bits, mask = self._layers[0]
         mixed = hash(name)
+        # Three parts of one hash serve as three hashes. A place is the bit `place & 7` of the byte `place >> 3`.
         for place in (mixed & mask, mixed >> 20 & mask, mixed >> 37 & mask):
             bits[place >> 3] |= 1 << (place & 7)
 
@@ -72,10 +75,11 @@ class BloomFilter:
         """Return False only if the name was never added. For most such names, the first bit is enough."""
         mixed = hash(name)
         for bits, mask in self._layers:
-            place = mixed & mask
-            if bits[place >> 3] >> (place & 7) & 1:
-                place, last = mixed >> 20 & mask, mixed >> 37 & mask
-                if bits[place >> 3] >> (place & 7) & 1 and bits[last >> 3] >> (last & 7) & 1:
+            first = mixed & mask  # The same three places as in add().
+            if bits[first >> 3] >> (first & 7) & 1:
+                second = mixed >> 20 & mask
+                third = mixed >> 37 & mask
+                if bits[second >> 3] >> (second & 7) & 1 and bits[third >> 3] >> (third & 7) & 1:
                     return True
         return False
 
@@ -119,7 +123,10 @@ class Database:
         self.release = release_of_store(self.format)
 
     def commit(self, records: Sequence[Record], owner: Owner, *, sync: bool) -> None:
-        """Write all records in one transaction, or none if one is refused. With `sync`, they and all earlier ones are on disk then."""
+        """Write all records in one transaction, or none if one is refused.
+
+        With `sync`, they and all earlier ones are on disk then.
+        """
         self._set_syncing(sync)
         self._connection.execute("BEGIN IMMEDIATE")
         try:
@@ -162,7 +169,8 @@ class Database:
         This reads all rows, unless this process did so `before`, and no other has opened the database since.
         """
         if before is not None and before.owner == self.owner:
-            self._groups, self._ids = before.groups, before.ids
+            self._groups = before.groups
+            self._ids = before.ids
             return
         problems = [str(row[0]) for row in self._connection.execute("PRAGMA quick_check(1)")]
         if problems != ["ok"]:
@@ -186,7 +194,7 @@ class Database:
     @property
     def format(self) -> int:
         """Return the number of the store's format."""
-        return int(self._connection.execute("PRAGMA user_version").fetchone()[0])
+        return self._pragma("user_version")
 
     @property
     def has_journal(self) -> bool:
@@ -194,7 +202,10 @@ class Database:
         return self.format == store_format(self.release, has_journal=True)
 
     def set_format(self, release: int, *, has_journal: bool) -> None:
-        """Change the store's format and add its tables, in one transaction of their own. Other releases see it after a checkpoint."""
+        """Change the store's format and add its tables, in one transaction of their own.
+
+        Other releases see it after a checkpoint.
+        """
         new_tables = [
             table for name, table in schema.tables_of(release).items() if name not in schema.tables_of(self.release)
         ]
@@ -209,15 +220,14 @@ class Database:
         self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
 
     def shrink(self) -> None:
-        """Give free pages back to the file system if they are most of the file, and memory and disk have room for a copy of the rest."""
-        page_bytes, page_count, free_count = (
-            self._connection.execute(f"PRAGMA {name}").fetchone()[0]
-            for name in ("page_size", "page_count", "freelist_count")
-        )
-        free_bytes, used_bytes = free_count * page_bytes, (page_count - free_count) * page_bytes
-        if free_bytes > max(used_bytes, _SHRINK_BYTES) and used_bytes < min(
-            _COPIED_BYTES, shutil.disk_usage(self.path).free * 3 // 4
-        ):
+        """Give free pages back to the file system, if they are most of the file and a copy of the rest has room."""
+        page_bytes = self._pragma("page_size")
+        free_bytes = self._pragma("freelist_count") * page_bytes
+        used_bytes = self._pragma("page_count") * page_bytes - free_bytes
+        if free_bytes <= max(used_bytes, _SHRINK_BYTES):
+            return
+        room_bytes = min(_COPIED_BYTES, shutil.disk_usage(self.path).free * 3 // 4)
+        if used_bytes < room_bytes:
             self._connection.execute("VACUUM")
             self.checkpoint()
 
@@ -226,10 +236,16 @@ class Database:
         with contextlib.suppress(sqlite3.Error):
             self._connection.close()
 
+    def _pragma(self, name: str) -> int:
+        return int(self._connection.execute(f"PRAGMA {name}").fetchone()[0])
+
     def _put_all(self, records: Sequence[Record]) -> None:
-        """Write records, table by table. The order between tables does not matter, except that a truncation removes earlier votes."""
+        """Write records, table by table.
+
+        The order between tables does not matter, except that a truncation removes earlier votes.
+        """
         rows: dict[str, list[Row]] = {}
-        # Each synced write has a mark, and only the last one counts.
+        # Each synced write has a Marked record of the store's lineage, and only the last one counts.
         marked: dict[str, Marked] = {}
         for record in records:
             match record:
@@ -264,11 +280,13 @@ class Database:
 
     def _learn(self, record: Learned) -> None:
         """Add a slot, the place of its revisions, and the ids that it was the first to execute."""
-        group, slot, first = record.group, record.slot, record.first_revision
+        group = record.group
+        slot = record.slot
+        first = record.first_revision
         columns = (group, slot, *record.ballot, first, record.command_count, record.value)
         if not self._put_one(schema.ADD_LEARNED, "learned", *columns):
             known = next(self.read("learned", schema.READ_LEARNED_AT, group, slot), None)
-            if known is None or known[6] != record.value:
+            if known is None or known[6] != record.value:  # Column 6 is the value.
                 raise InvariantViolation(f"{group}: slot {slot} was learned with another value")
             return
         if record.command_count and slot:
@@ -278,9 +296,8 @@ class Database:
             if self._connection.executemany(schema.ADD_EXECUTED, rows).rowcount < len(rows):
                 # Ids that have expired are used again.
                 end = self._horizon(group).first_id_revision
-                self._connection.executemany(
-                    schema.REMOVE_EXECUTED, [(group, name, min(at, end)) for name, at in record.new_ids]
-                )
+                expired = [(group, command_id, min(revision, end)) for command_id, revision in record.new_ids]
+                self._connection.executemany(schema.REMOVE_EXECUTED, expired)
                 self._connection.executemany(schema.ADD_EXECUTED, rows)
 
     def _horizon(self, group: str) -> Horizon:
@@ -288,18 +305,19 @@ class Database:
         return Horizon(*row[:-1]) if row else Horizon(group)
 
     def _trim(self, record: Horizon | Purged | Removed) -> None:
+        """Apply a record that trims the log: raise its horizon, replace a slot's value, or remove a slot."""
         match record:
             case Horizon(group):
                 self._put_one(schema.PUT["horizon"], "horizon", *astuple(self._horizon(group).raised(record)))
             case Purged(group, slot, value):
-                if (row := next(self.read("learned", schema.READ_LEARNED_AT, group, slot), None)) is not None:
+                row = next(self.read("learned", schema.READ_LEARNED_AT, group, slot), None)
+                if row is not None:
                     self._put_one(schema.PUT["learned"], "learned", *row[:6], value)
             case Removed(group, slot, first_revision, end_revision, ids):
                 self._connection.execute(schema.REMOVE_LEARNED, (group, slot))
                 self._connection.execute(schema.REMOVE_REVISION, (group, first_revision, slot))
-                self._connection.executemany(
-                    schema.REMOVE_EXECUTED, [(group, command_id, end_revision) for command_id in ids]
-                )
+                executed = [(group, command_id, end_revision) for command_id in ids]
+                self._connection.executemany(schema.REMOVE_EXECUTED, executed)
             case _:
                 assert_never(record)
 
@@ -317,7 +335,8 @@ class Database:
         if not self._put_one(schema.ADD_PEER, "peer", record.store, record.store_id):
             known = next(self.read("peer", schema.READ_PEER, record.store), None)
             if known is None or known[1] != record.store_id:
-                raise InvariantViolation(f"{record.store} has store {record.store_id}, expected {known and known[1]}")
+                expected = known[1] if known else None
+                raise InvariantViolation(f"{record.store} has store {record.store_id}, expected {expected}")
 
     def _put_rows(self, table: str, rows: Sequence[Row]) -> None:
         self._connection.executemany(schema.PUT[table], rows)

@@ -28,9 +28,8 @@ def damaged(path: Path, found: str, expected: str, advice: str = _NODE_IS_LOST) 
 
 def incomplete(path: Path, found: str, expected: str) -> StoreDamagedError:
     """Return the error for a store that lacks a file, perhaps because it was forgotten when the directory was moved."""
-    return damaged(
-        path, found, expected, f"if the directory was moved, move all its files; if they are gone, {_NODE_IS_LOST}"
-    )
+    advice = f"if the directory was moved, move all its files; if they are gone, {_NODE_IS_LOST}"
+    return damaged(path, found, expected, advice)
 
 
 def store_in_use(path: Path) -> StoreInUseError:
@@ -45,11 +44,9 @@ def as_storage_error(path: Path, error: sqlite3.Error | OSError | UnicodeDecodeE
     if isinstance(error, UnicodeDecodeError):
         return damaged(path, str(error), "UTF-8")
     if isinstance(error, OSError):
-        return (
-            _full(path, str(error.strerror))
-            if error.errno in _NO_ROOM
-            else _refused(path, error.strerror or str(error))
-        )
+        if error.errno in _NO_ROOM:
+            return _full(path, str(error.strerror))
+        return _refused(path, error.strerror or str(error))
     # An error without a name comes from the sqlite3 module, which could not read a row.
     name: str = getattr(error, "sqlite_errorname", "SQLITE_CORRUPT")
     if name.startswith(_IN_USE):

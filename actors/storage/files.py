@@ -9,7 +9,8 @@ from collections import deque
 from pathlib import Path
 from typing import Any
 
-# On macOS fsync() leaves the data in the drive's cache, and only this command flushes it. Other systems have no such command.
+# On macOS fsync() leaves the data in the drive's cache, and only this command flushes it.
+# Other systems have no such command.
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 
 SYNC_BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
@@ -47,15 +48,18 @@ class SyncTimes:
         self._new.clear()
 
     def report(self) -> dict[str, Any]:
-        """Return the counts, and about the median and the longest time of the last minute; these are 0 if there was no sync."""
+        """Return the histogram, and about the median and the longest time of the last minute, or 0 without a sync."""
         self._count_new()
         since = time.monotonic() - _RECENT_SECONDS
-        recent, latest = (
-            sorted(seconds for at, seconds in some if at > since) or [0.0]
-            for some in (self._recent, self._latest.values())
-        )
-        times = {"median_seconds": recent[(len(recent) - 1) // 2], "longest_seconds": max(recent[-1], latest[-1])}
-        return {"counts": self._counts.copy(), "sum_seconds": self._sum_seconds} | times
+        recent = sorted(seconds for at, seconds in self._recent if at > since) or [0.0]
+        # A slow sync may have left `_recent` already, but it is still the latest in its bucket.
+        latest = [seconds for at, seconds in self._latest.values() if at > since]
+        return {
+            "counts": self._counts.copy(),
+            "sum_seconds": self._sum_seconds,
+            "median_seconds": recent[(len(recent) - 1) // 2],
+            "longest_seconds": max(recent + latest),
+        }
 
 
 def sync_descriptor(descriptor: int) -> None:
@@ -77,7 +81,8 @@ def sync_content(descriptor: int) -> None:
 def cache_in_small_pages(descriptor: int, size: int) -> None:
     """Load a synced file into the system's cache page by page, where the system can be told to.
 
-    Linux caches a file that was written or read at once in pieces of megabytes. Each small write and sync then walks through a whole piece.
+    Linux caches a file that was written or read at once in pieces of megabytes. Each small write and sync then walks
+    through a whole piece.
     """
     if hasattr(os, "posix_fadvise"):
         for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_RANDOM):
@@ -96,7 +101,10 @@ def sync_entries(directory: Path) -> None:
 
 
 def move_durably(source: Path, target: Path) -> None:
-    """Sync a complete file, and rename it. After a power failure, `target` is the complete file or what it was before."""
+    """Sync a complete file, and rename it.
+
+    After a power failure, `target` is the complete file or what it was before.
+    """
     descriptor = os.open(source, os.O_RDWR | os.O_CLOEXEC)
     try:
         sync_descriptor(descriptor)
@@ -107,7 +115,10 @@ def move_durably(source: Path, target: Path) -> None:
 
 
 def private(path: Path) -> Path:
-    """Create a file that only its user can read, unless it exists, and return the path. SQLite gives its log the mode of the database."""
+    """Create a file that only its user can read, unless it exists, and return the path.
+
+    SQLite gives its log the mode of the database.
+    """
     path.touch(0o600)
     return path
 

@@ -1,17 +1,22 @@
 """Keep the last writes in front of a database, in one preallocated file where a synced write is small.
 
-    sector 0       the label, the store's id, the file's size, the incarnation's mark, and their checksum
+    sector 0       the label, the store's id, the file's size, the incarnation's nonce, and their checksum
     sector 1 ...   frames, each from the start of a sector: a header, and the records of one write in MessagePack
 
-A frame's header has the mark of its incarnation, the number of the write, the last write that was synced before it, the payload's length,
-and a CRC-32 over these and the payload. At the end of the file, writing continues at sector 1, over frames that the database has on disk.
+A frame's header has the nonce of its incarnation, the number of the write, the last write that was synced before it,
+the payload's length, and a CRC-32 over these and the payload. At the end of the file, writing continues at sector 1,
+over frames that the database has on disk.
 
 An old frame is never believed:
-- Frames count from the first number that the database lacks to the first missing number. Each number belongs to one write.
-- The mark is drawn at random at each opening. So neither an earlier incarnation's frame nor a client's value can count as a frame.
-- A missing number ends an unsynced tail. If another frame or the guard shows a later synced write, the journal is damaged.
+- Frames count from the first number that the database lacks to the first missing number. Each number belongs to one
+  write.
+- The nonce is drawn at random at each opening. So neither an earlier incarnation's frame nor a client's value can count
+  as a frame.
+- A missing number ends an unsynced tail. If another frame or the guard shows a later synced write, the journal is
+  damaged.
 
-The disk has to write each sector of 512 bytes completely or not at all. No two frames share a sector, so a torn write harms no other frame.
+The disk has to write each sector of 512 bytes completely or not at all. No two frames share a sector, so a torn write
+harms no other frame.
 """
 
 import os
@@ -30,10 +35,10 @@ SECTOR_BYTES = 512
 JOURNAL_BYTES = 8 * 1024 * 1024
 
 _LABEL = b"redpaxos-journal-1"
-_MARK_BYTES = 8
-_TOP = Struct(f"<20s32sQ{_MARK_BYTES}s")
-# The mark, the number, the last synced number and the length. The checksum follows.
-_HEADER = Struct(f"<{_MARK_BYTES}sQQI")
+_NONCE_BYTES = 8
+_TOP = Struct(f"<20s32sQ{_NONCE_BYTES}s")
+# The nonce, the number, the last synced number and the length. The checksum follows.
+_HEADER = Struct(f"<{_NONCE_BYTES}sQQI")
 _CHECKSUM = Struct("<I")
 _FRAME_BYTES = _HEADER.size + _CHECKSUM.size
 
@@ -50,10 +55,10 @@ class Frame(NamedTuple):
 class Journal:
     """One open journal, made by begin(). It raises OSErrors, which its owner has to explain."""
 
-    def __init__(self, descriptor: int, size: int, mark: bytes, synced_through: int) -> None:
+    def __init__(self, descriptor: int, size: int, nonce: bytes, synced_through: int) -> None:
         self._descriptor = descriptor
         self.size = size
-        self._mark = mark
+        self._nonce = nonce
         # Writes up to this number are on disk, here or in the database.
         self._synced_through = synced_through
         # The number of the last appended write.
@@ -68,12 +73,12 @@ class Journal:
         """Open the journal for a new incarnation. The database must have all writes up to this number on disk."""
         descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         try:
-            mark = secrets.token_bytes(_MARK_BYTES)
+            nonce = secrets.token_bytes(_NONCE_BYTES)
             size = os.fstat(descriptor).st_size
-            os.pwrite(descriptor, _top(store_id, size, mark), 0)
+            os.pwrite(descriptor, _top(store_id, size, nonce), 0)
             sync_content(descriptor)
             cache_in_small_pages(descriptor, size)
-            return cls(descriptor, size, mark, number)
+            return cls(descriptor, size, nonce, number)
         except BaseException:
             os.close(descriptor)
             raise
@@ -81,23 +86,26 @@ class Journal:
     def append(self, number: int, payload: bytes) -> bool:
         """Add the next write, which is on disk after the next sync(). Return False instead if it has no room."""
         size = _FRAME_BYTES + len(payload)
-        if (place := self._place(size)) is None:
+        place = self._place(size)
+        if place is None:
             return False
-        header = _HEADER.pack(self._mark, number, self._synced_through, len(payload))
-        written = os.pwritev(
-            self._descriptor, (header, _CHECKSUM.pack(zlib.crc32(payload, zlib.crc32(header))), payload), place
-        )
+        header = _HEADER.pack(self._nonce, number, self._synced_through, len(payload))
+        checksum = _CHECKSUM.pack(zlib.crc32(payload, zlib.crc32(header)))
+        written = os.pwritev(self._descriptor, (header, checksum, payload), place)
         if written != size:
             raise OSError(f"{written} of {size} bytes written")
         self._number = number
         self._kept.append((number, place))
-        self._offset = place + size + -size % SECTOR_BYTES
+        self._offset = place + size + -size % SECTOR_BYTES  # Rounded up to the next sector.
         return True
 
     def _place(self, size: int) -> int | None:
-        """Return where a frame may begin: after the last one, or at the start of the file. Return None if it would overwrite a kept one."""
-        oldest = self._kept[0][1] if self._kept else self.size
-        if self._kept and self._offset <= oldest:
+        """Return where a frame may begin: after the last one, or at the start of the file.
+
+        Return None if it would overwrite a kept one.
+        """
+        oldest = self._kept[0][1] if self._kept else self.size  # Where the oldest kept frame begins.
+        if self._kept and self._offset <= oldest:  # Writing has wrapped around, and approaches that frame.
             return self._offset if self._offset + size <= oldest else None
         if self._offset + size <= self.size:
             return self._offset
@@ -114,9 +122,13 @@ class Journal:
             self._kept.popleft()
 
     def skip(self, number: int) -> None:
-        """Continue after this number. The database has all writes up to it on disk, and the last one was never in the journal."""
+        """Continue after this number.
+
+        The database has all writes up to it on disk, and the last one was never in the journal.
+        """
         self.forget(number)
-        self._synced_through = self._number = number
+        self._synced_through = number
+        self._number = number
 
     def close(self) -> None:
         """Close the file; call it once."""
@@ -127,17 +139,17 @@ def create_journal(path: Path, store_id: str, size: int) -> None:
     """Create a journal without frames. After a power failure, it is complete or missing."""
     fresh = path.with_name(path.name + "-new")
     with private(fresh).open("wb") as file:
-        # The zeros are written, because the first write to a merely reserved block changes the file's map, and a sync has to write that
-        # too.
-        file.write(_top(store_id, size, secrets.token_bytes(_MARK_BYTES)).ljust(size, b"\0"))
+        # The zeros are written, because the first write to a merely reserved block changes the file's map, and a sync
+        # has to write that too.
+        file.write(_top(store_id, size, secrets.token_bytes(_NONCE_BYTES)).ljust(size, b"\0"))
     move_durably(fresh, path)
 
 
 def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], int]:
     """Return the writes after the `applied` ones of the database, and the highest number of any frame, or `applied`.
 
-    The next write needs a number above that, because frames after a missing number do not count. Raise StoreDamagedError if a frame shows
-    that a synced write is missing.
+    The next write needs a number above that, because frames after a missing number do not count. Raise
+    StoreDamagedError if a frame shows that a synced write is missing.
     """
     try:
         content = path.read_bytes()
@@ -145,12 +157,11 @@ def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], 
         raise incomplete(path, "no such file", f"the journal of store {store_id}") from error
     except OSError as error:
         raise as_storage_error(path, error) from error
-    mark = content[_TOP.size - _MARK_BYTES : _TOP.size]
-    if content[: _TOP.size + _CHECKSUM.size] != _top(store_id, len(content), mark):
-        raise damaged(
-            path, f"{len(content)} bytes that begin with {content[:64]!r}", f"the complete journal of store {store_id}"
-        )
-    frames = {frame.number: frame for frame in _frames(content, mark)}
+    nonce = content[_TOP.size - _NONCE_BYTES : _TOP.size]
+    if content[: _TOP.size + _CHECKSUM.size] != _top(store_id, len(content), nonce):
+        found = f"{len(content)} bytes that begin with {content[:64]!r}"
+        raise damaged(path, found, f"the complete journal of store {store_id}")
+    frames = {frame.number: frame for frame in _frames(content, nonce)}
     followers = _following_frames(frames, applied)
     last = applied + len(followers)
     if _synced_through(frames) > last:
@@ -158,17 +169,22 @@ def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], 
     return followers, max(frames, default=applied)
 
 
-def _top(store_id: str, size: int, mark: bytes) -> bytes:
-    """Return the start of sector 0. It has the file's size, because a file that was cut may lack the frames that show lost writes."""
-    top = _TOP.pack(_LABEL, store_id.encode(), size, mark)
+def _top(store_id: str, size: int, nonce: bytes) -> bytes:
+    """Return the start of sector 0.
+
+    It has the file's size, because a file that was cut may lack the frames that show lost writes.
+    """
+    top = _TOP.pack(_LABEL, store_id.encode(), size, nonce)
     return top + _CHECKSUM.pack(zlib.crc32(top))
 
 
 def _following_frames(frames: Mapping[int, Frame], applied: int) -> list[Frame]:
     """Return the frames after `applied`, up to the first missing number."""
     followers: list[Frame] = []
-    while (frame := frames.get(applied + 1 + len(followers))) is not None:
-        followers.append(frame)
+    number = applied + 1
+    while number in frames:
+        followers.append(frames[number])
+        number += 1
     return followers
 
 
@@ -177,15 +193,17 @@ def _synced_through(frames: Mapping[int, Frame]) -> int:
     return max((frame.synced_through for frame in frames.values()), default=0)
 
 
-def _frames(content: bytes, mark: bytes) -> Iterator[Frame]:
-    """Yield every complete frame with this mark, in any sector."""
+def _frames(content: bytes, nonce: bytes) -> Iterator[Frame]:
+    """Yield every complete frame with this nonce, in any sector."""
     for offset in range(SECTOR_BYTES, len(content), SECTOR_BYTES):
-        if content.startswith(mark, offset) and (frame := _frame_at(content, offset)) is not None:
-            yield frame
+        if content.startswith(nonce, offset):
+            frame = _frame_at(content, offset)
+            if frame is not None:
+                yield frame
 
 
 def _frame_at(content: bytes, offset: int) -> Frame | None:
-    """Return the complete frame at this place, whatever its mark, or None."""
+    """Return the frame at this place, whatever its nonce. Return None if it is cut off, or has a wrong checksum."""
     begin = offset + _FRAME_BYTES
     _, number, synced_through, length = _HEADER.unpack_from(content, offset)
     if begin + length > len(content):

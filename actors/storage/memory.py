@@ -1,6 +1,7 @@
 """Keep a store in dictionaries, as the reference for the stores on disk.
 
-Nothing outlives the object. The simulator's disks (redpaxos/simulation/world/disks.py) keep the batches, and replay them into a new one.
+Nothing outlives the object. The simulator's disks (redpaxos/simulation/world/disks.py) keep the batches, and replay
+them into a new one.
 """
 
 import copy
@@ -56,7 +57,8 @@ class _Slots(Generic[R]):
 
     def forget(self, first_slot: int, end_slot: int, is_kept: Callable[[R], bool]) -> None:
         """Remove the records from `first_slot` up to, not including, `end_slot`, except those that `is_kept`."""
-        begin, end = bisect_left(self._order, first_slot), bisect_left(self._order, end_slot)
+        begin = bisect_left(self._order, first_slot)
+        end = bisect_left(self._order, end_slot)
         kept = [slot for slot in self._order[begin:end] if is_kept(self.by_slot[slot])]
         for slot in set(self._order[begin:end]).difference(kept):
             del self.by_slot[slot]
@@ -83,9 +85,9 @@ class MemoryStorage:
     ) -> None:
         # With a given id, a run can be repeated, so the nonce is computed from the id.
         store_id = store_id or secrets.token_hex(16)
-        self.identity = StoreIdentity(
-            cluster, node, store_id, boot_count, zlib.crc32(store_id.encode()) if nonce is None else nonce
-        )
+        if nonce is None:
+            nonce = zlib.crc32(store_id.encode())
+        self.identity = StoreIdentity(cluster, node, store_id, boot_count, nonce)
         self.snapshot_file = snapshot_file or MemorySnapshotFile()
         self._open = True
         self._promised: dict[str, Ballot] = {}
@@ -104,10 +106,11 @@ class MemoryStorage:
     def reopened(self) -> "MemoryStorage":
         """Return the store as the node's next start finds it. This object must not be used again."""
         store = copy.copy(self)
-        store.identity, store._open = replace(self.identity, boot_count=self.identity.boot_count + 1), True  # noqa: SLF001
+        store.identity = replace(self.identity, boot_count=self.identity.boot_count + 1)
+        store._open = True  # noqa: SLF001
         return store
 
-    # ---- writing -----------------------------------------------------------------------------------------------------------------
+    # ---- writing -----------------------------------------------------------------------------------------------------
 
     def write(self, records: Sequence[Record], *, sync: bool) -> None:
         """Apply all records or none."""
@@ -120,9 +123,8 @@ class MemoryStorage:
                 case Voted():
                     self._votes[record.group].put(record)
                 case KnownChosen():
-                    self._chosen_through[record.group] = max(
-                        record.chosen_through, self._chosen_through.get(record.group, 0)
-                    )
+                    before = self._chosen_through.get(record.group, 0)
+                    self._chosen_through[record.group] = max(record.chosen_through, before)
                 case RoundUsed():
                     self._rounds[record.group] = max(record.round, self._rounds.get(record.group, 0))
                 case Learned():
@@ -132,7 +134,8 @@ class MemoryStorage:
                 case Horizon():
                     self._horizons[record.group] = self.horizon(record.group).raised(record)
                 case Purged():
-                    if (learned := self._learned[record.group].by_slot.get(record.slot)) is not None:
+                    learned = self._learned[record.group].by_slot.get(record.slot)
+                    if learned is not None:
                         self._learned[record.group].put(replace(learned, value=record.value))
                 case Removed():
                     self._remove(record)
@@ -167,6 +170,7 @@ class MemoryStorage:
                     raise InvariantViolation(f"{record.store} has store {record.store_id}, expected {store_id}")
 
     def _learn(self, record: Learned) -> None:
+        """Add a slot with its revisions and command ids. An id keeps its first revision, unless that has expired."""
         if self._learned[record.group].by_slot.get(record.slot) is not None:
             return
         for command_id, revision in record.new_ids:
@@ -182,7 +186,8 @@ class MemoryStorage:
 
     def _remove(self, record: Removed) -> None:
         self._learned[record.group].forget(record.slot, record.slot + 1, lambda _: False)
-        revisions, place = self._revisions[record.group], (record.first_revision, record.slot)
+        revisions = self._revisions[record.group]
+        place = (record.first_revision, record.slot)
         del revisions[bisect_left(revisions, place) : bisect_right(revisions, place)]
         for command_id in record.ids:
             if self._executed.get((record.group, command_id), END_SLOT) < record.end_revision:
@@ -195,10 +200,10 @@ class MemoryStorage:
             self._votes[record.group].forget(0, record.slot, lambda vote: False)
             self._learned[record.group].forget(before, record.slot, lambda learned: learned.command_count > 0)
 
-    # ---- reading -----------------------------------------------------------------------------------------------------------------
+    # ---- reading -----------------------------------------------------------------------------------------------------
 
     def acceptor_state(self, group: str) -> AcceptorState:
-        """Return the acceptor's promise, its watermark and its votes from there on."""
+        """Return the acceptor's promise, how far it knows the log as chosen, and its votes from there on."""
         self._require_open()
         chosen_through = self._chosen_through.get(group, 0)
         votes = tuple(self._votes[group].between(chosen_through, END_SLOT)) if group in self._votes else ()
@@ -208,19 +213,16 @@ class MemoryStorage:
     def next_group(self, group: str) -> str:
         """Return the next group that has a promise, a vote or a learned slot."""
         self._require_open()
-        groups = (
-            self._promised.keys()
-            | self._votes.keys()
-            | {name for name, learned in self._learned.items() if learned.by_slot}
-        )
+        learned_groups = {name for name, learned in self._learned.items() if learned.by_slot}
+        groups = self._promised.keys() | self._votes.keys() | learned_groups
         return min((other for other in groups if other.encode() > group.encode()), key=str.encode, default="")
 
     def votes(self, group: str, first_slot: int, last_slot: int, limit_bytes: int) -> list[Voted]:
         """Return one page of votes in slot order."""
         self._require_open()
-        return (
-            first_page(self._votes[group].between(first_slot, last_slot), limit_bytes) if group in self._votes else []
-        )
+        if group not in self._votes:
+            return []
+        return first_page(self._votes[group].between(first_slot, last_slot), limit_bytes)
 
     def round_used(self, group: str) -> int:
         """Return the highest round that the proposer has reserved."""
@@ -230,11 +232,9 @@ class MemoryStorage:
     def learned(self, group: str, first_slot: int, limit_bytes: int) -> list[Learned]:
         """Return one page of learned values in slot order."""
         self._require_open()
-        return (
-            first_page(self._learned[group].between(first_slot, END_SLOT), limit_bytes)
-            if group in self._learned
-            else []
-        )
+        if group not in self._learned:
+            return []
+        return first_page(self._learned[group].between(first_slot, END_SLOT), limit_bytes)
 
     def learned_at_revision(self, group: str, revision: int) -> Learned | None:
         """Return the learned slot that has the revision, or the last one before it that has any command."""

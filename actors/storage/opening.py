@@ -1,11 +1,12 @@
 """Open a store: create it if it never existed, check it before it is used, and count the opening.
 
-Creation is atomic. The database is built under another name, synced and renamed. The guard gets its first mark last. So a database that was
-never opened may lack the mark, because its creation was interrupted. A mark without a database means that the store was lost.
+Creation is atomic. The database is built under another name, synced and renamed. The guard gets its first record last.
+So a database that was never opened may lack the guard record, because its creation was interrupted. A guard record
+without a database means that the store was lost.
 
-Writes that are only in the journal move into the database, in the transaction that counts the opening. Then the database alone is complete,
-and the store may change between formats. A journal is created before the database's header announces it, and removed after the header no
-longer does.
+Writes that are only in the journal move into the database, in the transaction that counts the opening. Then the
+database alone is complete, and the store may change between formats. A journal is created before the database's header
+announces it, and removed after the header no longer does.
 """
 
 import contextlib
@@ -21,12 +22,13 @@ from redpaxos.actors.storage.base import StorageError, StoreMismatchError
 from redpaxos.actors.storage.database import CheckResult, Database, Owner
 from redpaxos.actors.storage.error_messages import as_storage_error, damaged, incomplete
 from redpaxos.actors.storage.files import create_directory, move_durably, private, sync_entries
-from redpaxos.actors.storage.guard import Guard, GuardMark
+from redpaxos.actors.storage.guard import Guard, GuardRecord
 from redpaxos.actors.storage.journal import create_journal, read_journal
 from redpaxos.paxos.storage.records import Record
 from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, release_of_store, store_format
 
-# The write-ahead log is moved into the database at this size. Without a journal the actor waits for that, so it has to be quick.
+# The write-ahead log is moved into the database at this size.
+# Without a journal the actor waits for that, so it has to be quick.
 CHECKPOINT_BYTES = 512 * 1024
 JOURNALED_CHECKPOINT_BYTES = 2 * 1024 * 1024
 # After that, its file is cut to this size.
@@ -34,7 +36,8 @@ _LOG_BYTES = 16 * 1024 * 1024
 _CACHE_KIBIBYTES = 16 * 1024
 _HEADER_BYTES = 100
 
-# SQLite's own lock excludes other processes too, and keeps the log's index out of shared memory. Reads check each page's cells.
+# SQLite's own lock excludes other processes too, and keeps the log's index out of shared memory.
+# Reads check each page's cells.
 # Some builds of SQLite write zeros over every page that they free, which would write each truncated value twice more.
 _PRAGMAS = f"""
     PRAGMA locking_mode = EXCLUSIVE;
@@ -54,19 +57,20 @@ _decode = msgspec.msgpack.Decoder(list[Record]).decode
 def open_database(
     path: Path, cluster: str, node: str, *, journal_bytes: int, before: CheckResult | None = None
 ) -> tuple[Database, Guard]:
-    """Return the database of this node's store, with all writes in it, and its guard. Raise StorageError if the store cannot be used.
+    """Return the database of this node's store, with all writes in it, and its guard.
 
-    The store has a journal from now on, unless `journal_bytes` is 0. A new journal gets this size. What this process has checked `before`
-    is not read again. An empty `cluster` or `node` matches any, for a backup that reads a copy.
+    Raise StorageError if the store cannot be used.
+
+    The store has a journal from now on, unless `journal_bytes` is 0. A new journal gets this size. What this process
+    has checked `before` is not read again. An empty `cluster` or `node` matches any, for a backup that reads a copy.
     """
     with contextlib.ExitStack() as undo:
         _prepare_directory(path)
         guard = Guard(path)
         undo.callback(guard.close)
         try:
-            _create_if_missing(
-                path, cluster, node, guard, schema.JOURNALED_PAGE_BYTES if journal_bytes else schema.PAGE_BYTES
-            )
+            page_bytes = schema.JOURNALED_PAGE_BYTES if journal_bytes else schema.PAGE_BYTES
+            _create_if_missing(path, cluster, node, guard, page_bytes)
             _check_header(path)
             checkpointed_count = _checkpointed_count(path)
             connection = _connect_to_existing(path, JOURNALED_CHECKPOINT_BYTES if journal_bytes else CHECKPOINT_BYTES)
@@ -78,21 +82,21 @@ def open_database(
             database = Database(path, connection, owner)
             has_journal = database.has_journal or journal_of(path).exists()
             frames, last = read_journal(journal_of(path), owner.store_id, owner.write_count) if has_journal else ([], 0)
-            _check_mark(path, owner._replace(write_count=owner.write_count + len(frames)), guard)
-            # Until the journal has a new mark, a frame with the next number would be believed. So this number is above all frames.
+            _check_guard(path, owner._replace(write_count=owner.write_count + len(frames)), guard)
+            # Until the journal has a new nonce, a frame with the next number would be believed.
+            # So this number is above all frames.
             write_count = max(last, owner.write_count) + 1
             if checkpointed_count > owner.write_count:
                 _refuse_short_log(path, owner, guard, max(checkpointed_count, write_count))
             database.check(before)
             records = [record for frame in frames for record in _decode(frame.payload)]
             database.add_to_filters(records)
-            database.commit(
-                records, owner._replace(boot_count=owner.boot_count + 1, write_count=write_count), sync=True
-            )
+            reopened = owner._replace(boot_count=owner.boot_count + 1, write_count=write_count)
+            database.commit(records, reopened, sync=True)
             _convert(database, journal_bytes)
             if before is None:
                 database.shrink()
-            guard.write(GuardMark(owner.store_id, write_count))
+            guard.write(GuardRecord(owner.store_id, write_count))
             guard.sync()
         except (sqlite3.Error, OSError, UnicodeDecodeError) as error:
             raise as_storage_error(path, error) from error
@@ -109,12 +113,13 @@ def _convert(database: Database, journal_bytes: int) -> None:
     """Move everything into the database, and create or remove the journal."""
     journal = journal_of(database.path)
     is_journaled = database.has_journal
-    if journal_bytes and not is_journaled:
+    wants_journal = bool(journal_bytes)
+    if wants_journal and not is_journaled:
         create_journal(journal, database.owner.store_id, journal_bytes)
-    if bool(journal_bytes) != is_journaled:
-        database.set_format(database.release, has_journal=bool(journal_bytes))
+    if wants_journal != is_journaled:
+        database.set_format(database.release, has_journal=wants_journal)
     database.checkpoint()
-    if not journal_bytes:
+    if not wants_journal:
         journal.unlink(missing_ok=True)
 
 
@@ -137,9 +142,9 @@ def _create_if_missing(path: Path, cluster: str, node: str, guard: Guard, page_b
     """Create an empty database, unless there is or was one."""
     if path.exists():
         return
-    mark = guard.read()
-    if mark is not None:
-        raise incomplete(path, "no database file", f"the store {mark.store_id} named in {path.name}-guard")
+    record = guard.read()
+    if record is not None:
+        raise incomplete(path, "no database file", f"the store {record.store_id} named in {path.name}-guard")
     for suffix in ("-wal", "-journal", "-frames"):
         if beside(path, suffix).exists():
             raise incomplete(path, f"no database file beside {path.name}{suffix}", "both")
@@ -158,17 +163,17 @@ def _checkpointed_count(path: Path) -> int:
 
 
 def _refuse_short_log(path: Path, owner: Owner, guard: Guard, missing_write: int) -> NoReturn:
-    """Refuse a store whose write-ahead log lost its end after a checkpoint. The log's older pages hide some of the database's newer ones.
+    """Refuse a store whose write-ahead log lost its end after a checkpoint.
 
-    Closing makes SQLite copy these pages and delete the log. So the guard counts a write that the store lacks, and later openings fail too.
+    The log's older pages hide some of the database's newer ones.
+
+    Closing makes SQLite copy these pages and delete the log. So the guard counts a write that the store lacks, and
+    later openings fail too.
     """
-    guard.write(GuardMark(owner.store_id, missing_write))
+    guard.write(GuardRecord(owner.store_id, missing_write))
     guard.sync()
-    raise damaged(
-        path,
-        f"{path.name}-wal that ends at write {owner.write_count}",
-        "also the later writes that the database has from it",
-    )
+    found = f"{path.name}-wal that ends at write {owner.write_count}"
+    raise damaged(path, found, "also the later writes that the database has from it")
 
 
 def _connect_to_existing(path: Path, checkpoint_bytes: int) -> sqlite3.Connection:
@@ -211,22 +216,22 @@ def _check_owner(path: Path, owner: Owner, cluster: str, node: str) -> None:
             )
 
 
-def _check_mark(path: Path, owner: Owner, guard: Guard) -> None:
-    """Raise StoreDamagedError if the database lacks synced writes that the guard has counted. GuardMark a store that was just created."""
-    mark = guard.read()
-    if mark is None and owner.boot_count == 0:
-        guard.write(GuardMark(owner.store_id, owner.write_count))
+def _check_guard(path: Path, owner: Owner, guard: Guard) -> None:
+    """Raise StoreDamagedError if the database lacks synced writes that the guard has counted.
+
+    A store that was just created gets its first guard record here.
+    """
+    record = guard.read()
+    if record is None and owner.boot_count == 0:
+        guard.write(GuardRecord(owner.store_id, owner.write_count))
         guard.sync()
-    elif mark is None:
+    elif record is None:
         raise incomplete(path, f"{path.name}-guard missing or empty", f"the mark of store {owner.store_id}")
-    elif mark.store_id != owner.store_id:
-        raise damaged(path, f"store {owner.store_id}", f"{mark.store_id} as in {path.name}-guard")
-    elif mark.write_count > owner.write_count:
-        raise damaged(
-            path,
-            f"{owner.write_count} writes",
-            f"at least {mark.write_count} as in {path.name}-guard: synced writes are lost",
-        )
+    elif record.store_id != owner.store_id:
+        raise damaged(path, f"store {owner.store_id}", f"{record.store_id} as in {path.name}-guard")
+    elif record.write_count > owner.write_count:
+        expected = f"at least {record.write_count} as in {path.name}-guard: synced writes are lost"
+        raise damaged(path, f"{owner.write_count} writes", expected)
 
 
 def _connect(path: Path, mode: str) -> sqlite3.Connection:
@@ -241,8 +246,13 @@ def _build(path: Path, owner: Owner, page_bytes: int) -> None:
     script = "; ".join(
         (
             # No sync is needed here, because the whole file is synced before it gets its name.
-            f"PRAGMA locking_mode = EXCLUSIVE; PRAGMA synchronous = OFF; PRAGMA page_size = {page_bytes}; PRAGMA journal_mode = WAL",
-            f"BEGIN; PRAGMA application_id = {schema.APPLICATION_ID}; PRAGMA user_version = {store_format(1, has_journal=False)}",
+            "PRAGMA locking_mode = EXCLUSIVE",
+            "PRAGMA synchronous = OFF",
+            f"PRAGMA page_size = {page_bytes}",
+            "PRAGMA journal_mode = WAL",
+            "BEGIN",
+            f"PRAGMA application_id = {schema.APPLICATION_ID}",
+            f"PRAGMA user_version = {store_format(1, has_journal=False)}",
             *schema.TABLES.values(),
             "COMMIT",
         )
@@ -261,10 +271,15 @@ def _check_header(path: Path) -> None:
         header = file.read(_HEADER_BYTES)
     if len(header) < _HEADER_BYTES:
         raise damaged(path, f"{len(header)} bytes", "an SQLite database")
-    application, version = int.from_bytes(header[68:72], "big"), int.from_bytes(header[60:64], "big")
-    if not header.startswith(b"SQLite format 3\0") or application != schema.APPLICATION_ID or header[18:20] != b"\2\2":
+    # SQLite's file format fixes these places.
+    is_sqlite = header.startswith(b"SQLite format 3\0")
+    has_write_ahead_log = header[18:20] == b"\2\2"
+    format_number = int.from_bytes(header[60:64], "big")
+    application_id = int.from_bytes(header[68:72], "big")
+    is_store = is_sqlite and has_write_ahead_log and application_id == schema.APPLICATION_ID
+    if not is_store:
         raise damaged(path, f"a file that begins with {header[:16]!r}", "a redpaxos store")
-    _known_release(path, version)
+    _known_release(path, format_number)
 
 
 def _known_release(path: Path, format_number: int) -> int:

@@ -1,7 +1,7 @@
 """Define how records are stored in SQLite: one table for each record type, and a checksum in every row.
 
-SQLite's pages have no checksums. So the last column of a row is a CRC-32 over its table's name and its other columns. It shows a flipped
-byte, a misplaced row, and a column of another type when the row is read.
+SQLite's pages have no checksums. So the last column of a row is a CRC-32 over its table's name and its other columns.
+It shows a flipped byte, a misplaced row, and a column of another type when the row is read.
 """
 
 import zlib
@@ -10,16 +10,23 @@ from typing import Any
 import msgspec
 
 APPLICATION_ID = 0x72_70_61_78
-"""Marks an SQLite file as a redpaxos store: "rpax"."""
+"""Identifies an SQLite file as a redpaxos store: "rpax"."""
 
 PAGE_BYTES = 4096
 JOURNALED_PAGE_BYTES = 16384
-"""Page sizes of new databases. A transaction rewrites whole pages. Behind a journal many writes share one, so larger pages cost less."""
+"""Page sizes of new databases.
 
+A transaction rewrites whole pages. Behind a journal many writes share one, so larger pages cost less.
+"""
+
+# Opening compares these texts with those in the store, so not even their white space may change.
 TABLES = {
     # One row: the store's owner, and how often it was opened and written.
-    "store": """CREATE TABLE store (
-        name TEXT, cluster TEXT, node TEXT, store_id TEXT, boot_count INTEGER, write_count INTEGER, checksum INTEGER)""",
+    "store": (
+        "CREATE TABLE store (\n"
+        "        name TEXT, cluster TEXT, node TEXT, store_id TEXT, boot_count INTEGER, write_count INTEGER,"
+        " checksum INTEGER)"
+    ),
     "promised": """CREATE TABLE promised (
         group_name TEXT, round INTEGER, node TEXT, checksum INTEGER, PRIMARY KEY (group_name)) WITHOUT ROWID""",
     "voted": """CREATE TABLE voted (
@@ -29,16 +36,22 @@ TABLES = {
         group_name TEXT, chosen_through INTEGER, checksum INTEGER, PRIMARY KEY (group_name)) WITHOUT ROWID""",
     "round_used": """CREATE TABLE round_used (
         group_name TEXT, round INTEGER, checksum INTEGER, PRIMARY KEY (group_name)) WITHOUT ROWID""",
-    "learned": """CREATE TABLE learned (
-        group_name TEXT, slot INTEGER, round INTEGER, node TEXT, first_revision INTEGER, command_count INTEGER, value BLOB,
-        checksum INTEGER, PRIMARY KEY (group_name, slot)) WITHOUT ROWID""",
-    # The slot of each revision. This is a table, because an index has no room for a checksum. Slots without commands have no row. Slot 0
-    # has none either, which saves a row for each decree: a look-up that finds no row takes slot 0.
+    "learned": (
+        "CREATE TABLE learned (\n"
+        "        group_name TEXT, slot INTEGER, round INTEGER, node TEXT,"
+        " first_revision INTEGER, command_count INTEGER, value BLOB,\n"
+        "        checksum INTEGER, PRIMARY KEY (group_name, slot)) WITHOUT ROWID"
+    ),
+    # The slot of each revision. This is a table, because an index has no room for a checksum. Slots without commands
+    # have no row. Slot 0 has none either, which saves a row for each decree: a look-up that finds no row takes slot 0.
     "revision": """CREATE TABLE revision (
         group_name TEXT, first_revision INTEGER, slot INTEGER, checksum INTEGER,
         PRIMARY KEY (group_name, first_revision, slot)) WITHOUT ROWID""",
-    "executed": """CREATE TABLE executed (
-        group_name TEXT, command_id TEXT, revision INTEGER, checksum INTEGER, PRIMARY KEY (group_name, command_id)) WITHOUT ROWID""",
+    "executed": (
+        "CREATE TABLE executed (\n"
+        "        group_name TEXT, command_id TEXT, revision INTEGER, checksum INTEGER,"
+        " PRIMARY KEY (group_name, command_id)) WITHOUT ROWID"
+    ),
     "truncated": """CREATE TABLE truncated (
         group_name TEXT, slot INTEGER, checksum INTEGER, PRIMARY KEY (group_name)) WITHOUT ROWID""",
     "peer": """CREATE TABLE peer (
@@ -47,9 +60,12 @@ TABLES = {
 
 LATER_TABLES = {
     2: {
-        "horizon": """CREATE TABLE horizon (
-        group_name TEXT, end_slot INTEGER, first_revision INTEGER, first_id_revision INTEGER, purged_slot INTEGER, removed_slot INTEGER,
-        checksum INTEGER, PRIMARY KEY (group_name)) WITHOUT ROWID""",
+        "horizon": (
+            "CREATE TABLE horizon (\n"
+            "        group_name TEXT, end_slot INTEGER, first_revision INTEGER, first_id_revision INTEGER,"
+            " purged_slot INTEGER, removed_slot INTEGER,\n"
+            "        checksum INTEGER, PRIMARY KEY (group_name)) WITHOUT ROWID"
+        ),
     },
     4: {
         "marked": """CREATE TABLE marked (
@@ -74,7 +90,8 @@ PUT = {
     "marked": "INSERT OR REPLACE INTO marked VALUES (?, ?, ?)",
     # These never decrease.
     "known_chosen": """INSERT INTO known_chosen VALUES (?, ?, ?) ON CONFLICT (group_name) DO UPDATE
-        SET chosen_through = excluded.chosen_through, checksum = excluded.checksum WHERE excluded.chosen_through > chosen_through""",
+        SET chosen_through = excluded.chosen_through, checksum = excluded.checksum
+        WHERE excluded.chosen_through > chosen_through""",
     "round_used": """INSERT INTO round_used VALUES (?, ?, ?) ON CONFLICT (group_name) DO UPDATE
         SET round = excluded.round, checksum = excluded.checksum WHERE excluded.round > round""",
     "truncated": """INSERT INTO truncated VALUES (?, ?, ?) ON CONFLICT (group_name) DO UPDATE
@@ -121,9 +138,11 @@ _encode = msgspec.msgpack.Encoder().encode
 
 def tables_of(release: int) -> dict[str, str]:
     """Return the tables of a store of this release."""
-    return TABLES | {
-        name: table for since, tables in LATER_TABLES.items() if since <= release for name, table in tables.items()
-    }
+    tables = dict(TABLES)
+    for first_release, added in LATER_TABLES.items():
+        if first_release <= release:
+            tables |= added
+    return tables
 
 
 def checksum(table: str, columns: Row) -> int:

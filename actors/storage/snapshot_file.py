@@ -1,7 +1,8 @@
 """Keep a replica's snapshot in a file beside its store.
 
-Parts are appended to a draft. After the last one, a separate thread tests and syncs the draft, because that may take long. Then the draft
-replaces the snapshot in one step. So there is always a snapshot that survives a power failure, and the log below it may be truncated.
+Parts are appended to a draft. After the last one, a separate thread tests and syncs the draft, because that may take
+long. Then the draft replaces the snapshot in one step. So there is always a snapshot that survives a power failure, and
+the log below it may be truncated.
 """
 
 import contextlib
@@ -40,7 +41,9 @@ class MemorySnapshotFile:
             self._draft = []
         self._draft.append(part)
         if part.digest:
-            self._saved, self._draft, self.durable_slot = self._draft, [], part.slot
+            self._saved = self._draft
+            self._draft = []
+            self.durable_slot = part.slot
 
     def saved(self) -> Iterable[SnapshotPart]:
         """Return the snapshot's parts."""
@@ -48,7 +51,9 @@ class MemorySnapshotFile:
 
     def set_aside(self) -> None:
         """Remove the snapshot and the draft."""
-        self._draft, self._saved, self.durable_slot = [], [], 0
+        self._draft = []
+        self._saved = []
+        self.durable_slot = 0
 
 
 class DiskSnapshotFile:
@@ -76,7 +81,10 @@ class DiskSnapshotFile:
         return self._installing is not None and not self._installing[1].done()
 
     def save(self, part: SnapshotPart, can_restore: RestoreCheck | None = None) -> None:
-        """Add a part to the draft. After the last part, the draft replaces the snapshot, unless `can_restore` returns False."""
+        """Add a part to the draft.
+
+        After the last part, the draft replaces the snapshot, unless `can_restore` returns False.
+        """
         self._finish()
         payload = _encode(part)
         try:
@@ -115,7 +123,8 @@ class DiskSnapshotFile:
         """Wait until a complete draft has become the snapshot."""
         if self._installing is None:
             return
-        (slot, installed), self._installing = self._installing, None
+        slot, installed = self._installing
+        self._installing = None
         try:
             if installed.result():
                 self._durable_slot = slot

@@ -1,14 +1,16 @@
 """Keep what a node promised, voted and learned in one SQLite file, safe from crashes and power failures.
 
-A write is one transaction. A synced one returns after SQLite has synced its write-ahead log (`synchronous=FULL`), and so all earlier
-writes. An unsynced one does not wait for that (`synchronous=NORMAL`). After every 512 KiB of log, one write also moves the log into the
-database, which takes some milliseconds.
+A write is one transaction. A synced one returns after SQLite has synced its write-ahead log (`synchronous=FULL`), and
+so all earlier writes. An unsynced one does not wait for that (`synchronous=NORMAL`). After every 512 KiB of log, one
+write also moves the log into the database, which takes some milliseconds.
 
-Opening a store raises StoreDamagedError for wrong checksums, and for lost synced writes, which the guard shows (actors/storage/guard.py).
-It also does for a write-ahead log that ends before what the database has from it. It does not notice:
+Opening a store raises StoreDamagedError for wrong checksums, and for lost synced writes, which the guard shows
+(actors/storage/guard.py). It also does for a write-ahead log that ends before what the database has from it. It does
+not notice:
 - damage to the write-ahead log after a crash in the middle of a checkpoint, unless it shows in one of these ways.
 - an old copy of the whole directory, guard included. The other nodes do (paxos/joining/lineage.py).
-- damage to the last synced writes in the seconds before a power failure, if the failure also took the guard's last marks.
+- damage to the last synced writes in the seconds before a power failure, if the failure also took the last guard
+  records.
 """
 
 import secrets
@@ -25,7 +27,7 @@ from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreI
 from redpaxos.actors.storage.database import CheckResult, Database
 from redpaxos.actors.storage.error_messages import as_storage_error, damaged
 from redpaxos.actors.storage.files import SyncTimes
-from redpaxos.actors.storage.guard import Guard, GuardMark
+from redpaxos.actors.storage.guard import Guard, GuardRecord
 from redpaxos.actors.storage.opening import open_database
 from redpaxos.actors.storage.schema import Row
 from redpaxos.actors.storage.snapshot_file import DiskSnapshotFile
@@ -54,7 +56,9 @@ class SqliteStorage:
 
     @classmethod
     def open(cls, path: Path, *, cluster: str, node: str, before: CheckResult | None = None) -> Self:
-        """Open the store of this node, or create it with its directory. Count the opening. Raise StorageError if the store cannot be used.
+        """Open the store of this node, or create it with its directory.
+
+        Count the opening. Raise StorageError if the store cannot be used.
 
         This checks all rows, unless this process did so `before`, and no other has opened the store since.
         """
@@ -65,7 +69,7 @@ class SqliteStorage:
         """Return what this process knows of the store, for open() after this one is closed."""
         return self._database.checked
 
-    # ---- writing -----------------------------------------------------------------------------------------------------------------
+    # ---- writing -----------------------------------------------------------------------------------------------------
 
     def write(self, records: Sequence[Record], *, sync: bool) -> None:
         """Apply all records or none. With `sync`, they and all earlier ones are on disk then."""
@@ -111,26 +115,27 @@ class SqliteStorage:
         began = time.monotonic()
         self._database.commit(records, owner, sync=sync)
         if sync:
-            self._guard.write(GuardMark(owner.store_id, write_count))
+            self._guard.write(GuardRecord(owner.store_id, write_count))
             self.sync_times.note(began)
 
     def _checkpoint(self) -> None:
         """Move everything into the database and sync it, then the guard."""
         self._database.checkpoint()
-        self._guard.write(GuardMark(self._database.owner.store_id, self._database.owner.write_count))
+        self._guard.write(GuardRecord(self._database.owner.store_id, self._database.owner.write_count))
         self._guard.sync()
 
-    # ---- reading -----------------------------------------------------------------------------------------------------------------
+    # ---- reading -----------------------------------------------------------------------------------------------------
 
     def acceptor_state(self, group: str) -> AcceptorState:
-        """Return the acceptor's promise, its watermark and its votes from there on."""
+        """Return the acceptor's promise, how far it knows the log as chosen, and its votes from there on."""
         if not self._has(group):
             return _NOTHING
         promised = self._read_one("promised", schema.READ_PROMISED, group)
         known = self._read_one("known_chosen", schema.READ_KNOWN_CHOSEN, group)
         chosen_through = known[1] if known else 0
         votes = tuple(map(_voted, self._read("voted", schema.READ_VOTED, group, chosen_through, END_SLOT)))
-        ballots = Ballot(promised[1], promised[2]) if promised else ZERO, *(vote.ballot for vote in votes)
+        promised_ballot = Ballot(promised[1], promised[2]) if promised else ZERO
+        ballots = [promised_ballot, *(vote.ballot for vote in votes)]  # A vote is a promise too.
         return AcceptorState(max(ballots), chosen_through, votes)
 
     def next_group(self, group: str) -> str:
@@ -144,9 +149,8 @@ class SqliteStorage:
 
     def votes(self, group: str, first_slot: int, last_slot: int, limit_bytes: int) -> list[Voted]:
         """Return one page of votes in slot order."""
-        return first_page(
-            map(_voted, self._read("voted", schema.READ_VOTED, group, first_slot, last_slot)), limit_bytes
-        )
+        rows = self._read("voted", schema.READ_VOTED, group, first_slot, last_slot)
+        return first_page(map(_voted, rows), limit_bytes)
 
     def round_used(self, group: str) -> int:
         """Return the highest round that the proposer has reserved."""
@@ -163,14 +167,21 @@ class SqliteStorage:
         row = self._read_one("learned", schema.READ_LEARNED_AT, group, place[2] if place else 0)
         if place is not None and row is None:
             self._fail(damaged(self.path, f"revision {place[1]} of {group} without its slot", f"slot {place[2]}"))
-        slot = _learned(row) if row is not None else None
-        return slot if slot is not None and slot.command_count and slot.first_revision <= revision else None
+        if row is None:
+            return None
+        slot = _learned(row)
+        return slot if slot.command_count and slot.first_revision <= revision else None
 
     def learned_end(self, group: str) -> tuple[int, int]:
-        """Return the slot and the revision after the last learned slot. The last slot tells both, because slots are learned in order."""
+        """Return the slot and the revision after the last learned slot.
+
+        The last slot tells both, because slots are learned in order.
+        """
         row = self._read_one("learned", schema.READ_LEARNED_LAST, group)
-        slot, revision = (row[1] + 1, row[4] + row[5]) if row else (0, 1)
-        return max(slot, self.truncated(group)), revision
+        if row is None:
+            return self.truncated(group), 1
+        _, slot, _, _, first_revision, command_count, _, _ = row
+        return max(slot + 1, self.truncated(group)), first_revision + command_count
 
     def truncated(self, group: str) -> int:
         """Return the end of the truncated slots."""
@@ -186,11 +197,9 @@ class SqliteStorage:
     def revision_of(self, group: str, command_id: str) -> int | None:
         """Return the revision at which this command id was executed."""
         self._require_open()
-        row = (
-            self._read_one("executed", schema.READ_EXECUTED, group, command_id)
-            if self._database.may_have(group, command_id)
-            else None
-        )
+        if not self._database.may_have(group, command_id):
+            return None
+        row = self._read_one("executed", schema.READ_EXECUTED, group, command_id)
         return int(row[2]) if row else None
 
     def marks(self) -> dict[str, tuple[Mark, ...]]:
@@ -224,7 +233,7 @@ class SqliteStorage:
         except (sqlite3.Error, StoreDamagedError) as error:
             self._fail(error)
 
-    # ---- stopping ----------------------------------------------------------------------------------------------------------------
+    # ---- stopping ----------------------------------------------------------------------------------------------------
 
     def _require_open(self) -> None:
         if self._first_error is not None:

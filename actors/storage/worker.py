@@ -1,6 +1,7 @@
 """Do a store's slow work on a thread of its own.
 
-A ThreadPoolExecutor refuses work once the main thread has ended, but a node inside an application has to go on until the process ends.
+A ThreadPoolExecutor refuses work once the main thread has ended, but a node inside an application has to go on until
+the process ends.
 """
 
 import queue
@@ -12,14 +13,15 @@ from redpaxos.transport.threads import make_thread
 
 T = TypeVar("T")
 
+_Call = tuple[Future[Any], Callable[..., Any], tuple[Any, ...]]
+"""The future of a call, its function and its arguments."""
+
 
 class Worker:
     """One thread that calls functions in order."""
 
     def __init__(self, name: str) -> None:
-        self._queue: queue.SimpleQueue[tuple[Future[Any], Callable[..., Any], tuple[Any, ...]] | None] = (
-            queue.SimpleQueue()
-        )
+        self._queue: queue.SimpleQueue[_Call | None] = queue.SimpleQueue()  # None ends the thread.
         self._thread = make_thread(name, self._run)
 
     def submit(self, work: Callable[..., T], *arguments: Any) -> Future[T]:

@@ -1,7 +1,7 @@
 """Move records from the journal into the database on a separate thread, in order, while the store's owner continues.
 
-SQLite works without the interpreter's lock. Its syncs can take tens of milliseconds, and an acceptor that waited could not vote. The
-connection has one user at a time: the owner reads only after finish(), and only the owner begins a move.
+SQLite works without the interpreter's lock. Its syncs can take tens of milliseconds, and an acceptor that waited could
+not vote. The connection has one user at a time: the owner reads only after finish(), and only the owner begins a move.
 """
 
 from collections import deque
@@ -14,12 +14,16 @@ from redpaxos.paxos.storage.records import Record
 
 
 class WriteBehind:
-    """Only the store's owner calls the methods. They raise the database's first error, after which nothing more is moved."""
+    """Only the store's owner calls the methods.
+
+    They raise the database's first error, after which nothing more is moved.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
         self._thread = Worker("redpaxos-store")
-        # The moves under way, in order. Each has the number up to which all writes are on disk when it is done, or 0 if it is not synced.
+        # The moves under way, in order.
+        # Each has the number up to which all writes are on disk when it is done, or 0 if it is not synced.
         self._under_way: deque[tuple[Future[None], int]] = deque()
         # The first error.
         self._error: BaseException | None = None
@@ -31,7 +35,10 @@ class WriteBehind:
         self._under_way.append((self._thread.submit(self._move, records, number, sync), number if sync else 0))
 
     def durable(self) -> int:
-        """Return the number up to which the database has all writes on disk. Raise the first error, if there was any."""
+        """Return the number up to which the database has all writes on disk.
+
+        Raise the first error, if there was any.
+        """
         while self._under_way and self._under_way[0][0].done():
             _, number = self._under_way.popleft()
             self._durable = max(self._durable, number)

@@ -69,7 +69,7 @@ def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
         check = "TLS" if _ABOUT_TLS.search(reason) else "login" if _ABOUT_LOGIN.search(reason) else "connection"
         yield Finding(check, "failed", reason if "; " in reason else f"{reason}; {_ADVICE[check]}")
     finally:
-        finder.turn_to_next()
+        finder.move_to_next()
 
 
 def _ask_once(server: Address, *command: str | bytes) -> Any:

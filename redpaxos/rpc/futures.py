@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from typing import Any, Generic, TypeVar
 
 from redpaxos.errors import RejectedError
-from redpaxos.transport.threads import OWN_MARK
+from redpaxos.transport.threads import OWN_FLAG
 
 T = TypeVar("T")
 
@@ -188,7 +188,7 @@ def can_wait() -> bool:
     phase of the interpreter, in which no other thread runs.
     """
     return not (
-        sys.is_finalizing() or (hasattr(thread := threading.current_thread(), OWN_MARK) and thread.name.startswith(_ANSWERING_THREADS))
+        sys.is_finalizing() or (hasattr(thread := threading.current_thread(), OWN_FLAG) and thread.name.startswith(_ANSWERING_THREADS))
     )
 
 

@@ -83,4 +83,4 @@ class PollingThread:
             while self._calls:
                 os.read(self._reading, 1)
                 self._calls.popleft()()
-        self._polled.release()
+        self._polled.free()

@@ -45,7 +45,7 @@ def test_a_mistake_in_a_program_is_raised_and_not_retried(monkeypatch):
     transport = PolledTransport([parse_url("redis://127.0.0.1:1")])
     with pytest.raises(TypeError, match="not callable"):
         transport.subscribe("x", print)
-    transport.release()
+    transport.free()
 
 
 def test_too_few_file_descriptors_are_named(monkeypatch):

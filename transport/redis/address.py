@@ -1,4 +1,4 @@
-"""Hold the settings with which redis-py connects to a server, and copy them from a user's client, which stays as it is."""
+"""Hold the settings with which redis-py connects to a server, and copy them from a user's client."""
 
 import sys
 from dataclasses import dataclass, field, replace
@@ -22,7 +22,7 @@ _CLUSTER_NODE_COUNT = 3
 _LONGEST_SECONDS = 3600.0  # A socket takes no endless time-out.
 
 IO_SECONDS = 1.0
-"""How long connecting or logging in may make no progress before the connection is given up, unless the user allows more."""
+"""Connecting or logging in is given up after so long without progress, unless the user allows more."""
 
 Node = tuple[str, int]
 """The host and port of a node of a Redis Cluster."""
@@ -30,7 +30,10 @@ Node = tuple[str, int]
 
 @dataclass(frozen=True)
 class ClusterShare:
-    """The nodes of a Redis Cluster that one address may stand for: that at `place` in their order, and every `count`th after it."""
+    """The nodes of a Redis Cluster that one address may stand for.
+
+    These are the node at `place` in the order of nodes_of(), and every `count`th after it.
+    """
 
     client: Any = field(repr=False)
     place: int
@@ -54,14 +57,15 @@ class Address:
         """The address for messages, without credentials."""
         if self.sentinels:
             return f"{','.join(sentinel.name for sentinel in self.sentinels)}/{self.service}"
-        return str(
-            self.settings.get("path") or f"{self.settings.get('host', 'localhost')}:{self.settings.get('port', 6379)}"
-        )
+        host = self.settings.get("host", "localhost")
+        port = self.settings.get("port", 6379)
+        return str(self.settings.get("path") or f"{host}:{port}")
 
     @property
     def login(self) -> Login | None:
         """The server's login, if it may change."""
-        return provider if isinstance(provider := self.settings.get("credential_provider"), Login) else None
+        provider = self.settings.get("credential_provider")
+        return provider if isinstance(provider, Login) else None
 
     @property
     def is_fake(self) -> bool:
@@ -74,7 +78,10 @@ class Address:
 
 
 def make_address(connection_class: Any, given: dict[str, Any]) -> Address:
-    """Return an address with our settings over the user's. Raises the error of redis-py if it could never make a connection."""
+    """Return an address with our settings over the user's.
+
+    Raises the error of redis-py if it could never make a connection.
+    """
     settings = {name: value for name, value in given.items() if not name.startswith(_OF_THE_POOL)}
     reply_seconds = _bounded(given.get("socket_timeout") or IO_SECONDS)
     settings.update(
@@ -105,7 +112,10 @@ def _bounded(seconds: float) -> float:
 
 
 def addresses_of_client(client: Any) -> list[Address]:
-    """Return the server of a client of redis-py or valkey-py, or some nodes of its cluster. Raises TransportUrlError for other objects."""
+    """Return the server of a client of redis-py or valkey-py, or some nodes of its cluster.
+
+    Raises TransportUrlError for other objects.
+    """
     kind = type(client)
     try:
         if _is_a(client, "RedisCluster", "ValkeyCluster"):
@@ -129,19 +139,22 @@ def addresses_of_client(client: Any) -> list[Address]:
 
 def nodes_of(client: Any) -> list[Node]:
     """Return the nodes that a cluster client knows, primaries first."""
-    return [
-        node
-        for _, node in sorted((node.server_type != "primary", (node.host, node.port)) for node in client.get_nodes())
-    ]
+    ranked = sorted((node.server_type != "primary", (node.host, node.port)) for node in client.get_nodes())
+    return [node for _, node in ranked]
 
 
 def _is_a(client: object, in_redis: str, in_valkey: str) -> bool:
-    """Return whether the client has the class of this name in either library. A program with a client of valkey-py has imported that."""
+    """Return whether the client has the class of this name in either library.
+
+    A program with a client of valkey-py has imported that.
+    """
     return isinstance(client, (getattr(redis, in_redis), getattr(sys.modules.get("valkey"), in_valkey, ())))
 
 
 def _address_of_pool(pool: Any, **changes: Any) -> Address:
-    kind, settings = pool.connection_class, pool.connection_kwargs | changes
+    """Return the address to which a client's pool connects, with these changes. The pool stays as it is."""
+    kind = pool.connection_class
+    settings = pool.connection_kwargs | changes
     manager = getattr(pool, "sentinel_manager", None)
     is_valkey = any(base.__module__.startswith("valkey.") for base in kind.__mro__)
     if is_valkey:
@@ -153,17 +166,18 @@ def _address_of_pool(pool: Any, **changes: Any) -> Address:
         settings.setdefault("redis_connect_func", settings.pop("valkey_connect_func", None))
         settings = {name: value for name, value in settings.items() if not name.startswith("lib_")}
     if is_valkey or manager is not None:
+        # The classes of valkey-py and of Sentinel are replaced by the plain class of redis-py for that kind of socket.
         names = {"Connection", *(base.__name__ for base in kind.__mro__)}
-        kind = getattr(
-            redis, next(name for name in ("SSLConnection", "UnixDomainSocketConnection", "Connection") if name in names)
-        )
+        plain_names = ("SSLConnection", "UnixDomainSocketConnection", "Connection")
+        kind = getattr(redis, next(name for name in plain_names if name in names))
     address = make_address(kind, settings)
     if manager is None:
         return address
     sentinels = tuple(_address_of_pool(sentinel.connection_pool) for sentinel in manager.sentinels)
     if not sentinels:
         raise TransportUrlError("cannot use a Sentinel with an empty list of addresses")
-    host, peer_count = getattr(manager, "_force_master_ip", None) or "", manager.min_other_sentinels
+    host = getattr(manager, "_force_master_ip", None) or ""
+    peer_count = manager.min_other_sentinels
     return replace(
         address, sentinels=sentinels, service=pool.service_name, forced_host=host, least_peer_count=peer_count
     )
@@ -175,9 +189,8 @@ def _cluster_nodes(client: Any) -> list[Address]:
     if not nodes:
         raise TransportUrlError("cannot use a cluster client that knows no node")
     client_of = getattr(client, "get_valkey_connection", None) or client.get_redis_connection
-    address = _address_of_pool(
-        client_of(client.get_nodes()[0]).connection_pool, redis_connect_func=client.user_on_connect_func
-    )
+    pool = client_of(client.get_nodes()[0]).connection_pool
+    address = _address_of_pool(pool, redis_connect_func=client.user_on_connect_func)
     return [
         replace(address.at(*node), share=ClusterShare(client, place, len(nodes))) for place, node in enumerate(nodes)
     ]

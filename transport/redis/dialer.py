@@ -1,13 +1,17 @@
 """Do everything for one server that may block, on a thread of its own: connect, reconnect, and notice a fail-over.
 
-After a planned fail-over the address leads to another server, but the former primary may keep its connections. The heartbeats of such a
-connection still come back, but no new client receives what it publishes. So from time to time the dialer asks a Sentinel, or else listens
-for the heartbeats on a new connection. The first transport to notice the change tells the others on the former primary, which then check.
+A contact (contact.py) is one period in which the server is used, over one link of two connections (link.py).
 
-A server may end a connection whose token has expired, or ignore it. So when a check finds a newer login, the dialer connects with that one
-first, and only then lets the old contact go.
+After a planned fail-over the address leads to another server, but the former primary may keep its connections. The
+heartbeats of such a connection still come back, but no new client receives what it publishes. So from time to time the
+dialer asks a Sentinel, or else listens for the heartbeats on a new connection. The first transport to notice the change
+tells the others on the former primary, which then check.
 
-Both need a further connection, which a full server would refuse and count. So the dialer first asks over the old one whether there is room.
+A server may end a connection whose token has expired, or ignore it. So when a check finds a newer login, the dialer
+connects with that one first, and only then lets the old contact go.
+
+Both steps need a further connection, which a full server would refuse and count. So the dialer first asks over the old one
+whether there is room.
 """
 
 import logging
@@ -30,7 +34,7 @@ from redpaxos.transport.threads import make_thread
 
 _SENTINEL_SECONDS = 0.5
 _ECHO_COUNT = 6
-"""How many heartbeats must come back on the old connection and not on the new one, before the server counts as changed."""
+"""The server counts as changed when so many heartbeats come back on the old connection, and none on the new one."""
 _READ_SECONDS = 0.1
 _LEAST_PAUSE_SECONDS = 3.0
 """The shortest time between two checks, however often others ask for one."""
@@ -42,9 +46,53 @@ _CUT_OFF = "; if Redis was up, raise its client-output-buffer-limit for pubsub"
 _EXPIRED = "; the login has changed, so the old one may have expired: have each ready two minutes early"
 
 _log = logging.getLogger(__name__)
-_user_log = logging.getLogger(
-    "redpaxos"
-)  # Commands silence the transport's own log, because they report a lost connection themselves.
+# Commands silence the transport's own log, because they report a lost connection themselves.
+_user_log = logging.getLogger("redpaxos")
+
+
+class ServerReport:
+    """Keeps what has happened to the connections to one server, for the log and the transport's stats()."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.problem = ""  # Why the last attempt or contact failed; empty before that, and while the server is used.
+        self.loss = (-math.inf, "")  # When and why a contact that had been ready last ended.
+        # The error of the first attempt, if it does not concern the connection.
+        self.mistake: BaseException | None = None
+        self.ready_count = 0  # How many contacts became ready, without those that only changed to a new login.
+        self.is_renewing = False  # Whether the last contact ended only to change to a new login.
+        self._credentials: object = None  # Of the last contact that was ready.
+
+    def note_ready(self, contact: Contact) -> None:
+        """Note that the contact has begun to carry payloads."""
+        self.problem = ""
+        if not self.is_renewing:  # A change to a new login is no lost connection, of which `status` would warn.
+            self.ready_count += 1
+            has_other_login = self._credentials not in (None, contact.link.credentials)
+            if has_other_login:
+                _, reason = self.loss
+                self.loss = time.monotonic(), reason.removesuffix(_CUT_OFF) + _EXPIRED
+        self._credentials = contact.link.credentials
+        _log.info("%s: connected", self.name, extra={"event": "redis_connected"})
+        if contact.link.is_replica:
+            _user_log.warning(
+                "%s is a read-only replica, so what is published there does not reach its primary; use the primary",
+                self.name,
+                extra={"event": "redis_replica"},
+            )
+
+    def note_loss(self, reason: str, link: Link) -> None:
+        """Note why a contact that carried payloads over this link has ended."""
+        advice = _CUT_OFF if _is_cut_off(link) else ""
+        self.loss = time.monotonic(), reason + advice
+
+    def note_problem(self, reason: str, *, with_traceback: bool = False) -> None:
+        """Log why there is no connection, unless the last reason was the same."""
+        if reason == self.problem:
+            return
+        self.problem = reason
+        extra = {"event": "redis_unreachable"}
+        _log.warning("%s: %s; trying again", self.name, reason, exc_info=with_traceback, extra=extra)
 
 
 class Dialer:
@@ -58,16 +106,13 @@ class Dialer:
         wake: Callable[[], None],
         check_seconds: float,
     ) -> None:
-        """Start the thread. It calls `wake` after each attempt, and checks for a fail-over every `check_seconds` on average."""
-        self.name = address.name
+        """Start the thread.
+
+        It calls `wake` after each attempt, and checks for a fail-over every `check_seconds` on average.
+        """
+        self.report = ServerReport(address.name)
         self.contact: Contact | None = None
-        self.problem = ""  # Why the last attempt or contact failed; empty before that, and while the server is used.
-        self.loss = (-math.inf, "")  # When and why a contact that had been ready last ended.
-        self.mistake: BaseException | None = (
-            None  # The error of the first attempt, if it does not concern the connection.
-        )
         self.is_awaited = True  # Whether subscribe() waits for this server: not after a time-out, until its next echo.
-        self.ready_count = 0
         self._server = server
         self._address = address
         self._heartbeat_channel = heartbeat_channel
@@ -76,43 +121,35 @@ class Dialer:
         self._finder = make_finder(address)
         self._backoff = Backoff()
         self._changed = threading.Condition()
-        self._is_closed = self._is_check_asked = self._is_renewing = self._may_be_full = False
-        self._credentials: object = None  # Of the last contact that was ready.
-        self._moved_at = -math.inf
+        self._is_closed = False
+        self._is_check_asked = False  # Whether another transport has reported a fail-over since the last check.
+        self._may_be_full = False  # False once the server has shown this contact plenty of free connections.
+        self._moved_at = -math.inf  # When the last fail-over was noticed.
         self.thread = make_thread(f"transport dialer {self.name}", self._run)
         self.thread.start()
 
-    def note_ready(self, contact: Contact) -> None:
-        """Note that the contact has begun to carry payloads."""
-        self.problem = ""
-        self.ready_count += (
-            not self._is_renewing
-        )  # A change to a new login is no lost connection, of which `status` would warn.
-        if not self._is_renewing and self._credentials not in (None, contact.link.credentials):
-            self.loss = time.monotonic(), self.loss[1].removesuffix(_CUT_OFF) + _EXPIRED
-        self._credentials = contact.link.credentials
-        _log.info("%s: connected", self.name, extra={"event": "redis_connected"})
-        if contact.link.is_replica:
-            _user_log.warning(
-                "%s is a read-only replica, so what is published there does not reach its primary; use the primary",
-                self.name,
-                extra={"event": "redis_replica"},
-            )
+    @property
+    def name(self) -> str:
+        """The server's address, for messages."""
+        return self.report.name
 
     def end_contact(self, reason: str) -> None:
         """Close the contact's link, and connect again."""
         with self._changed:
-            contact, self.contact, self._is_renewing = self.contact, None, reason == NEW_LOGIN
-            if not self._is_renewing:
-                self._note_problem(reason)
+            contact = self.contact
+            self.contact = None
+            is_failure = reason != NEW_LOGIN
+            self.report.is_renewing = not is_failure
+            if is_failure and not self._is_closed:
+                self.report.note_problem(reason)
             if contact is not None:
-                if contact.is_ready and not self._is_renewing:
-                    self.loss = time.monotonic(), reason + _CUT_OFF * _is_cut_off(contact.link)
+                if is_failure and contact.is_ready:
+                    self.report.note_loss(reason, contact.link)
                 contact.link.close()
             self._changed.notify()
 
     def check_soon(self) -> None:
-        """Check for a fail-over soon, unless the last one is recent: an address may lead to two servers in turn."""
+        """Check for a fail-over soon, unless the last one is recent: an address may alternate between servers."""
         with self._changed:
             self._is_check_asked = time.monotonic() - self._moved_at > self._check_seconds
             self._changed.notify()
@@ -130,16 +167,21 @@ class Dialer:
         while not self._is_closed:
             try:
                 self._run_contacts()
-            except (
-                Exception
-            ) as error:  # The dialer has to go on after any error, or its node would receive nothing any more.
-                is_explained = isinstance(error, TransportDownError)
-                if not (self.problem or self.ready_count):
-                    self.mistake = error.__cause__ if is_explained else error
-                self._note_problem(str(error) if is_explained else repr(error), with_traceback=not is_explained)
+            except Exception as error:  # The dialer has to go on, or its node would receive nothing any more.
+                self._note_failure(error)
             self._wake()
-            self._finder.turn_to_next()
+            self._finder.move_to_next()
             self._wait(lambda: self._is_closed, self._backoff.next_delay(SYSTEM_RANDOM.random()))
+
+    def _note_failure(self, error: Exception) -> None:
+        """Report a failed attempt. If it was the first, keep an error in the user's program for subscribe()."""
+        report = self.report
+        is_explained = isinstance(error, TransportDownError)
+        is_first_attempt = not report.problem and not report.ready_count
+        if is_first_attempt:
+            report.mistake = error.__cause__ if is_explained else error
+        if not self._is_closed:
+            report.note_problem(str(error) if is_explained else repr(error), with_traceback=not is_explained)
 
     def _run_contacts(self) -> None:
         """Connect, and go from login to login until a contact ends for another reason."""
@@ -147,7 +189,10 @@ class Dialer:
         try:
             address = self._finder.find()
             link: Link | None = self._link_to(address)
-            while link is not None and (contact := self._offer(link)):
+            while link is not None:
+                contact = self._offer(link)
+                if contact is None:
+                    break
                 link = self._keep_contact(address, contact)
         finally:
             if contact is not None and contact.echo_count:  # Connecting alone proves nothing; an echo does.
@@ -156,8 +201,9 @@ class Dialer:
                 self._address.login.rest()
 
     def _link_to(self, address: Address) -> Link:
+        """Connect to the server that the finder has named. Raises TransportDownError if it cannot be used."""
         if not self._address.sentinels:
-            self.name = address.name  # A Redis Cluster may have replaced the node.
+            self.report.name = address.name  # A Redis Cluster may have replaced the node.
             return Link(address, self._heartbeat_channel.key)
         try:
             link = Link(address, self._heartbeat_channel.key)
@@ -174,26 +220,25 @@ class Dialer:
             if self._is_closed:
                 link.close()
                 return None
-            contact = self.contact = Contact(self._server, link, self._heartbeat_channel)
+            contact = Contact(self._server, link, self._heartbeat_channel)
+            self.contact = contact
         self._wake()
         return contact
 
     def _keep_contact(self, address: Address, contact: Contact) -> Link | None:
         """Check a contact until it is over. Returns the link with a newer login that takes its place."""
-        login, began_at, is_refusal_logged, successor = address.login, time.monotonic(), False, None
+        began_at = time.monotonic()
+        is_refusal_logged = False
+        successor = None
         self._may_be_full = True
         while not contact.ending and self._await_check():
             try:
-                if self._finder.find().name != address.name or (
-                    not self._address.sentinels and self._misses_heartbeats(address, contact)
-                ):
-                    contact.ending, self._moved_at = MOVED, time.monotonic()
-                elif (
-                    login
-                    and login.supersedes(contact.link.credentials, time.monotonic() - began_at)
-                    and not self._is_full(contact)
-                ):
-                    successor, contact.ending = Link(address, self._heartbeat_channel.key), NEW_LOGIN
+                if self._has_moved(address, contact):
+                    contact.ending = MOVED
+                    self._moved_at = time.monotonic()
+                elif _has_newer_login(address, contact, began_at) and not self._is_full(contact):
+                    successor = Link(address, self._heartbeat_channel.key)
+                    contact.ending = NEW_LOGIN
             except Exception as error:  # Nothing is known to have changed, and the next check may tell.
                 if isinstance(error, LoginRefusedError) and not is_refusal_logged:
                     is_refusal_logged = True
@@ -208,14 +253,30 @@ class Dialer:
         return successor
 
     def _await_check(self) -> bool:
-        """Wait for the next check, which comes at a random time because many transports connect at once. False if the contact is over."""
-        least = _SENTINEL_SECONDS if self._address.sentinels else min(_LEAST_PAUSE_SECONDS, self._check_seconds / 2)
-        self._wait(self._is_contact_over, least)
-        rest = 0.0 if self._address.sentinels else self._check_seconds * SYSTEM_RANDOM.uniform(0.5, 1.5) - least
-        if rest and self._wait(lambda: self._is_contact_over() or self._is_check_asked, rest):
-            self._wait(self._is_contact_over, SYSTEM_RANDOM.random())
+        """Wait until the next check is due. Return False if the contact is over instead."""
+        if self._address.sentinels:
+            self._wait(self._is_contact_over, _SENTINEL_SECONDS)
+        else:
+            self._wait_random_time()
         self._is_check_asked = False
         return not self._is_contact_over()
+
+    def _wait_random_time(self) -> None:
+        """Wait about `check_seconds`, or less after check_soon(). Chance keeps transports from checking all at once."""
+        least_seconds = min(_LEAST_PAUSE_SECONDS, self._check_seconds / 2)
+        self._wait(self._is_contact_over, least_seconds)
+        rest_seconds = self._check_seconds * SYSTEM_RANDOM.uniform(0.5, 1.5) - least_seconds
+        if not rest_seconds:
+            return
+        is_cut_short = self._wait(lambda: self._is_contact_over() or self._is_check_asked, rest_seconds)
+        if is_cut_short:  # All transports on this server were asked at the same moment.
+            self._wait(self._is_contact_over, SYSTEM_RANDOM.random())
+
+    def _has_moved(self, address: Address, contact: Contact) -> bool:
+        """Return whether a new connection would reach another server than the contact does."""
+        if self._finder.find().name != address.name:
+            return True
+        return not self._address.sentinels and self._misses_heartbeats(address, contact)
 
     def _misses_heartbeats(self, address: Address, contact: Contact) -> bool:
         """Return whether a new connection misses the heartbeats that still come back in the contact."""
@@ -239,35 +300,42 @@ class Dialer:
             close(connection)
 
     def _is_full(self, contact: Contact) -> bool:
-        """Return whether the server says that it has no connection to spare, and has not become a replica."""
+        """Return whether the server says that it has no connection to spare, and has not become a replica.
+
+        The polling thread sends INFO over the contact's link. If the contact ends meanwhile, this returns True, so that
+        the caller opens no connection.
+        """
         if not self._may_be_full:
             return False
         contact.link.replies.clear()
-        contact.errand, end_count = partial(contact.link.ask, _INFO), contact.echo_count + 2
+        end_count = contact.echo_count + 2  # A server that has not answered by then refuses INFO.
+        contact.errand = partial(contact.link.ask, _INFO)
         self._wake()
         found = None
         while found is None and contact.echo_count <= end_count:
             if self._wait(self._is_contact_over, _READ_SECONDS):
                 return True
             found = _CLIENT_COUNTS.search(bytes(contact.link.replies))
-        free_count = int(found[2]) - int(found[1]) if found else _PLENTY_COUNT
+        if found is None:
+            self._may_be_full = False
+            return False
+        client_count, most_count, role = found.groups()
+        free_count = int(most_count) - int(client_count)
         self._may_be_full = free_count < _PLENTY_COUNT
-        return free_count <= 0 and found is not None and found[3] == b"master"
+        return free_count <= 0 and role == b"master"
 
     def _wait(self, is_over: Callable[[], bool], seconds: float | None) -> bool:
         with self._changed:
             return self._changed.wait_for(is_over, seconds)
 
-    def _note_problem(self, reason: str, with_traceback: bool = False) -> None:
-        """Log why there is no connection, unless the last reason was the same."""
-        if not self._is_closed and reason != self.problem:
-            self.problem = reason
-            _log.warning(
-                "%s: %s; trying again", self.name, reason, exc_info=with_traceback, extra={"event": "redis_unreachable"}
-            )
+
+def _has_newer_login(address: Address, contact: Contact, began_at: float) -> bool:
+    """Return whether a contact that began at this time should change to a newer login."""
+    login = address.login
+    return login is not None and login.supersedes(contact.link.credentials, time.monotonic() - began_at)
 
 
 def _is_cut_off(link: Link) -> bool:
-    """Return whether the server has closed only the connection that listens, as it does if a subscriber is too slow."""
+    """Return whether the server has closed only the connection that listens, as it does to a slow subscriber."""
     link.discard_replies()
     return bool(link.listening.problem and not link.publishing.problem)

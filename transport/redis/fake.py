@@ -1,4 +1,4 @@
-"""Publish and subscribe over fakeredis, which has no sockets, and executes a command before the call that sends it returns."""
+"""Publish and subscribe over fakeredis, which has no sockets, and executes each command while it is sent."""
 
 import threading
 import time
@@ -29,7 +29,8 @@ class FakeRedisTransport:
     """A transport over one FakeServer, with a thread that delivers."""
 
     def __init__(self, address: Address) -> None:
-        self._publishing, self._listening = connect(address), connect(address)
+        self._publishing = connect(address)
+        self._listening = connect(address)
         self._subscriptions = Subscriptions(MAX_PAYLOAD_BYTES)
         self._lock = threading.Lock()
         self._thread = make_thread("transport fakeredis", self._run)
@@ -51,7 +52,8 @@ class FakeRedisTransport:
                 if len(payload) <= MAX_PAYLOAD_BYTES:
                     self._publishing.send_command("PUBLISH", encode_name(channel), payload)
                     self._publishing.read_response()
-        if (size := max((len(payload) for _, payload in frames), default=0)) > MAX_PAYLOAD_BYTES:
+        size = max((len(payload) for _, payload in frames), default=0)
+        if size > MAX_PAYLOAD_BYTES:
             raise PayloadTooLargeError(f"a payload of {size} bytes is over the limit of {MAX_PAYLOAD_BYTES}")
 
     def stats(self) -> TransportStats:

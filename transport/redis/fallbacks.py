@@ -41,21 +41,17 @@ class Waker:
     def __init__(self) -> None:
         if hasattr(os, "eventfd"):
             self.descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-            self.ring, self.clear = (
-                partial(os.eventfd_write, self.descriptor, 1),
-                partial(os.eventfd_read, self.descriptor),
-            )
+            self.ring = partial(os.eventfd_write, self.descriptor, 1)
+            self.clear = partial(os.eventfd_read, self.descriptor)
             finalize(self, os.close, self.descriptor).atexit = False
             return
         reading, writing = socket.socketpair()
         for end in (reading, writing):
             end.setblocking(False)
             finalize(self, end.close).atexit = False
-        self.descriptor, self.ring, self.clear = (
-            reading.fileno(),
-            partial(writing.send, b"."),
-            partial(reading.recv, 256),
-        )
+        self.descriptor = reading.fileno()
+        self.ring = partial(writing.send, b".")
+        self.clear = partial(reading.recv, 256)
 
 
 class SelectPoller:
@@ -88,7 +84,10 @@ class PlainParser:
         self._buffer += chunk[start : start + size]
 
     def gets(self) -> Any:
-        """Return the next reply, or False if it is not whole yet. An error is text. Raises ValueError for what is not RESP."""
+        """Return the next reply, or False if it is not whole yet.
+
+        An error is text. Raises ValueError for what is not RESP.
+        """
         try:
             reply, end = self._parse(0)
         except EOFError:
@@ -102,8 +101,11 @@ class PlainParser:
         line_end = buffer.find(b"\r\n", start)
         if line_end < 0:
             raise EOFError
-        kind, line, end = bytes(buffer[start : start + 1]), buffer[start + 1 : line_end], line_end + 2
-        if kind == b"$" and (size := int(line)) >= 0:
+        kind = bytes(buffer[start : start + 1])
+        line = buffer[start + 1 : line_end]
+        end = line_end + 2
+        size = int(line) if kind == b"$" else -1  # Of a bulk string.
+        if size >= 0:
             if len(buffer) < end + size + 2:
                 raise EOFError
             return bytes(buffer[end : end + size]), end + size + 2

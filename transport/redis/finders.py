@@ -22,7 +22,7 @@ class Finder:
         """Return the address of the server to use. Raises TransportDownError if it is unknown."""
         return self._address
 
-    def turn_to_next(self) -> None:
+    def move_to_next(self) -> None:
         """Note that the connection to that server has failed or ended."""
 
 
@@ -50,11 +50,14 @@ class _Sentinels(Finder):
                 is_about_login = "password" in str(error) or "Authentication" in str(error)
                 advice = "; check sentinel_username and sentinel_password" if is_about_login else ""
                 reasons.append(f"Sentinel {self._sentinels[0].name}: {error}{advice}")
-                self.turn_to_next()
+                self.move_to_next()
         raise TransportDownError(", and ".join(sorted(reasons)))
 
-    def turn_to_next(self) -> None:
-        """Close the connection, and ask another Sentinel next time. This one may be cut off, and may have missed a fail-over."""
+    def move_to_next(self) -> None:
+        """Close the connection, and ask another Sentinel next time.
+
+        This one may be cut off, and may have missed a fail-over.
+        """
         if self._connection is not None:
             close(self._connection)
             self._connection = None
@@ -62,7 +65,8 @@ class _Sentinels(Finder):
 
     def _find_primary(self) -> Address:
         address = self._address
-        match reply := self._ask("GET-MASTER-ADDR-BY-NAME"):
+        reply = self._ask("GET-MASTER-ADDR-BY-NAME")
+        match reply:
             case [bytes(host), bytes(port)] if port.isdigit():
                 if address.least_peer_count and len(self._ask_list("SENTINELS")) < address.least_peer_count:
                     raise TransportDownError(
@@ -74,12 +78,15 @@ class _Sentinels(Finder):
         raise TransportDownError(explain_reply(str(reply)))
 
     def _ask_list(self, command: str) -> list[Any]:
-        if not isinstance(reply := self._ask(command), list):
+        reply = self._ask(command)
+        if not isinstance(reply, list):
             raise TransportDownError(explain_reply(str(reply)))
         return reply
 
     def _ask(self, command: str) -> Any:
-        connection, self._connection = self._connection or connect(self._sentinels[0]), None
+        """Return the first Sentinel's reply to a SENTINEL command about the service."""
+        connection = self._connection or connect(self._sentinels[0])
+        self._connection = None  # If ask() fails, it closes the connection.
         reply = ask(connection, "SENTINEL", command, self._address.service)
         self._connection = connection
         return reply
@@ -99,35 +106,50 @@ class _ClusterNodes(Finder):
         self._has_failed = False
 
     def find(self) -> Address:
-        self._nodes = (self._ask_any() or self._nodes) if self._nodes else nodes_of(self._share.client) or [self._node]
+        if self._nodes:
+            self._nodes = self._ask_any() or self._nodes
+        else:
+            self._nodes = nodes_of(self._share.client) or [self._node]
         place = self._share.place % len(self._nodes)
         own = self._nodes[place :: self._share.count]
-        self._node = own[(own.index(self._node) + self._has_failed) % len(own)] if self._node in own else own[0]
+        if self._node not in own:
+            self._node = own[0]
+        elif self._has_failed:
+            self._node = own[(own.index(self._node) + 1) % len(own)]
         self._has_failed = False
         return self._address.at(*self._node)
 
-    def turn_to_next(self) -> None:
+    def move_to_next(self) -> None:
         self._has_failed = True
 
     def _ask_any(self) -> list[Node]:
-        """Return the nodes as the first that answers lists them. The node in use is asked last, since it may have been removed."""
+        """Return the nodes as the first that answers lists them.
+
+        The node in use is asked last, since it may have been removed.
+        """
         client = self._share.client
         seeds = [(node.host, node.port) for node in list(client.nodes_manager.startup_nodes.values())]
-        for node in sorted(dict.fromkeys([*nodes_of(client), *self._nodes, *seeds]), key=self._node.__eq__):
+        known = dict.fromkeys([*nodes_of(client), *self._nodes, *seeds])
+        for node in sorted(known, key=lambda node: node == self._node):
             with suppress(TransportDownError):
-                if nodes := self._ask(node):
+                nodes = self._ask(node)
+                if nodes:
                     return nodes
         return []
 
     def _ask(self, node: Node) -> list[Node]:
+        """Return the nodes that this node lists, primaries first."""
         connection = connect(self._address.at(*node))
         ranges = ask(connection, "CLUSTER", "SLOTS")
         close(connection)
         remap = self._share.client.nodes_manager.remap_host_port
-        # A range has its first and last slot, its primary and its replicas. A node without a host is on the host that was asked.
-        listed = {
-            (place > 0, remap(host.decode() if host else node[0], port))
-            for each in (ranges if isinstance(ranges, list) else ())
-            for place, (host, port, *_) in enumerate(each[2:])
-        }
+        if not isinstance(ranges, list):
+            return []
+        listed = set()
+        for slot_range in ranges:
+            # A range has its first and last slot, its primary and its replicas.
+            for place, (host, port, *_) in enumerate(slot_range[2:]):
+                is_replica = place > 0
+                host_name = host.decode() if host else node[0]  # A node without a host is on the host that was asked.
+                listed.add((is_replica, remap(host_name, port)))
         return [found for _, found in sorted(listed)]

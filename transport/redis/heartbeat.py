@@ -1,8 +1,8 @@
 """Decide when to send a heartbeat, give up a contact and reconnect. Times and random numbers are arguments.
 
-A frozen server and a half-open connection look like silence. So a transport publishes a heartbeat to itself through the server.
-Its echo proves that both directions work. A frozen server is noticed within BEAT_SECONDS + SILENCE_SECONDS and two round trips.
-The echo also tells how far away the server is.
+A frozen server and a half-open connection look like silence. So a transport publishes a heartbeat to itself through the
+server. Its echo proves that both directions work. A frozen server is noticed within BEAT_SECONDS + SILENCE_SECONDS and
+two round trips. The echo also tells how far away the server is.
 """
 
 import math
@@ -17,8 +17,10 @@ SILENCE_SECONDS = 1.0
 """How long an echo may be missing while nothing at all arrives."""
 LOST_ECHO_SECONDS = 5.0
 """How long an echo may be missing while other messages arrive: reading still works, but perhaps not writing."""
-PAUSE_SECONDS, SILENCE_AFTER_PAUSE_SECONDS = 2.0, 0.3
-"""After the process has stood still, an echo gets less time: a gateway may have dropped the connection, and a caller waits already."""
+PAUSE_SECONDS = 2.0
+"""If a heartbeat is sent this much too late, the process has stood still."""
+SILENCE_AFTER_PAUSE_SECONDS = 0.3
+"""After such a pause an echo gets less time: a gateway may have dropped the connection, and a caller waits already."""
 RECENT_BEAT_COUNT = 20
 """The round trip is the shortest of so many heartbeats."""
 ENOUGH_BEAT_COUNT = 6
@@ -69,7 +71,10 @@ class HeartbeatTracker:
 
 
 class RoundTrips:
-    """Time the heartbeats of one contact. A busy thread sees an echo late and never early, so the shortest time counts."""
+    """Time the heartbeats of one contact.
+
+    A busy thread sees an echo late and never early, so the shortest time counts.
+    """
 
     def __init__(self) -> None:
         self._sent_at = -math.inf
@@ -106,7 +111,10 @@ class RoundTrips:
 
 
 class Backoff:
-    """Compute exponential back-off with jitter. The cap is below a second, because no node can decide anything meanwhile."""
+    """Compute exponential back-off with jitter.
+
+    The cap is below a second, because no node can decide anything meanwhile.
+    """
 
     FIRST_SECONDS = 0.02
     CAP_SECONDS = 0.5

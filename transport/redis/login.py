@@ -1,10 +1,10 @@
-"""Connect and log in with redis-py, or explain why a server cannot be used: the cause in plain words and, where it is known, what to do.
+"""Connect and log in with redis-py, or explain in plain words why a server cannot be used, and what to do.
 
 - Every wait has a bound. For the look-up of the server's name that is the system's bound.
 - The errors of redis-py are translated here, and go no further.
 
-The errors of redis-py and of TLS name neither the files nor the scheme of a URL. Some servers repeat in an error what they were sent, which
-may be a password, so that part is left out.
+The errors of redis-py and of TLS name neither the files nor the scheme of a URL. Some servers repeat in an error what
+they were sent, which may be a password, so that part is left out.
 """
 
 import errno
@@ -21,7 +21,9 @@ from redpaxos.transport.redis.address import Address
 _UNKNOWN_COMMAND = re.compile(r"(?:ERR )?unknown command \W*([\w|]+).*", re.DOTALL | re.IGNORECASE)
 _FULL = {
     "max number of clients": "the server is out of connections (maxclients); raise that limit, or close other clients",
-    "when used memory": "the server is out of memory (maxmemory), and takes no new subscriber; free some, or raise that limit",
+    "when used memory": (
+        "the server is out of memory (maxmemory), and takes no new subscriber; free some, or raise that limit"
+    ),
 }
 _SLOW_ADVICE = "if it is far or slow, allow more seconds with ?socket_timeout=10"
 _TLS_REASON = re.compile(r"\[.*?\] (.*) \(_ssl\.c:\d+\)")
@@ -34,29 +36,31 @@ class LoginRefusedError(TransportDownError):
 def connect(address: Address, credentials: Credentials | None = None) -> Any:
     """Open a connection, and log in. Raises TransportDownError if that fails.
 
-    A changing login is asked for, unless `credentials` has the answer of this moment. If the server refuses it, it is asked for once more.
+    A changing login is asked for, unless `credentials` has the answer of this moment. If the server refuses it, it is
+    asked for once more.
     """
-    login, refused = address.login, None
+    login = address.login
+    refused = None  # The credentials that the server has refused in the first attempt.
     while True:
         connection = address.connection_class(**address.settings)
         try:
             if login is not None:
-                credentials = connection.credential_provider = credentials or login.get(refused)
+                credentials = credentials or login.get(refused)
+                connection.credential_provider = credentials
             connection.connect()
         except (redis.RedisError, OSError, ValueError) as error:
             _free(connection)
             reason = explain_failure(error, connection)
-            if (
-                login is None
-                or credentials is None
-                or not isinstance(error, redis.AuthenticationError | redis.ResponseError)
-            ):
+            is_refusal = isinstance(error, redis.AuthenticationError | redis.ResponseError)
+            if not is_refusal:
+                raise TransportDownError(f"cannot connect: {reason}") from None
+            if login is None or credentials is None:  # There is no source that could give another login.
                 raise TransportDownError(f"cannot connect: {reason}") from None
             if refused is not None:
-                raise LoginRefusedError(
-                    f"cannot connect: {credentials.hide_in(reason)}; check what {login.name} gives"
-                ) from None
-            credentials, refused = None, credentials
+                reason = credentials.hide_in(reason)
+                raise LoginRefusedError(f"cannot connect: {reason}; check what {login.name} gives") from None
+            refused = credentials
+            credentials = None
         else:
             return connection
 
@@ -90,7 +94,8 @@ def is_replica(connection: Any) -> bool:
     """Return whether the server is a replica whose publishers reach only its own subscribers, as far as it says so."""
     reply = ask(connection, "HELLO", "2")
     # In a cluster, replicas pass on what is published.
-    return isinstance(reply, list) and b"replica" in reply and b"cluster" not in reply
+    fields = reply if isinstance(reply, list) else []
+    return b"replica" in fields and b"cluster" not in fields
 
 
 def close(connection: Any) -> None:
@@ -102,8 +107,8 @@ def close(connection: Any) -> None:
 def _free(connection: Any) -> None:
     """Free the buffers of a closed connection.
 
-    The parser has a buffer of 64 KB and refers to itself, so only the garbage collector would free it. A node seldom runs that, and would
-    collect thousands of buffers while the server is away for an hour.
+    The parser has a buffer of 64 KB and refers to itself, so only the garbage collector would free it. A node seldom
+    runs that, and would collect thousands of buffers while the server is away for an hour.
     """
     parser = getattr(connection, "_parser", None)
     if hasattr(parser, "__dict__"):
@@ -112,10 +117,12 @@ def _free(connection: Any) -> None:
 
 def explain_reply(reply: str) -> str:
     """Return the first sentence of a server's error, since Redis explains its protected mode in a whole page."""
-    sentence = _UNKNOWN_COMMAND.sub(
-        r"the server has no command \1, which redpaxos needs", reply.partition(". ")[0]
-    ).rstrip(". ")
-    return next((f"{sentence}: {meaning}" for words, meaning in _FULL.items() if words in sentence), sentence)
+    sentence = reply.partition(". ")[0]
+    sentence = _UNKNOWN_COMMAND.sub(r"the server has no command \1, which redpaxos needs", sentence).rstrip(". ")
+    for words, meaning in _FULL.items():
+        if words in sentence:
+            return f"{sentence}: {meaning}"
+    return sentence
 
 
 def is_full(reason: str) -> bool:
@@ -124,14 +131,18 @@ def is_full(reason: str) -> bool:
 
 
 def lacks_patterns(refusal: str) -> bool:
-    """Return whether a server refuses PSUBSCRIBE as such. An ACL that refuses only one pattern speaks of a channel instead."""
+    """Return whether a server refuses PSUBSCRIBE as such.
+
+    An ACL that refuses only one pattern speaks of a channel instead.
+    """
     return bool(re.search(r"(?i)\b(command|psubscribe)\b", refusal)) and not is_full(refusal)
 
 
 def explain_failure(error: Exception, connection: Any) -> str:
     """Return why a connection of redis-py failed. The address is left out, because the caller adds it."""
     cause = error.__context__
-    reason = (cause.strerror if isinstance(cause, OSError) else None) or explain_reply(str(error))
+    system_reason = cause.strerror if isinstance(cause, OSError) else None
+    reason = system_reason or explain_reply(str(error))
     if isinstance(cause, ssl.SSLCertVerificationError):
         reason = f"the server's certificate is refused: {cause.verify_message.rstrip('.')}"
     advice = _advice(cause, str(error), connection)

@@ -23,8 +23,8 @@ def open_servers(servers: object, wait_seconds: float) -> ServerTransport:
 class ThreadedTransport(PolledTransport):
     """A transport that any thread may use.
 
-    The constructor waits for the first attempts to connect as subscribe() does for answers. It raises no error if the servers are
-    unreachable, but any that is a mistake in a program, since the next attempt would fail with it too.
+    The constructor waits for the first attempts to connect as subscribe() does for answers. It raises no error if the
+    servers are unreachable, but any that is a mistake in a program, since the next attempt would fail with it too.
     """
 
     server_check_seconds = 60.0
@@ -67,4 +67,4 @@ class ThreadedTransport(PolledTransport):
         finally:
             if self._guest is not None:
                 self._guest.end()
-            self.release()
+            self.free()

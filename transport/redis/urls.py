@@ -1,6 +1,7 @@
 """Turn the URLs and clients that a user gives into addresses, and say what is wrong with them.
 
-redis-py knows credentials, TLS and Unix sockets. Its errors may quote a part of a password, so their text and traceback go no further.
+redis-py knows credentials, TLS and Unix sockets. Its errors may quote a part of a password, so their text and traceback
+go no further.
 """
 
 import re
@@ -30,21 +31,28 @@ _OPTION = re.compile(r"(?:unexpected keyword argument|Invalid value for) '(\w+)'
 
 
 def find_addresses(servers: object) -> list[Address]:
-    """Return the addresses of URLs and clients, or of a list of them. Raises TransportUrlError if one could never be used."""
+    """Return the addresses of URLs and clients, or of a list of them.
+
+    Raises TransportUrlError if one could never be used.
+    """
     addresses: list[Address] = []
-    source, servers = (servers, servers.servers) if isinstance(servers, WithLogin) else (None, servers)
-    for server in servers if isinstance(servers, list | tuple) else [servers]:
-        addresses += (
-            map(parse_url, _BETWEEN_URLS.split(server.strip()))
-            if isinstance(server, str)
-            else addresses_of_client(server)
-        )
+    source = None
+    if isinstance(servers, WithLogin):
+        source = servers
+        servers = source.servers
+    listed = servers if isinstance(servers, list | tuple) else [servers]
+    for server in listed:
+        if isinstance(server, str):
+            addresses += map(parse_url, _BETWEEN_URLS.split(server.strip()))
+        else:
+            addresses += addresses_of_client(server)
     names = [address.name for address in addresses]
     if not names:
         raise TransportUrlError("the list of servers is empty: give a URL such as redis://localhost:6379")
     if len(names) > 1 and any(address.is_fake for address in addresses):
         raise TransportUrlError("cannot use fakeredis together with other servers")
-    if twice := [name for name in names if names.count(name) > 1]:
+    twice = [name for name in names if names.count(name) > 1]
+    if twice:
         raise TransportUrlError(f"the server {twice[0]} is named twice; pub/sub is the same in all its databases")
     if source is not None and all(map(_has_login, addresses)):
         raise TransportUrlError(
@@ -59,7 +67,8 @@ def _has_login(address: Address) -> bool:
 
 def _with_login(address: Address, source: WithLogin | None) -> Address:
     """Return the address with a Login, if it has a credential provider, or has no password but a source for one."""
-    settings, provider = address.settings, address.settings.get("credential_provider")
+    settings = address.settings
+    provider = address.settings.get("credential_provider")
     if address.is_fake:
         return address
     if provider is not None:
@@ -73,7 +82,10 @@ def _with_login(address: Address, source: WithLogin | None) -> Address:
 
 
 def _ask_provider(name: str, provider: redis.CredentialProvider) -> tuple[str, ...]:
-    """Return a provider's answer. The text of its error may hold a secret, so only a mistake in the program is kept, as the cause."""
+    """Return a provider's answer.
+
+    The text of its error may hold a secret, so only a mistake in the program is kept, as the cause.
+    """
     try:
         return provider.get_credentials()
     except Exception as error:
@@ -106,9 +118,8 @@ def _behind_sentinels(parts: SplitResult) -> Address:
     credentials = {name: settings.pop(f"sentinel_{name}", None) for name in ("username", "password")}
     sentinel = make_address(pool.connection_class, settings | credentials)
     sentinels = tuple(sentinel.at(host, port or _SENTINEL_PORT) for host, port in _hosts(parts))
-    return replace(
-        make_address(pool.connection_class, settings), sentinels=sentinels, service=unquote(parts.path.strip("/"))
-    )
+    primary = make_address(pool.connection_class, settings)
+    return replace(primary, sentinels=sentinels, service=unquote(parts.path.strip("/")))
 
 
 def _split(url: str) -> SplitResult:
@@ -130,7 +141,8 @@ def _address_problem(url: str) -> str:
     """Return what is wrong with a URL up to its options, or an empty string."""
     scheme = url.partition("://")[0].lower()
     if scheme not in _SCHEMES:
-        return "expected redis://, rediss://, valkey://, valkeys://, unix://, sentinel:// or sentinels://, as in redis://localhost:6379"
+        schemes = "redis://, rediss://, valkey://, valkeys://, unix://, sentinel:// or sentinels://"
+        return f"expected {schemes}, as in redis://localhost:6379"
     if _SECOND_SERVER.search(url):
         return _SEVERAL
     if "password=" in url.partition("?")[0]:
@@ -146,10 +158,10 @@ def _address_problem(url: str) -> str:
         return "" if parts.path else "it has no path of a socket"
     path = parts.path.strip("/")
     if scheme in _SENTINEL_SCHEMES:
-        is_whole = all(hosts) and " " not in "".join(hosts) and re.fullmatch(r"[\w.:%-]+", path)
-        return (
-            "" if is_whole else f"expected {scheme}://HOST:PORT,HOST:PORT/SERVICE, with the addresses of the Sentinels"
-        )
+        has_hosts = all(hosts) and " " not in "".join(hosts)
+        if has_hosts and re.fullmatch(r"[\w.:%-]+", path):
+            return ""
+        return f"expected {scheme}://HOST:PORT,HOST:PORT/SERVICE, with the addresses of the Sentinels"
     if len(hosts) > 1 or " " in hosts[0] + path:
         return _SEVERAL
     shown = repr(path) if path.isalnum() else "its path"
@@ -160,7 +172,8 @@ def _has_cut_password(parts: SplitResult) -> bool:
     """Return whether a character of the password seems to have ended the part of the URL that holds it."""
     flags = [option for option in parts.query.split("&") if "=" not in option]
     rest = [parts.fragment, *flags, "" if parts.scheme == "unix" else parts.path]
-    return "@" in "".join(rest) or bool(parts.fragment and "password=" in parts.query)
+    has_cut_option = bool(parts.fragment) and "password=" in parts.query  # A # has ended the option password=.
+    return "@" in "".join(rest) or has_cut_option
 
 
 def _option_problem(parts: SplitResult, reason: str) -> str:
