@@ -131,12 +131,12 @@ class ServerTransport(Transport, Protocol):
 class Guest(Protocol):
     """Work that runs on a transport's thread, which saves waking another thread for each payload."""
 
-    def turn(self) -> float:
-        """Do what is due without blocking. Return after how many seconds the next turn is due."""
+    def run_pass(self) -> float:
+        """Do what is due without blocking. Return after how many seconds the next pass is due."""
         ...
 
     def end(self) -> None:
-        """Note that the transport is closed, and that no turn follows."""
+        """Note that the transport is closed, and that no pass follows."""
         ...
 
 
@@ -145,8 +145,8 @@ class HostingTransport(Protocol):
     """A transport that delivers on a thread of its own, and can share that thread."""
 
     def host(self, guest: Guest) -> tuple[Thread, Callable[[], None]] | None:
-        """Give the guest a turn after each delivery.
+        """Let the guest run a pass after each delivery.
 
-        Return the thread and a function that asks for a turn, or None if it has a guest.
+        Return the thread and a function that asks for a pass, or None if it has a guest.
         """
         ...

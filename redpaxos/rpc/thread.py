@@ -234,7 +234,7 @@ class ClientThread:
 
     # ---- on the client's thread --------------------------------------------------------------------------------------------------
 
-    def turn(self) -> float:
+    def run_pass(self) -> float:
         """Do what was posted or is due. Returns after how many seconds the next turn is due; 0 or less if it is due now."""
         loop, inbox, has_operations = self.engine.loop, self.inbox, self.posted_bytes > 0
         self._is_gathering, self.posted_bytes, loop.now = False, 0, time.monotonic()
@@ -259,8 +259,8 @@ class ClientThread:
             return
         self.is_closing = self.is_closed = self._has_begun_end = True
         self.inbox.extend((act, (), None) for act in (*(kept.set for kept in self.kept), self.engine.close))
-        self.turn()
-        self.turn()  # For what the first one has posted, such as the callbacks of lost locks.
+        self.run_pass()
+        self.run_pass()  # For what the first one has posted, such as the callbacks of lost locks.
         _open.discard(self)
         self._transport.close()
         self._ended.finish()
@@ -269,7 +269,7 @@ class ClientThread:
     def _run(self, bell: Bell) -> None:
         try:
             while not self.is_closed:
-                bell.sleep(self.turn())
+                bell.sleep(self.run_pass())
         finally:
             self.end()
 

@@ -14,65 +14,65 @@ LONG_SECONDS = 30.0
 
 
 class Guest:
-    """Tells the test what was delivered before each turn, and asks for the next one after `seconds`."""
+    """Tells the test what was delivered before each pass, and asks for the next one after `seconds`."""
 
     def __init__(self):
         self.seconds, self.delivered, self.threads = 3600.0, [], set()
-        self.turns, self.ends = SimpleQueue(), []
+        self.passes, self.ends = SimpleQueue(), []
 
     def deliver(self, channel, payload):
         self.threads.add(threading.current_thread())
         self.delivered.append(payload)
 
-    def turn(self):
+    def run_pass(self):
         self.threads.add(threading.current_thread())
-        self.turns.put(list(self.delivered))
+        self.passes.put(list(self.delivered))
         return self.seconds
 
     def end(self):
-        self.ends.append(self.turns.qsize())
+        self.ends.append(self.passes.qsize())
 
-    def await_turn_after(self, payload):
-        while payload not in self.turns.get(timeout=LONG_SECONDS):
+    def await_pass_after(self, payload):
+        while payload not in self.passes.get(timeout=LONG_SECONDS):
             pass
 
 
 @pytest.fixture
 def host(redis_server, monkeypatch):
-    monkeypatch.setattr("redpaxos.transport.redis.heartbeat.BEAT_SECONDS", 3600.0)  # No heartbeat gives a turn by chance.
+    monkeypatch.setattr("redpaxos.transport.redis.heartbeat.BEAT_SECONDS", 3600.0)  # No heartbeat gives a pass by chance.
     transport = open_transport(redis_server.url)
     assert isinstance(transport, HostingTransport)
     yield transport
     transport.close()
 
 
-def test_a_turn_follows_each_delivery_on_the_same_thread(host):
+def test_a_pass_follows_each_delivery_on_the_same_thread(host):
     guest = Guest()
     host.subscribe("hosted", guest.deliver)
     thread, _ = host.host(guest)
     for payload in (b"first", b"second"):
         host.publish("hosted", payload)
-        guest.await_turn_after(payload)
+        guest.await_pass_after(payload)
     assert guest.threads == {thread}
 
 
-def test_a_turn_follows_each_request_for_one(host):
+def test_a_pass_follows_each_request_for_one(host):
     guest = Guest()
     _, wake = host.host(guest)
     for number in range(200):
         guest.delivered.append(number)
         wake()
-        guest.await_turn_after(number)
+        guest.await_pass_after(number)
 
 
-def test_a_turn_comes_when_the_guest_says_also_without_a_server(server):
+def test_a_pass_comes_when_the_guest_says_also_without_a_server(server):
     guest, transport = Guest(), open_transport(server.url)
     guest.seconds = 0.001
     server.kill()
     transport.host(guest)[1]()
-    turns = [guest.turns.get(timeout=LONG_SECONDS) for _ in range(100)]
+    passes = [guest.passes.get(timeout=LONG_SECONDS) for _ in range(100)]
     transport.close()
-    assert turns == [[]] * 100
+    assert passes == [[]] * 100
 
 
 def test_a_second_guest_is_refused(host):
@@ -84,10 +84,10 @@ def test_a_second_guest_is_refused(host):
 def test_closing_ends_the_guest_once_and_then_the_thread(host, is_closed_by_guest):
     guest = Guest()
     if is_closed_by_guest:
-        guest.turn = lambda: host.close() or 3600.0
+        guest.run_pass = lambda: host.close() or 3600.0
     thread, wake = host.host(guest)
     wake() if is_closed_by_guest else host.close()
     thread.join(LONG_SECONDS)
     wake()
     assert not thread.is_alive()
-    assert guest.ends == [guest.turns.qsize()]
+    assert guest.ends == [guest.passes.qsize()]

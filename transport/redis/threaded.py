@@ -63,7 +63,7 @@ class ThreadedTransport(PolledTransport):
     def _run(self) -> None:
         try:
             while not self._subscriptions.is_stopped:
-                self.poll(_POLL_SECONDS if self._guest is None else min(self._guest.turn(), _POLL_SECONDS))
+                self.poll(_POLL_SECONDS if self._guest is None else min(self._guest.run_pass(), _POLL_SECONDS))
         finally:
             if self._guest is not None:
                 self._guest.end()
