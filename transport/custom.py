@@ -29,8 +29,9 @@ class PubSub(Protocol):
     """
 
     def subscribe(self, channel: str, deliver: Callable[[str, bytes], None]) -> None:
-        """Call `deliver(channel, payload)`, from any thread, for each payload of this channel, also for your own.
+        """Call `deliver(channel, payload)`, from any thread, for each payload of this channel.
 
+        That includes the payloads that this transport publishes.
         A final `*` stands for any rest of a name. Payloads of other channels may be delivered too, and are dropped.
         """
 

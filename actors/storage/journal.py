@@ -85,11 +85,12 @@ class Journal:
 
     def append(self, number: int, payload: bytes) -> bool:
         """Add the next write, which is on disk after the next sync(). Return False instead if it has no room."""
-        size = _FRAME_BYTES + len(payload)
+        length = len(payload)
+        size = _FRAME_BYTES + length
         place = self._place(size)
         if place is None:
             return False
-        header = _HEADER.pack(self._nonce, number, self._synced_through, len(payload))
+        header = _HEADER.pack(self._nonce, number, self._synced_through, length)
         checksum = _CHECKSUM.pack(zlib.crc32(payload, zlib.crc32(header)))
         written = os.pwritev(self._descriptor, (header, checksum, payload), place)
         if written != size:

@@ -14,9 +14,9 @@ from redpaxos.paxos.storage.records import Record
 
 
 class WriteBehind:
-    """Only the store's owner calls the methods.
+    """Moves records into one database. Only the store's owner calls the methods.
 
-    They raise the database's first error, after which nothing more is moved.
+    The methods raise the database's first error, after which nothing more is moved.
     """
 
     def __init__(self, database: Database) -> None:

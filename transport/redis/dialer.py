@@ -174,7 +174,7 @@ class Dialer:
             self._wait(lambda: self._is_closed, self._backoff.next_delay(SYSTEM_RANDOM.random()))
 
     def _note_failure(self, error: Exception) -> None:
-        """Report a failed attempt. If it was the first, keep an error in the user's program for subscribe()."""
+        """Report a failed attempt. If the first fails by a mistake in the program, keep that for subscribe()."""
         report = self.report
         is_explained = isinstance(error, TransportDownError)
         is_first_attempt = not report.problem and not report.ready_count
@@ -262,7 +262,10 @@ class Dialer:
         return not self._is_contact_over()
 
     def _wait_random_time(self) -> None:
-        """Wait about `check_seconds`, or less after check_soon(). Chance keeps transports from checking all at once."""
+        """Wait about `check_seconds`, or less after check_soon().
+
+        The time is random, because many transports connect at once, and should not all check at once.
+        """
         least_seconds = min(_LEAST_PAUSE_SECONDS, self._check_seconds / 2)
         self._wait(self._is_contact_over, least_seconds)
         rest_seconds = self._check_seconds * SYSTEM_RANDOM.uniform(0.5, 1.5) - least_seconds
@@ -308,7 +311,7 @@ class Dialer:
         if not self._may_be_full:
             return False
         contact.link.replies.clear()
-        end_count = contact.echo_count + 2  # A server that has not answered by then refuses INFO.
+        end_count = contact.echo_count + 2  # Without the counts by then, the server is taken to have room.
         contact.errand = partial(contact.link.ask, _INFO)
         self._wake()
         found = None
