@@ -27,7 +27,7 @@ class Receiver:
         return self
 
     def __exit__(self, *_):
-        self.transport.release()
+        self.transport.free()
 
     def deliver(self, channel, payload):
         self.arrivals.append(("delivered", channel, payload))
