@@ -10,8 +10,8 @@ tells the others on the former primary, which then check.
 A server may end a connection whose token has expired, or ignore it. So when a check finds a newer login, the dialer
 connects with that one first, and only then lets the old contact go.
 
-Both steps need a further connection, which a full server would refuse and count. So the dialer first asks over the old one
-whether there is room.
+Both steps need a further connection, which a full server would refuse and count. So the dialer first asks over the old
+one whether there is room.
 """
 
 import logging
