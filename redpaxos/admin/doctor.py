@@ -71,7 +71,7 @@ def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
         check = _failed_check(reason)
         yield Finding(check, "failed", reason if "; " in reason else f"{reason}; {_ADVICE[check]}")
     finally:
-        finder.turn_to_next()
+        finder.move_to_next()
 
 
 def _failed_check(reason: str) -> str:

@@ -18,7 +18,7 @@ from contextvars import ContextVar
 from typing import Any, Generic, TypeVar
 
 from redpaxos.errors import RejectedError
-from redpaxos.transport.threads import OWN_MARK
+from redpaxos.transport.threads import OWN_FLAG
 
 T = TypeVar("T")
 
@@ -215,7 +215,7 @@ def can_wait() -> bool:
     if sys.is_finalizing():
         return False
     thread = threading.current_thread()
-    carries_answers = hasattr(thread, OWN_MARK) and thread.name.startswith(_ANSWERING_THREADS)
+    carries_answers = hasattr(thread, OWN_FLAG) and thread.name.startswith(_ANSWERING_THREADS)
     return not carries_answers
 
 

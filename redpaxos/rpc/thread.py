@@ -264,7 +264,7 @@ class ClientThread:
 
     # ---- on the client's thread --------------------------------------------------------------------------------------
 
-    def turn(self) -> float:
+    def run_pass(self) -> float:
         """Run one pass: do what was posted or is due. Return the seconds until the next pass; 0 or less for at once.
 
         A transport that hosts the client calls this method and end(); see Guest in transport/base.py.
@@ -300,8 +300,8 @@ class ClientThread:
         self._has_begun_end = True
         last_acts = [*(kept.set for kept in self.locks.kept), self.engine.close]
         self.inbox.extend((act, (), None) for act in last_acts)
-        self.turn()
-        self.turn()  # For what the first pass has posted, such as the callbacks of lost locks.
+        self.run_pass()
+        self.run_pass()  # For what the first pass has posted, such as the callbacks of lost locks.
         _open.discard(self)
         self._transport.close()
         self._ended.finish()
@@ -310,7 +310,7 @@ class ClientThread:
     def _run(self, bell: Bell) -> None:
         try:
             while not self.is_closed:
-                bell.sleep(self.turn())
+                bell.sleep(self.run_pass())
         finally:
             self.end()
 
