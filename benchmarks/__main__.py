@@ -29,10 +29,15 @@ _RESULTS = Path(__file__).parent / "results"
 @click.group(invoke_without_command=True)
 @click.option("--quick", is_flag=True, help="One short round: does it work, and about how fast?")
 @click.option(
-    "--json", "json_path", type=click.Path(path_type=Path), help="Where to write the JSON.  [default: benchmarks/results/bench.json]"
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/bench.json]",
 )
 @click.option(
-    "--data-dir", type=click.Path(path_type=Path, exists=True), help="Where the nodes' disks are.  [default: a temporary directory]"
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 @click.pass_context
 def main(context: click.Context, *, quick: bool, json_path: Path | None, data_dir: Path | None) -> None:
@@ -62,13 +67,22 @@ def main(context: click.Context, *, quick: bool, json_path: Path | None, data_di
 @click.option("--quick", is_flag=True, help="One short round: does it work?")
 @click.option("--rounds", type=click.IntRange(min=1), help="How many, instead of the table's own.")
 @click.option("--seconds", type=click.FloatRange(min=0.1), help="For each case and round, instead of the table's own.")
-@click.option("--only", type=click.Choice(["put", "read", "decree", "lock", "counter", "queue"]), help="Only the rows of this load.")
+@click.option(
+    "--only",
+    type=click.Choice(["put", "read", "decree", "lock", "counter", "queue"]),
+    help="Only the rows of this load.",
+)
 @click.option("--delay", type=float, metavar="MS", help="Only the rows of `hosts` with this delay: 0, 0.25 or 1.")
 @click.option(
-    "--json", "json_path", type=click.Path(path_type=Path), help="Where to write the JSON.  [default: benchmarks/results/peers.json]"
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/peers.json]",
 )
 @click.option(
-    "--data-dir", type=click.Path(path_type=Path, exists=True), help="Where everybody's disks are.  [default: a temporary directory]"
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where everybody's disks are.  [default: a temporary directory]",
 )
 def peers(
     *,
@@ -82,7 +96,8 @@ def peers(
     json_path: Path | None,
     data_dir: Path | None,
 ) -> None:
-    """Compare with etcd and others, and print these tables of docs/performance.md, or all; benchmarks/peers/install.sh installs the peers.
+    """Compare with etcd and others, and print these tables of docs/performance.md, or all; benchmarks/peers/install.sh
+    installs the peers.
 
     \b
     main    one caller, 1,000 outstanding, the counter and the queue
@@ -108,7 +123,9 @@ def peers(
             del plans["hosts"]
     disk = data_dir or Path(tempfile.gettempdir())
     if is_memory(disk):
-        console.print("WARNING: the data lies in memory, so nothing is durable: name a directory on a disk with --data-dir")
+        console.print(
+            "WARNING: the data lies in memory, so nothing is durable: name a directory on a disk with --data-dir"
+        )
     path = json_path or _RESULTS / "peers.json"
     comparisons = {}
     for name, own in plans.items():
@@ -139,9 +156,13 @@ def _choose_plans(names: tuple[str, ...], load: str | None, delay_milliseconds: 
 
 @main.command()
 @click.option("--minutes", default=10, show_default=True, type=click.IntRange(1), help="How long.")
-@click.option("--outstanding", default=1000, show_default=True, type=click.IntRange(1), help="Puts that wait at any time.")
 @click.option(
-    "--data-dir", type=click.Path(path_type=Path, exists=True), help="Where the nodes' disks are.  [default: a temporary directory]"
+    "--outstanding", default=1000, show_default=True, type=click.IntRange(1), help="Puts that wait at any time."
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def endurance(*, minutes: int, outstanding: int, data_dir: Path | None) -> None:
     """Put without a pause, and print the rate of each ten seconds. Exit with 1 if one fell to half the median."""
@@ -151,9 +172,17 @@ def endurance(*, minutes: int, outstanding: int, data_dir: Path | None) -> None:
 
 
 @main.command()
-@click.option("--how", type=click.Choice(HOW), default="kill", show_default=True, help="kill -9, SIGTERM, or a transfer of the lead.")
+@click.option(
+    "--how",
+    type=click.Choice(HOW),
+    default="kill",
+    show_default=True,
+    help="kill -9, SIGTERM, or a transfer of the lead.",
+)
 @click.option("--rounds", default=50, show_default=True, type=click.IntRange(1), help="How often.")
-@click.option("--outstanding", default=16, show_default=True, type=click.IntRange(1), help="Writes that wait at any time.")
+@click.option(
+    "--outstanding", default=16, show_default=True, type=click.IntRange(1), help="Writes that wait at any time."
+)
 @click.option(
     "--json",
     "json_path",
@@ -161,7 +190,9 @@ def endurance(*, minutes: int, outstanding: int, data_dir: Path | None) -> None:
     help="Where to write the JSON.  [default: benchmarks/results/failover-HOW.json]",
 )
 @click.option(
-    "--data-dir", type=click.Path(path_type=Path, exists=True), help="Where the nodes' disks are.  [default: a temporary directory]"
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def failover(*, how: str, rounds: int, outstanding: int, json_path: Path | None, data_dir: Path | None) -> None:
     """Let leaders go under load: for how long is no write answered?"""
@@ -175,12 +206,19 @@ def failover(*, how: str, rounds: int, outstanding: int, json_path: Path | None,
 
 @main.command()
 @click.option("--commands", default=1_000_000, show_default=True, type=click.IntRange(1), help="How many it misses.")
-@click.option("--outstanding", default=100, show_default=True, type=click.IntRange(1), help="Puts that wait at any time.")
 @click.option(
-    "--json", "json_path", type=click.Path(path_type=Path), help="Where to write the JSON.  [default: benchmarks/results/catch-up.json]"
+    "--outstanding", default=100, show_default=True, type=click.IntRange(1), help="Puts that wait at any time."
 )
 @click.option(
-    "--data-dir", type=click.Path(path_type=Path, exists=True), help="Where the nodes' disks are.  [default: a temporary directory]"
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/catch-up.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def catch_up(*, commands: int, outstanding: int, json_path: Path | None, data_dir: Path | None) -> None:
     """Let a node come back that was away for very many commands, under load."""
@@ -195,9 +233,18 @@ def catch_up(*, commands: int, outstanding: int, json_path: Path | None, data_di
 
 
 @main.command()
-@click.option("--fault", "faults", type=click.Choice(FAULTS), multiple=True, default=FAULTS, help="Only this fault; may be repeated.")
+@click.option(
+    "--fault",
+    "faults",
+    type=click.Choice(FAULTS),
+    multiple=True,
+    default=FAULTS,
+    help="Only this fault; may be repeated.",
+)
 @click.option("--rounds", default=50, show_default=True, type=click.IntRange(1), help="How often each fault happens.")
-@click.option("--outstanding", default=16, show_default=True, type=click.IntRange(1), help="Writes that wait at any time.")
+@click.option(
+    "--outstanding", default=16, show_default=True, type=click.IntRange(1), help="Writes that wait at any time."
+)
 def servers(*, faults: tuple[str, ...], rounds: int, outstanding: int) -> None:
     """Break one of two Redis servers under load: for how long is no write answered?"""
     outcome = run_server_faults(faults, rounds, outstanding, click.echo)

@@ -30,7 +30,14 @@ class Plan(Struct, frozen=True):
 
 
 DEFAULT = Plan(round_count=3, seconds=0.7, floor_seconds=3.0, outstanding=(1, 10, 100))
-QUICK = Plan(round_count=1, seconds=0.3, floor_seconds=0.6, outstanding=(1, 100), systems=("memory", "fakeredis", "unix"), paired=())
+QUICK = Plan(
+    round_count=1,
+    seconds=0.3,
+    floor_seconds=0.6,
+    outstanding=(1, 100),
+    systems=("memory", "fakeredis", "unix"),
+    paired=(),
+)
 
 
 def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Run:
@@ -41,7 +48,11 @@ def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | No
         systems = [_make(kind, directory) for kind in plan.systems]
         cases = [case for system in systems for case in cases_of(system.name, plan)]
         pair = _make_pair(directory) if plan.paired else []
-        cases += [Case(system.name, Job("put", count, plan.seconds, style="client")) for count in plan.paired for system in pair]
+        cases += [
+            Case(system.name, Job("put", count, plan.seconds, style="client"))
+            for count in plan.paired
+            for system in pair
+        ]
         with opened([*systems, *pair]):
             note("the floor: a hop and a sync")
             floors = _floors(systems, directory, plan)
@@ -50,7 +61,9 @@ def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | No
             about = {system.name: dict(system.about()) for system in systems}
         conditions["load average after"] = load_average()
         if is_memory(directory):
-            conditions["WARNING"] = "the data lies in memory, so nothing is durable: name a directory on a disk with --data-dir"
+            conditions["WARNING"] = (
+                "the data lies in memory, so nothing is durable: name a directory on a disk with --data-dir"
+            )
         return Run(conditions, about, floors, results)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
@@ -83,4 +96,6 @@ def _make_pair(directory: Path) -> list[System]:
 def _floors(systems: Sequence[System], directory: Path, plan: Plan) -> dict[str, Floor]:
     """Where there are hops and syncs."""
     clusters = [system for system in systems if isinstance(system, RedpaxosCluster)]
-    return {cluster.name: measure_floor(cluster.url, directory, plan.floor_seconds / len(clusters)) for cluster in clusters}
+    return {
+        cluster.name: measure_floor(cluster.url, directory, plan.floor_seconds / len(clusters)) for cluster in clusters
+    }

@@ -1,8 +1,9 @@
 """`python -m benchmarks catch-up`: a node comes back that was away for very many commands, under load.
 
-Real nodes on disks of their own, and one client that keeps so many puts outstanding. A follower is killed, the others go on, and it is
-started again: how long until it has everything, how much memory did that take, and how much slower were the others meanwhile? The last is
-a matter of cores too: where all nodes share two, whatever the one that comes back does is taken from the others.
+Real nodes on disks of their own, and one client that keeps so many puts outstanding. A follower is killed, the others
+go on, and it is started again: how long until it has everything, how much memory did that take, and how much slower
+were the others meanwhile? The last is a matter of cores too: where all nodes share two, whatever the one that comes
+back does is taken from the others.
 """
 
 import shutil
@@ -32,7 +33,9 @@ _FOLLOWS_SLOTS = 64
 
 
 class Plan(Struct, frozen=True):
-    """For how many commands the node is away, how many are outstanding, and for how long the load is measured without it and after it."""
+    """For how many commands the node is away, how many are outstanding, and for how long the load is measured without
+    it and after it.
+    """
 
     command_count: int = 1_000_000
     outstanding: int = 100
@@ -107,14 +110,19 @@ class Stage(Struct):
 
     def slots(self) -> dict[str, int]:
         """How far each node is."""
-        return {report["node"]: report["slots"] for report in self.client.status(timeout=0.3) if report["kind"] == "proposer"}
+        return {
+            report["node"]: report["slots"]
+            for report in self.client.status(timeout=0.3)
+            if report["kind"] == "proposer"
+        }
 
 
 def run_catch_up(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
     """Start everything, let a node miss something and come back, and end everything."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-catch-up-", dir=data_directory))
     conditions = gather(directory) | {
-        "away for": f"{plan.command_count:,} commands, {plan.outstanding} outstanding, values of {plan.value_bytes} bytes"
+        "away for": f"{plan.command_count:,} commands, {plan.outstanding} outstanding, "
+        f"values of {plan.value_bytes} bytes"
     }
     try:
         with running_cluster(directory) as (nodes, client), Load(nodes.url, plan) as load:
@@ -127,7 +135,10 @@ def _measure(plan: Plan, stage: Stage, conditions: dict[str, str]) -> Outcome:
     load, megabytes = stage.load, stage.nodes.resident_megabytes
     stage.note("all three nodes")
     wait_until(
-        lambda: load.done_count > 0 and len(stage.slots()) == len(MEMBERS), "a steady load on all nodes", _DEADLINE_SECONDS, _POLL_SECONDS
+        lambda: load.done_count > 0 and len(stage.slots()) == len(MEMBERS),
+        "a steady load on all nodes",
+        _DEADLINE_SECONDS,
+        _POLL_SECONDS,
     )
     with_all = load.rate(plan.steady_seconds)
     leader = next(report["leader"] for report in stage.client.status() if report.get("leader"))

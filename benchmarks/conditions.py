@@ -30,7 +30,9 @@ def gather(data_directory: Path) -> dict[str, str]:
 
 
 def load_average() -> str:
-    """Over one minute, and over five: on an idle machine nearly 0 before, and no more than the systems under test make of it after."""
+    """Over one minute, and over five: on an idle machine nearly 0 before, and no more than the systems under test make
+    of it after.
+    """
     one, five, _ = os.getloadavg()
     return f"{one:.2f} {five:.2f}"
 

@@ -1,8 +1,8 @@
 """`python -m benchmarks failover`: the leader goes, again and again, under load; for how long is no write answered?
 
-Real nodes on disks of their own, and clients in threads that each put the next value when the last was answered. The gap of a round is the
-longest time between two answers from just before the leader goes until long after another leads. Every acknowledged write is
-read back at the end.
+Real nodes on disks of their own, and clients in threads that each put the next value when the last was answered. The
+gap of a round is the longest time between two answers from just before the leader goes until long after another leads.
+Every acknowledged write is read back at the end.
 """
 
 import shutil
@@ -62,7 +62,9 @@ class Load:
         self.acknowledged: dict[str, int] = {}
         self._client = Client(open_transport(url), CLUSTER)
         self._stop = threading.Event()
-        self._threads = [threading.Thread(target=self._run, args=(f"key-{number}",), daemon=True) for number in range(thread_count)]
+        self._threads = [
+            threading.Thread(target=self._run, args=(f"key-{number}",), daemon=True) for number in range(thread_count)
+        ]
 
     def __enter__(self) -> "Load":
         for thread in self._threads:
@@ -90,7 +92,11 @@ class Load:
 @contextmanager
 def running_cluster(directory: Path) -> Iterator[tuple[Cluster, Client]]:
     """Start a server and three nodes, and yield them with a client once they have chosen a value."""
-    with RedisServer() as server, Cluster(server, directory, name=CLUSTER, forks=False) as nodes, nodes.client() as client:
+    with (
+        RedisServer() as server,
+        Cluster(server, directory, name=CLUSTER, forks=False) as nodes,
+        nodes.client() as client,
+    ):
         nodes.start()
         nodes.settle(client)
         yield nodes, client
@@ -99,7 +105,10 @@ def running_cluster(directory: Path) -> Iterator[tuple[Cluster, Client]]:
 def run_failover(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
     """Start everything, let leaders go, read everything back, and end everything."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-failover-", dir=data_directory))
-    conditions = gather(directory) | {"rounds": f"{plan.round_count}, by {plan.how}", "outstanding": str(plan.outstanding)}
+    conditions = gather(directory) | {
+        "rounds": f"{plan.round_count}, by {plan.how}",
+        "outstanding": str(plan.outstanding),
+    }
     try:
         with running_cluster(directory) as (nodes, client):
             with Load(nodes.url, plan.outstanding) as load:
@@ -119,7 +128,10 @@ def run_failover(plan: Plan, note: Callable[[str], None], data_directory: Path |
 def _round(plan: Plan, nodes: Cluster, client: Client, load: Load) -> float:
     """Let the leader go once; for how long nobody was answered."""
     count = len(load.times)
-    wait_until(lambda: len(load.times) > count + plan.steady_count and len(_reports(client)) == len(MEMBERS), "a steady load on all nodes")
+    wait_until(
+        lambda: len(load.times) > count + plan.steady_count and len(_reports(client)) == len(MEMBERS),
+        "a steady load on all nodes",
+    )
     leader = next(name for name, report in _reports(client).items() if report["leader"] == name)
     first = len(load.times)
     begun_at = time.monotonic()
@@ -142,7 +154,9 @@ def _reports(client: Client) -> Mapping[str, Mapping[str, str]]:
     return reports if len(leaders) == 1 and "" not in leaders else {}
 
 
-def wait_until(holds: Callable[[], bool], what: str, deadline_seconds: float = _DEADLINE_SECONDS, pause_seconds: float = 0.01) -> None:
+def wait_until(
+    holds: Callable[[], bool], what: str, deadline_seconds: float = _DEADLINE_SECONDS, pause_seconds: float = 0.01
+) -> None:
     """Ask again and again until the answer is yes. Raise ProcessError at the deadline."""
     deadline = time.monotonic() + deadline_seconds
     while not holds():
@@ -157,7 +171,8 @@ def print_outcome(outcome: Outcome, console: Console) -> None:
         console.print(f"{name:>26}  {value}", highlight=False)
     gaps = sorted(outcome.gaps)
     console.print(
-        f"\nno write was answered for, median {median(gaps) * 1000:.0f} ms, worst {gaps[-1] * 1000:.0f} ms, best {gaps[0] * 1000:.0f} ms; "
+        f"\nno write was answered for, median {median(gaps) * 1000:.0f} ms, "
+        f"worst {gaps[-1] * 1000:.0f} ms, best {gaps[0] * 1000:.0f} ms; "
         f"{outcome.acknowledged_count:,} writes were answered, and of {outcome.found_count} keys each has its last one",
         highlight=False,
     )

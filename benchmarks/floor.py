@@ -1,8 +1,9 @@
 """The floor: what a hop and a sync cost by themselves, on this machine and in this run.
 
-A hop is a payload's way from one process through the server to another, by the fastest client that Python allows, back to back so that
-nothing has cooled down. A sync is one small write to a preallocated file and fdatasync. No protocol over this server and this disk
-answers a durable command in less than four hops (command, Accept, Accepted, answer) and one sync.
+A hop is a payload's way from one process through the server to another, by the fastest client that Python allows, back
+to back so that nothing has cooled down. A sync is one small write to a preallocated file and fdatasync. No protocol
+over this server and this disk answers a durable command in less than four hops (command, Accept, Accepted, answer) and
+one sync.
 """
 
 import os
@@ -23,7 +24,9 @@ _WARM_COUNT = 200
 
 
 class Floor(Struct, frozen=True):
-    """Seconds, medians; `together` is a sync while two others sync files of their own, as three nodes on one disk do."""
+    """Seconds, medians; `together` is a sync while two others sync files of their own, as three nodes on
+    one disk do.
+    """
 
     hop: float
     sync: float
@@ -49,7 +52,10 @@ def measure_hop(url: str, log: Path, seconds: float) -> float:
 def measure_sync(directory: Path, seconds: float, file_count: int = 1) -> float:
     """A write of 512 bytes with its fdatasync, the median of all files."""
     times: list[float] = []
-    threads = [threading.Thread(target=_sync_for, args=(directory / f"sync-{number}", seconds, times)) for number in range(file_count)]
+    threads = [
+        threading.Thread(target=_sync_for, args=(directory / f"sync-{number}", seconds, times))
+        for number in range(file_count)
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -60,7 +66,11 @@ def measure_sync(directory: Path, seconds: float, file_count: int = 1) -> float:
 def measure_floor(url: str, directory: Path, seconds: float) -> Floor:
     """All three, in about this time."""
     share = seconds / 3
-    return Floor(measure_hop(url, directory / "echo.log", share), measure_sync(directory, share), measure_sync(directory, share, 3))
+    return Floor(
+        measure_hop(url, directory / "echo.log", share),
+        measure_sync(directory, share),
+        measure_sync(directory, share, 3),
+    )
 
 
 def _ping(wire: Wire, echo: Child, seconds: float) -> float:

@@ -1,7 +1,9 @@
-"""A burst of APScheduler's jobs in redpaxos's JobStore, and in APScheduler's own RedisJobStore: `python -m benchmarks.job_stores`.
+"""A burst of APScheduler's jobs in redpaxos's JobStore, and in APScheduler's own RedisJobStore: `python -m
+benchmarks.job_stores`.
 
-Daily jobs that do nothing are due in the same instant. The rate counts from that instant to the end of the last run, and a row has the
-median of its rounds. JobStore has the default grace time of one second. RedisJobStore gets an unlimited one, so that it runs all jobs.
+Daily jobs that do nothing are due in the same instant. The rate counts from that instant to the end of the last run,
+and a row has the median of its rounds. JobStore has the default grace time of one second. RedisJobStore gets an
+unlimited one, so that it runs all jobs.
 """
 
 import argparse
@@ -55,13 +57,23 @@ _CASES = (
 
 
 async def _serve(store: str, kind: str, url: str, log: str) -> None:
-    """Be a host that logs each run. A line of the input has the time at which to resume the scheduler; an empty line pauses it."""
+    """Be a host that logs each run.
+
+    A line of the input has the time at which to resume the scheduler; an empty line pauses it.
+    """
     with ExitStack() as stack:
         file = stack.enter_context(await asyncio.to_thread(Path(log).open, "ab", buffering=0))
-        jobs = JobStore(stack.enter_context(redpaxos.connect(url, cluster=_CLUSTER))) if store == "JobStore" else _redis_store(url)
-        scheduler = (AsyncIOScheduler if kind == "AsyncIOScheduler" else BackgroundScheduler)(jobstores={"default": jobs}, timezone=UTC)
+        jobs = (
+            JobStore(stack.enter_context(redpaxos.connect(url, cluster=_CLUSTER)))
+            if store == "JobStore"
+            else _redis_store(url)
+        )
+        scheduler = (AsyncIOScheduler if kind == "AsyncIOScheduler" else BackgroundScheduler)(
+            jobstores={"default": jobs}, timezone=UTC
+        )
         scheduler.add_listener(
-            lambda run: file.write(f"{run.code} {run.job_id} {time.time()}\n".encode()), EVENT_JOB_EXECUTED | EVENT_JOB_MISSED
+            lambda run: file.write(f"{run.code} {run.job_id} {time.time()}\n".encode()),
+            EVENT_JOB_EXECUTED | EVENT_JOB_MISSED,
         )
         scheduler.start(paused=True)
         while True:
@@ -82,18 +94,34 @@ def _redis_store(url: str) -> Any:
 
 def _states(case: Case, count: int, at: datetime) -> list[dict[str, Any]]:
     function, args = ("asyncio:sleep", [0]) if case.scheduler == "AsyncIOScheduler" else ("os:getpid", [])
-    options = {"executor": "default", "kwargs": {}, "name": "daily", "coalesce": True, "max_instances": 1, "next_run_time": at}
-    options |= {"trigger": IntervalTrigger(days=1, start_date=at), "misfire_grace_time": 1 if case.store == "JobStore" else None}
+    options = {
+        "executor": "default",
+        "kwargs": {},
+        "name": "daily",
+        "coalesce": True,
+        "max_instances": 1,
+        "next_run_time": at,
+    }
+    options |= {
+        "trigger": IntervalTrigger(days=1, start_date=at),
+        "misfire_grace_time": 1 if case.store == "JobStore" else None,
+    }
     state = Job(BackgroundScheduler(timezone=UTC), "job", func=function, args=args, **options).__getstate__()
     return [{**state, "id": f"customer-{number}"} for number in range(count)]
 
 
 def _load(case: Case, states: list[dict[str, Any]], client: Client, url: str) -> None:
-    """Replace the jobs of the store. This writes them in batches, since adding them one by one would take most of the time."""
+    """Replace the jobs of the store.
+
+    This writes them in batches, since adding them one by one would take most of the time.
+    """
     values = {state["id"]: Value.of(state) for state in states}
     if case.store == "JobStore":
         client.kv.delete_prefix("apscheduler/")
-        timetable, moves = Timetable(client.kv, "default"), [Move(Stored(key, None, None), one, _LONG_AGO) for key, one in values.items()]
+        timetable, moves = (
+            Timetable(client.kv, "default"),
+            [Move(Stored(key, None, None), one, _LONG_AGO) for key, one in values.items()],
+        )
         batches = [moves[first : first + BATCH_COUNT] for first in range(0, len(moves), BATCH_COUNT)]
         with ThreadPoolExecutor(4) as threads:
             list(threads.map(lambda batch: timetable.reserve(batch, "loader", Receipt("", 0, 0)), batches))
@@ -148,18 +176,32 @@ def main() -> None:
         for case in _CASES:
             command = [sys.executable, "-m", __spec__.name, "--serve", case.store, case.scheduler, server.url, str(log)]
             for _ in range(case.host_count):
-                hosts[case].append(stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)))
+                hosts[case].append(
+                    stack.enter_context(
+                        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+                    )
+                )
         for case in _CASES:
             for host in hosts[case]:
                 host.stdout.readline()
-        print("| jobs | store | scheduler | hosts | ran once | runs a second | of RedisJobStore's |\n|---|---|---|---|---|---|---|")
+        print(
+            "| jobs | store | scheduler | hosts | ran once | runs a second | of RedisJobStore's |\n"
+            "|---|---|---|---|---|---|---|"
+        )
         for count in options.counts:
             rounds = [
-                [_burst(case, count, hosts[case], client=client, url=server.url, log=log) for case in _CASES] for _ in range(options.rounds)
+                [_burst(case, count, hosts[case], client=client, url=server.url, log=log) for case in _CASES]
+                for _ in range(options.rounds)
             ]
-            rows = [(min(ran for ran, _ in bursts), median(rate for _, rate in bursts)) for bursts in zip(*rounds, strict=True)]
+            rows = [
+                (min(ran for ran, _ in bursts), median(rate for _, rate in bursts))
+                for bursts in zip(*rounds, strict=True)
+            ]
             for case, (ran, rate) in zip(_CASES, rows, strict=True):
-                print(f"| {count} | {case.store} | {case.scheduler} | {case.host_count} | {ran} | {rate:.0f} | {rate / rows[0][1]:.2f} |")
+                print(
+                    f"| {count} | {case.store} | {case.scheduler} | {case.host_count} "
+                    f"| {ran} | {rate:.0f} | {rate / rows[0][1]:.2f} |"
+                )
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Links that take time: a relay holds back what passes through it, as the network between two hosts does.
 
-The relay is a process of its own, because not every kernel has netem. It shares the cores with what is measured, so measure_link() says
-what it really adds. A run with such links first moves to a network namespace of its own.
+The relay is a process of its own, because not every kernel has netem. It shares the cores with what is measured, so
+measure_link() says what it really adds. A run with such links first moves to a network namespace of its own.
 """
 
 import ctypes
@@ -29,7 +29,9 @@ _PING_COUNT = 300
 
 
 class Link(Struct, frozen=True):
-    """One way through the relay, in seconds: the delay that was set, the delay that it added, and its CPU time for a message."""
+    """One way through the relay, in seconds: the delay that was set, the delay that it added, and its CPU time for a
+    message.
+    """
 
     asked: float
     added: float
@@ -39,7 +41,9 @@ class Link(Struct, frozen=True):
 def enter_own_network() -> None:
     """Move this thread and its future children to a new network namespace, which has only a loopback."""
     if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET):
-        raise OSError(f"delayed links need a network namespace, which only root can make: {os.strerror(ctypes.get_errno())}")
+        raise OSError(
+            f"delayed links need a network namespace, which only root can make: {os.strerror(ctypes.get_errno())}"
+        )
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
@@ -61,7 +65,11 @@ class RelayProcess(Child):
 
 def measure_link(relay: RelayProcess) -> Link:
     """Ping a Redis server in turn directly and through the relay."""
-    with RedisServer() as server, connect(server.url) as direct, connect(f"redis://127.0.0.1:{relay.route(server.port)}") as relayed:
+    with (
+        RedisServer() as server,
+        connect(server.url) as direct,
+        connect(f"redis://127.0.0.1:{relay.route(server.port)}") as relayed,
+    ):
         before = cpu_seconds_of(relay.pid)
         added = median(_ping(relayed) - _ping(direct) for _ in range(_PING_COUNT))
         return Link(relay.delay_seconds, added / 2, (cpu_seconds_of(relay.pid) - before) / (2 * _PING_COUNT))

@@ -1,7 +1,7 @@
 """Jobs for a load, the samples that come back, and what several rounds of them add up to.
 
-Latencies travel as histograms whose buckets are one per cent wide, so that samples of several processes, and of load generators in
-other languages, add up.
+Latencies travel as histograms whose buckets are one per cent wide, so that samples of several processes, and of load
+generators in other languages, add up.
 """
 
 import math
@@ -25,7 +25,8 @@ class Job(Struct, frozen=True):
     seconds: float
     value_bytes: int = 64
     # "each" command its own message; "together", what waits in one message; "client", threads that use redpaxos.Client;
-    # "processes", a process with a Client for each outstanding; "unconfirmed", as "client" with locks that do not wait for their release.
+    # "processes", a process with a Client for each outstanding; "unconfirmed", as "client" with locks that do not wait
+    # for their release.
     style: str = "each"
     # Begins every id and name, so that no two measurements share one; the same for clients that compete.
     prefix: str = ""
@@ -45,7 +46,8 @@ class Sample(Struct, frozen=True):
     cpu_seconds: float
     # Commands sent again for want of an answer, or because of one that was not DONE.
     repeated: int = 0
-    # Commands answered so far, when the measured seconds begin and every MARK_SECONDS after; only from the load on bare sockets.
+    # Commands answered so far, when the measured seconds begin and every MARK_SECONDS after; only from the load on bare
+    # sockets.
     marks: list[int] = []
 
 
@@ -64,7 +66,9 @@ class Measured(Struct, frozen=True):
 
 
 class Summary(Struct, frozen=True):
-    """Medians over the rounds of a case, in seconds; `spread` is how far the rounds' rates lie apart, as a share of the median."""
+    """Medians over the rounds of a case, in seconds; `spread` is how far the rounds' rates lie apart, as a share of the
+    median.
+    """
 
     p50: float
     p99: float
@@ -90,7 +94,9 @@ def percentile(counts: dict[int, int], share: float) -> float:
     return math.inf
 
 
-def merge(samples: Sequence[Sample], cpu_seconds: dict[str, list[float]], wall_seconds: float, *, same_work: bool = False) -> Measured:
+def merge(
+    samples: Sequence[Sample], cpu_seconds: dict[str, list[float]], wall_seconds: float, *, same_work: bool = False
+) -> Measured:
     """Several load processes as one; where they compete for the same work, it is counted once."""
     counts: Counter[int] = Counter()
     for sample in samples:
@@ -119,7 +125,8 @@ def summarise(rounds: Sequence[Measured]) -> Summary:
         spread=(max(rates) - min(rates)) / middle if middle else math.nan,
         load_cpu=median(each.load_cpu for each in rounds),
         cpu_micros_per_command={
-            kind: median(sum(each.cpu_seconds.get(kind, ())) / max(each.total, 1) * 1e6 for each in rounds) for kind in kinds
+            kind: median(sum(each.cpu_seconds.get(kind, ())) / max(each.total, 1) * 1e6 for each in rounds)
+            for kind in kinds
         },
         repeated=sum(each.repeated for each in rounds),
     )

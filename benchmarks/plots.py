@@ -14,15 +14,23 @@ _STYLE = "text{font:14px system-ui,sans-serif;fill:#777}.title{font-size:16px;fo
 
 
 def bars(title: str, panels: Sequence[str], series: Series) -> str:
-    """An SVG picture with a bar for each of `series` in each panel. Every panel has its own scale, which begins at 0."""
+    """An SVG picture with a bar for each of `series` in each panel.
+
+    Every panel has its own scale, which begins at 0.
+    """
     parts = [f'<text class="title" x="24" y="22">{escape(title)}</text>']
     for number, name in enumerate(series):
-        parts.append(f'<rect x="{24 + 170 * number}" y="36" width="12" height="12" fill="{_COLOURS[number % len(_COLOURS)]}"/>')
+        parts.append(
+            f'<rect x="{24 + 170 * number}" y="36" width="12" height="12" fill="{_COLOURS[number % len(_COLOURS)]}"/>'
+        )
         parts.append(f'<text x="{42 + 170 * number}" y="47">{escape(name)}</text>')
     width = _WIDTH / len(panels)
     for index, name in enumerate(panels):
         parts += _panel(name, (index + 0.1) * width, 0.8 * width, [each[index] for each in series.values()])
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {_HEIGHT}" role="img" aria-label="{escape(title)}">'
+    head = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} '
+        f'{_HEIGHT}" role="img" aria-label="{escape(title)}">'
+    )
     return "\n".join([head, f"<style>{_STYLE}</style>", *parts, "</svg>", ""])
 
 
@@ -33,6 +41,11 @@ def _panel(name: str, left: float, width: float, figures: Sequence[float]) -> li
     for number, figure in drawn.items():
         x, height = left + number * bar, figure / max(drawn.values()) * (floor - _TOP)
         colour = _COLOURS[number % len(_COLOURS)]
-        parts.append(f'<rect x="{x + 3:.1f}" y="{floor - height:.1f}" width="{bar - 6:.1f}" height="{height:.1f}" fill="{colour}"/>')
-        parts.append(f'<text x="{x + bar / 2:.1f}" y="{floor - height - 6:.1f}" text-anchor="middle">{figure:,.0f}</text>')
+        parts.append(
+            f'<rect x="{x + 3:.1f}" y="{floor - height:.1f}" width="{bar - 6:.1f}" '
+            f'height="{height:.1f}" fill="{colour}"/>'
+        )
+        parts.append(
+            f'<text x="{x + bar / 2:.1f}" y="{floor - height - 6:.1f}" text-anchor="middle">{figure:,.0f}</text>'
+        )
     return [*parts, f'<line x1="{left:.1f}" x2="{left + width:.1f}" y1="{floor}" y2="{floor}"/>']

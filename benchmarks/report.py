@@ -17,13 +17,15 @@ PAIR = ("redpaxos, TCP, one server", "redpaxos, TCP, two servers")
 _LOADS = {"log": "log", "put": "puts", "read": "reads", "decree": "decrees", "lock": "locks"}
 _STYLES = {"each": "messages"}
 _LEGEND = """
-log: commands appended to one log. puts: keys written, in a session where there are sessions. reads: linearizable reads of a key.
+log: commands appended to one log. puts: keys written, in a session where there are sessions. reads: linearizable reads
+of a key.
 decrees: named things decided once; three clients compete for the same names. locks: one taken and released.
-client: threads that call redpaxos.Client; messages: each command a message of its own; together: what waits in one message.
-3 × 10: three client processes with 10 outstanding each. load CPU: the busiest load process's share of a core; near 100 % it is the limit,
-but for the systems in one process, where it is everything. CPU µs each: of nodes and server for one command. sent again: commands, in
-all rounds, that no answer came for within a second or that were answered with "not now". spread: highest less lowest rate of the rounds, by
-their median."""
+client: threads that call redpaxos.Client; messages: each command a message of its own; together: what waits in one
+message.
+3 × 10: three client processes with 10 outstanding each. load CPU: the busiest load process's share of a core; near 100
+% it is the limit, but for the systems in one process, where it is everything. CPU µs each: of nodes and server for one
+command. sent again: commands, in all rounds, that no answer came for within a second or that were answered with "not
+now". spread: highest less lowest rate of the rounds, by their median."""
 
 
 class Run(Struct, frozen=True):
@@ -51,10 +53,18 @@ def print_run(run: Run, console: Console) -> None:
     for system in dict.fromkeys(result.case.system for result in run.results):
         about = ", ".join(run.systems.get(system, {}).values())
         console.print()
-        console.print(_table(f"{system}  ({about})", [each for each in run.results if each.case.system == system], run.floors.get(system)))
+        console.print(
+            _table(
+                f"{system}  ({about})",
+                [each for each in run.results if each.case.system == system],
+                run.floors.get(system),
+            )
+        )
         if (floor := run.floors.get(system)) is not None:
             console.print(describe_floor(floor), highlight=False)
-    for one, two in zip(*([each for each in run.results if each.case.system == system] for system in PAIR), strict=True):
+    for one, two in zip(
+        *([each for each in run.results if each.case.system == system] for system in PAIR), strict=True
+    ):
         console.print(describe_pair(one, two), highlight=False)
     console.print(_LEGEND, highlight=False)
 
@@ -70,7 +80,8 @@ def describe_pair(one: Result, two: Result) -> str:
 def describe_floor(floor: Floor) -> str:
     """The floor in words."""
     return (
-        f"floor: a hop {floor.hop * 1e6:.0f} µs, a sync {floor.sync * 1e6:.0f} µs ({floor.sync_together * 1e6:.0f} µs while two others "
+        f"floor: a hop {floor.hop * 1e6:.0f} µs, a sync {floor.sync * 1e6:.0f} "
+        f"µs ({floor.sync_together * 1e6:.0f} µs while two others "
         f"sync), so {HOP_COUNT} hops and a sync {floor.command * 1e6:.0f} µs"
     )
 

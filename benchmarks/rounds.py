@@ -29,7 +29,9 @@ class Result(Struct, frozen=True):
 
 @contextmanager
 def opened(systems: Sequence[System]) -> Iterator[None]:
-    """All of them at once; idle ones hardly disturb, and starting them anew for each case would take longer than the cases."""
+    """All of them at once; idle ones hardly disturb, and starting them anew for each case would take longer than the
+    cases.
+    """
     with ExitStack() as stack:
         for system in systems:
             stack.callback(system.close)
@@ -38,9 +40,17 @@ def opened(systems: Sequence[System]) -> Iterator[None]:
 
 
 def run_rounds(
-    systems: Sequence[System], cases: Sequence[Case], round_count: int, note: Callable[[str], None], *, peers: Collection[str] = ()
+    systems: Sequence[System],
+    cases: Sequence[Case],
+    round_count: int,
+    note: Callable[[str], None],
+    *,
+    peers: Collection[str] = (),
 ) -> list[Result]:
-    """Measure; `note` is told what is under way. Where one of the `peers` ends or falls silent, all of its cases are left out."""
+    """Measure; `note` is told what is under way.
+
+    Where one of the `peers` ends or falls silent, all of its cases are left out.
+    """
     by_name = {system.name: system for system in systems}
     found: list[list[Measured]] = [[] for _ in cases]
     for number in range(round_count):
@@ -59,7 +69,11 @@ def run_rounds(
                 if case.system not in peers:
                     raise
                 by_name.pop(case.system).close()
-    return [Result(case, summarise(rounds), rounds) for case, rounds in zip(cases, found, strict=True) if case.system in by_name]
+    return [
+        Result(case, summarise(rounds), rounds)
+        for case, rounds in zip(cases, found, strict=True)
+        if case.system in by_name
+    ]
 
 
 def describe(case: Case) -> str:

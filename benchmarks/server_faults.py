@@ -1,7 +1,9 @@
-"""`python -m benchmarks servers`: break one of two Redis servers under load, and measure the longest pause between two answers.
+"""`python -m benchmarks servers`: break one of two Redis servers under load, and measure the longest pause between two
+answers.
 
-Each round waits until the first server carries the load, breaks it, repairs it, and ends when it carries the load again. Every process
-reaches that server through a proxy of its own. A Celery beat runs under `redpaxos lock run` all the time.
+Each round waits until the first server carries the load, breaks it, repairs it, and ends when it carries the load
+again. Every process reaches that server through a proxy of its own. A Celery beat runs under `redpaxos lock run` all
+the time.
 """
 
 import sys
@@ -70,7 +72,19 @@ class _Stage:
             self._start(name, self._both(name))
         self.client = stack.enter_context(redpaxos.connect([self._second.url, self._first.url], cluster=CLUSTER))
         self.client.propose("first", timeout=60)
-        command = ["-m", "redpaxos", "lock", "run", "beat", "--ttl", "3", "--cluster", CLUSTER, "--redis", self._both("beat")]
+        command = [
+            "-m",
+            "redpaxos",
+            "lock",
+            "run",
+            "beat",
+            "--ttl",
+            "3",
+            "--cluster",
+            CLUSTER,
+            "--redis",
+            self._both("beat"),
+        ]
         self._beat = Child([sys.executable, *command, "--", sys.executable, *_BEAT], directory / "beat.log")
         stack.callback(self._beat.close)
         eventually(lambda: any(self.client.kv.items("beat/")))
@@ -87,7 +101,11 @@ class _Stage:
             else:
                 self._break(fault, _SECONDS[number % len(_SECONDS)])
             eventually(self._is_first_carrying)
-            pauses.append(max(later - earlier for earlier, later in pairwise(sorted([*self.load.times[first:], time.monotonic()]))))
+            pauses.append(
+                max(
+                    later - earlier for earlier, later in pairwise(sorted([*self.load.times[first:], time.monotonic()]))
+                )
+            )
         return Pauses(fault, pauses, self._round() - first_round, self._beat.process.poll() is None)
 
     def _break(self, fault: str, seconds: float) -> None:
@@ -116,7 +134,9 @@ class _Stage:
             proxy.heal()
 
     def _move(self) -> None:
-        """Restart node after node: with the first server alone, with both, with the second alone, and with both again."""
+        """Restart node after node: with the first server alone, with both, with the second alone, and with
+        both again.
+        """
         for places in ((0,), (0, 1), (1,), (0, 1)):
             for name in MEMBERS:
                 self._nodes.terminate(name)
@@ -143,8 +163,13 @@ class _Stage:
         return max(int(report.get("round", 0)) for report in self.client.status())
 
 
-def run_server_faults(faults: Sequence[str], round_count: int, outstanding: int, note: Callable[[str], None]) -> Outcome:
-    """Start everything, cause each fault, read the writes back, and end everything. A move takes a tenth of the rounds."""
+def run_server_faults(
+    faults: Sequence[str], round_count: int, outstanding: int, note: Callable[[str], None]
+) -> Outcome:
+    """Start everything, cause each fault, read the writes back, and end everything.
+
+    A move takes a tenth of the rounds.
+    """
     quieten_transport()
     with tempfile.TemporaryDirectory(prefix="redpaxos-servers-") as directory, ExitStack() as stack:
         conditions = gather(Path(directory))

@@ -1,4 +1,6 @@
-"""Configure the site that `make site` builds from the top of the repository, so that links work there as they do in a checkout."""
+"""Configure the site that `make site` builds from the top of the repository, so that links work there as they do in a
+checkout.
+"""
 
 import re
 import shutil
@@ -18,11 +20,15 @@ autodoc_default_options = {
     "members": True,
     "inherited-members": True,
     # These are public for other modules of redpaxos only.
-    "exclude-members": "CHECK_NAME_AND_SECRET, carry_out, give_back, hand_in, is_closed, keep_alive, seconds, session, why_silent",
+    "exclude-members": (
+        "CHECK_NAME_AND_SECRET, carry_out, give_back, hand_in, is_closed, keep_alive, seconds, session, why_silent"
+    ),
 }
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
-suppress_warnings = ["ref.python"]  # An annotation `Client` fits the class for threads, which is meant, and that for asyncio.
+suppress_warnings = [
+    "ref.python"
+]  # An annotation `Client` fits the class for threads, which is meant, and that for asyncio.
 python_use_unqualified_type_names = True
 python_maximum_signature_line_length = 120
 
@@ -46,7 +52,9 @@ def drop_maps(app, kind, name, member, options, lines):  # noqa: PLR0917 - those
     """Leave out the map of a package's files, which is for contributors."""
     if kind == "module":
         parts = "\n".join(lines).split("\n\n")
-        lines[:] = "\n\n".join(part for part in parts if not re.search(r"^ *\w+/? {2,}[^\s#]", part, re.MULTILINE)).split("\n")
+        lines[:] = "\n\n".join(
+            part for part in parts if not re.search(r"^ *\w+/? {2,}[^\s#]", part, re.MULTILINE)
+        ).split("\n")
 
 
 def skip_foreign(app, kind, name, member, skip, options):  # noqa: PLR0917 - those of Sphinx.

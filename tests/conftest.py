@@ -24,11 +24,17 @@ shrink_journals()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--no-skips", action="store_true", help="let a skipped test fail, on a machine that should have all that tests need")
+    parser.addoption(
+        "--no-skips",
+        action="store_true",
+        help="let a skipped test fail, on a machine that should have all that tests need",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "needs(*names): is skipped where one of these programs or abilities is missing; see tests/needs.py")
+    config.addinivalue_line(
+        "markers", "needs(*names): is skipped where one of these programs or abilities is missing; see tests/needs.py"
+    )
     # A shell lets its background jobs ignore Ctrl-C, and so would every process that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -60,7 +66,10 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 @pytest.fixture(autouse=True)
 def _signals_as_before() -> Iterator[None]:
-    """Undo what a command that ran in this process did to signals. Each process of a later test would inherit an ignored one."""
+    """Undo what a command that ran in this process did to signals.
+
+    Each process of a later test would inherit an ignored one.
+    """
     numbers = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
     before = {number: signal.getsignal(number) for number in numbers}
     yield
@@ -72,7 +81,8 @@ def _signals_as_before() -> Iterator[None]:
 def _no_client_is_left() -> Iterator[None]:
     """Close the clients that a file of tests has left open, such as those that a process shares.
 
-    They would go on dialing servers that are gone. A later test would find them in its log, among its threads and in what it patches.
+    They would go on dialing servers that are gone. A later test would find them in its log, among its threads and in
+    what it patches.
     """
     yield
     shared._table.clear()  # noqa: SLF001 - a program keeps these until it ends.

@@ -1,6 +1,7 @@
 """Run `redpaxos` commands as processes that start at once: forks of one process that has already imported everything.
 
-To start Python and import redpaxos takes half a second of computing for each node. tests/cli starts some nodes as users do.
+To start Python and import redpaxos takes half a second of computing for each node. tests/cli starts some nodes as users
+do.
 """
 
 import atexit
@@ -16,7 +17,9 @@ from multiprocessing.connection import Connection
 from tests.stores import shrink_journals
 
 _FORKS = multiprocessing.get_context("forkserver")
-_FORKS.set_forkserver_preload(["redpaxos.cli", "redpaxos.node", "redpaxos.node.monitor", "redpaxos.transport.redis.threaded", __name__])
+_FORKS.set_forkserver_preload(
+    ["redpaxos.cli", "redpaxos.node", "redpaxos.node.monitor", "redpaxos.transport.redis.threaded", __name__]
+)
 
 
 class Fork:

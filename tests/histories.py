@@ -1,7 +1,8 @@
-"""What the clients of a cluster were told, judged: does one order explain it, for the log, for each decree, each key and each lock?
+"""What the clients of a cluster were told, judged: does one order explain it, for the log, for each decree, each key
+and each lock?
 
-A `Chronicle` hands out clients that write down every operation and its outcome, whichever test uses them and for what. Left out is what
-promises no order: reads that may be stale, watches, and machines of one's own.
+A `Chronicle` hands out clients that write down every operation and its outcome, whichever test uses them and for what.
+Left out is what promises no order: reads that may be stale, watches, and machines of one's own.
 """
 
 import json
@@ -20,7 +21,20 @@ from msgspec.structs import replace
 from redpaxos.client import Client, to_json
 from redpaxos.decisions import Decision
 from redpaxos.errors import IdUsedError, LockLostError, NotDoneError, RedpaxosError, RejectedError, UndecidedError
-from redpaxos.kv import CompareAndSet, Consistency, Delete, Deleted, Expiring, Found, Get, KeyValueStore, Put, Range, Transaction, Written
+from redpaxos.kv import (
+    CompareAndSet,
+    Consistency,
+    Delete,
+    Deleted,
+    Expiring,
+    Found,
+    Get,
+    KeyValueStore,
+    Put,
+    Range,
+    Transaction,
+    Written,
+)
 from redpaxos.locks import LOCKS, Lock
 from redpaxos.paxos.machines.kv.messages import Append, Changes, KeyValueCommand, KeyValueQuestion, KeyValueResult
 from redpaxos.paxos.values import Entry
@@ -36,7 +50,12 @@ from tests.simulation.fenced_lock import FencedLock
 LOG, DECREE, KV, LOCK = "log", "decree", "kv", "lock"
 """The first part of an operation's key, and the model that judges it."""
 
-MODELS: dict[str, Model[Any]] = {LOG: AppendOnlyLog(), DECREE: Decree(), KV: KeyValueModel(), LOCK: FencedLock(expires=True)}
+MODELS: dict[str, Model[Any]] = {
+    LOG: AppendOnlyLog(),
+    DECREE: Decree(),
+    KV: KeyValueModel(),
+    LOCK: FencedLock(expires=True),
+}
 
 _DELETE_PREFIX: Input = ("delete prefix",)
 
@@ -53,16 +72,21 @@ def contradictions(history: Iterable[Operation]) -> Iterator[str]:
 
 
 def label_of(id: str, text: bytes) -> str:
-    """A command as histories have it: the same value under another id is another one, the same JSON written otherwise is not."""
+    """A command as histories have it: the same value under another id is another one, the same JSON written otherwise
+    is not.
+    """
     value = json.loads(text, parse_int="number {}".format, parse_float="number {}".format)
     return f"{id}: {json.dumps(value, sort_keys=True)}"
 
 
-# ---- writing down ----------------------------------------------------------------------------------------------------------------
+# ---- writing down ----------------------------------------------------------------------------------------------------
 
 
 class Recorder:
-    """Record a history. Operations without a reported end are unknown. Each thread needs its own recorder; join their lists with `+`."""
+    """Record a history.
+
+    Operations without a reported end are unknown. Each thread needs its own recorder; join their lists with `+`.
+    """
 
     def __init__(self) -> None:
         # Every operation in the order of invocation.
@@ -141,9 +165,16 @@ class Chronicle:
         self.done(self.begin(client, key, input, invoked), output)
 
     def saw_page(self, client: str, question: Range, found: Found, invoked: int) -> None:
-        """A page tells of every key in its range. One that nobody has named yet was absent, which need not be judged."""
+        """A page tells of every key in its range.
+
+        One that nobody has named yet was absent, which need not be judged.
+        """
         # Keys of locks come and go by other ways.
-        items = {f"{KV}/{item.key}": (_text(item.value), item.revision) for item in found.items if not item.key.startswith(LOCKS)}
+        items = {
+            f"{KV}/{item.key}": (_text(item.value), item.revision)
+            for item in found.items
+            if not item.key.startswith(LOCKS)
+        }
         with self._lock:
             covered = {key for key in self._keys if _covers(question, found, key.partition("/")[2])}
         for key in covered | items.keys():
@@ -187,7 +218,10 @@ class Chronicle:
 def _executed_once(attempts: Sequence[Operation]) -> Iterator[Operation]:
     """Proposals of one command under one id are one operation; who was told of it after another has read it."""
     invoked = min(attempt.invoked for attempt in attempts)
-    done = sorted((attempt for attempt in attempts if attempt.outcome is RecordedOutcome.DONE), key=lambda attempt: attempt.responded or 0)
+    done = sorted(
+        (attempt for attempt in attempts if attempt.outcome is RecordedOutcome.DONE),
+        key=lambda attempt: attempt.responded or 0,
+    )
     unknown = [attempt for attempt in attempts if attempt.outcome is RecordedOutcome.UNKNOWN]
     yield from (replace(attempt, invoked=invoked) for attempt in (done or unknown)[:1])
     for later in done[1:]:
@@ -202,7 +236,7 @@ def _covers(question: Range, found: Found, key: str) -> bool:
     return in_range and (question.after is None or key > question.after) and (not found.more or key <= last)
 
 
-# ---- the clients -----------------------------------------------------------------------------------------------------------------
+# ---- the clients -----------------------------------------------------------------------------------------------------
 
 
 class _RecordedClient(Client):
@@ -257,7 +291,9 @@ class _RecordedClient(Client):
             self._saw(f"{DECREE}/{name}", ("query",), label_of(decision.id, decision.json), invoked)
         return decision
 
-    def entries(self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = 10.0) -> Iterator[Entry]:
+    def entries(
+        self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = 10.0
+    ) -> Iterator[Entry]:
         invoked, seen = time.monotonic_ns(), []
         try:
             for entry in super().entries(from_revision, follow=follow, node=node, timeout=timeout):
@@ -275,7 +311,9 @@ class _RecordedClient(Client):
 class _RecordedLock(Lock):
     """Writes down who had the lock, each time under a name of its own."""
 
-    def __init__(self, chronicle: Chronicle, client: str, store: KeyValueStore, name: str, holder: str, **options: Any) -> None:
+    def __init__(
+        self, chronicle: Chronicle, client: str, store: KeyValueStore, name: str, holder: str, **options: Any
+    ) -> None:
         super().__init__(store, name, holder, **options)
         self._chronicle = chronicle
         self._client = client
@@ -331,10 +369,14 @@ class _RecordedStore(KeyValueStore):
         ask = partial(super()._ask, question, consistency, node, timeout)
         return self._begin(question)(ask) if consistency == "linearizable" else ask()
 
-    def _begin(self, asked: KeyValueCommand | KeyValueQuestion) -> Callable[[Callable[[], KeyValueResult]], KeyValueResult]:
+    def _begin(
+        self, asked: KeyValueCommand | KeyValueQuestion
+    ) -> Callable[[Callable[[], KeyValueResult]], KeyValueResult]:
         """Write down what is asked; what comes back gets the result, and writes that down."""
         invoked = time.monotonic_ns()
-        numbers = [self._chronicle.begin(self._client, f"{KV}/{key}", operation) for key, operation in _operations(asked)]
+        numbers = [
+            self._chronicle.begin(self._client, f"{KV}/{key}", operation) for key, operation in _operations(asked)
+        ]
 
         def end(get: Callable[[], KeyValueResult]) -> KeyValueResult:
             with self._chronicle.asking(*numbers):

@@ -1,8 +1,8 @@
 """What a test may need of the machine, beyond Python, make and the basic tools of a shell.
 
-A test says so with `@pytest.mark.needs("java")`, also for the fixtures that it uses. Each name is a program on the PATH, or one of
-`ABILITIES`. Where one is missing, the test is skipped with its name before any fixture starts. No test is skipped in another way, so
-`-m needs` selects all that a bare machine leaves out.
+A test says so with `@pytest.mark.needs("java")`, also for the fixtures that it uses. Each name is a program on the
+PATH, or one of `ABILITIES`. Where one is missing, the test is skipped with its name before any fixture starts. No test
+is skipped in another way, so `-m needs` selects all that a bare machine leaves out.
 """
 
 import os

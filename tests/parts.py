@@ -1,7 +1,7 @@
 """The runner of all long searches: it does their parts on all cores, and continues after a stop.
 
-The result of a part is saved as soon as the part ends, so a stop loses only the parts that were running. A part that found
-something is done again the next time, and can be repeated alone. The processes are those of `redpaxos sim run`.
+The result of a part is saved as soon as the part ends, so a stop loses only the parts that were running. A part that
+found something is done again the next time, and can be repeated alone. The processes are those of `redpaxos sim run`.
 """
 
 import multiprocessing
@@ -28,7 +28,9 @@ class Ended(Struct, frozen=True):
 
 
 Part = partial[Ended]
-"""A function of a module, with texts and numbers as arguments, because it runs in another process, and in the command that repeats it."""
+"""A function of a module, with texts and numbers as arguments, because it runs in another process, and in the command
+that repeats it.
+"""
 
 REPEAT = "repeat it with: "
 """Every engine prints a line that begins so for each failure."""
@@ -43,7 +45,10 @@ def work_off(parts: Mapping[str, Part], kept: Path | None = None, *, in_turn: bo
     left = [name for name in parts if name not in ended]
     done_count, wrong_count = len(parts) - len(left), 0
     click.echo(f"{done_count} of {len(parts)} were done before")
-    with _stopping_quietly(), closing(side_by_side((parts[name] for name in left), 1 if in_turn else core_count())) as results:
+    with (
+        _stopping_quietly(),
+        closing(side_by_side((parts[name] for name in left), 1 if in_turn else core_count())) as results,
+    ):
         for index, result in results:
             name = left[index]
             done_count += 1
@@ -73,15 +78,22 @@ def command_of(part: Part) -> str:
     """Return the command that does a part alone."""
     function, arguments = part.func, ", ".join(map(repr, part.args))
     module = sys.modules["__main__"].__spec__.name if function.__module__ == "__main__" else function.__module__
-    return shlex.join(["python", "-c", f"from {module} import {function.__name__} as repeat; print(repeat({arguments}).text)"])
+    return shlex.join(
+        ["python", "-c", f"from {module} import {function.__name__} as repeat; print(repeat({arguments}).text)"]
+    )
 
 
 def parse_arguments(parser: ArgumentParser, default_count: int) -> Namespace:
     """Read a command line that ends as that of every engine: `[COUNT [FILE [SEED]]]`."""
-    # The parts are functions of a __main__.py, which only a fork knows. Since Python 3.14, a worker is no fork by default.
+    # The parts are functions of a __main__.py, which only a fork knows. Since Python 3.14, a worker is no fork by
+    # default.
     multiprocessing.set_start_method("fork", force=True)
-    parser.add_argument("count", type=int, nargs="?", default=default_count, help=f"how much to do (default: {default_count})")
-    parser.add_argument("kept", type=Path, nargs="?", metavar="file", help="save the progress in this file, and continue from it")
+    parser.add_argument(
+        "count", type=int, nargs="?", default=default_count, help=f"how much to do (default: {default_count})"
+    )
+    parser.add_argument(
+        "kept", type=Path, nargs="?", metavar="file", help="save the progress in this file, and continue from it"
+    )
     parser.add_argument("seed", type=int, nargs="?", default=0, help="the first seed (default: 0)")
     return parser.parse_args()
 

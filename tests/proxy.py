@@ -35,7 +35,10 @@ class Proxy:
         self._is_open.clear()
 
     def drop(self, *, silently: bool) -> None:
-        """End the present connections, as a gateway does with idle ones. `silently` they stay open, and carry nothing."""
+        """End the present connections, as a gateway does with idle ones.
+
+        `silently` they stay open, and carry nothing.
+        """
         dropped, self._connections = self._connections, []
         assert dropped, "the proxy has no connection to drop"
         self._forgotten.update(dropped)

@@ -1,4 +1,6 @@
-"""Earlier releases beside this one: their real wheels, as nodes and as clients. The fixture `releases` has them by number.
+"""Earlier releases beside this one: their real wheels, as nodes and as clients.
+
+The fixture `releases` has them by number.
 
     cluster.start("n1", release=releases[3])
     with releases[3].client(cluster) as old:
@@ -46,7 +48,10 @@ with redpaxos.connect(url, cluster=cluster) as client:
 
 
 def wheel_of(number: int) -> Path:
-    """Return the wheel of an earlier release. Its name may not tell the release, because that of release 4 calls itself 0.3.0."""
+    """Return the wheel of an earlier release.
+
+    Its name may not tell the release, because that of release 4 calls itself 0.3.0.
+    """
     (wheel,) = (Path(__file__).parent / f"release_{number}").glob("*.whl")
     return wheel
 
@@ -62,7 +67,10 @@ class OldClient:
         self.process = process
 
     def __call__(self, code: str, **values: object) -> Any:
-        """Run statements, and return the value of the last one. That value and the named ones have to be literals. Names last."""
+        """Run statements, and return the value of the last one.
+
+        That value and the named ones have to be literals. Names last.
+        """
         lines = [*(f"{name} = {value!r}" for name, value in values.items()), code]
         print(json.dumps("\n".join(lines)), file=self.process.stdin, flush=True)
         answer = self.process.stdout.readline()
@@ -80,13 +88,22 @@ class Release:
         zipfile.ZipFile(wheel_of(number)).extractall(directory)
         self.number = number
         self._directory = directory
-        # What to put before a command. Without PYTHONSAFEPATH the present directory would come first, and in it this release.
+        # What to put before a command. Without PYTHONSAFEPATH the present directory would come first, and in it this
+        # release.
         self.prefix = ("env", f"PYTHONPATH={directory}", "PYTHONSAFEPATH=1")
 
     @contextmanager
     def client(self, cluster: "Cluster") -> Iterator[OldClient]:
         """Start a client of this release. It is killed at the end, so the locks that it still holds have to expire."""
-        command = [*self.prefix, sys.executable, "-c", _INTERPRETER, str(self._directory), cluster.server.unix_url, cluster.name]
+        command = [
+            *self.prefix,
+            sys.executable,
+            "-c",
+            _INTERPRETER,
+            str(self._directory),
+            cluster.server.unix_url,
+            cluster.name,
+        ]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
             try:
                 yield OldClient(process)

@@ -10,7 +10,10 @@ _TICK_SECONDS = 0.01
 
 @contextmanager
 def within(seconds: float) -> Iterator[None]:
-    """Require that the block ends in time. A thread counts ticks, so the time in which this process did not get to run is left out."""
+    """Require that the block ends in time.
+
+    A thread counts ticks, so the time in which this process did not get to run is left out.
+    """
     ended, tick_count = threading.Event(), 0
 
     def count() -> None:
@@ -25,4 +28,6 @@ def within(seconds: float) -> Iterator[None]:
     finally:
         ended.set()
         counter.join()
-    assert tick_count * _TICK_SECONDS < seconds, f"it took {time.monotonic() - began:.2f} s instead of less than {seconds} s"
+    assert tick_count * _TICK_SECONDS < seconds, (
+        f"it took {time.monotonic() - began:.2f} s instead of less than {seconds} s"
+    )

@@ -20,7 +20,10 @@ class _SmallJournalStorage(JournalStorage):
 
 
 def shrink_journals() -> None:
-    """Give the nodes of this process small journals. Otherwise each of the hundreds that tests start would first write 16 MB of zeros."""
+    """Give the nodes of this process small journals.
+
+    Otherwise each of the hundreds that tests start would first write 16 MB of zeros.
+    """
     STORAGES["journal"] = _SmallJournalStorage
 
 

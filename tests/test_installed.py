@@ -77,7 +77,17 @@ class Environment:
             path = self.packages / name
             path.parent.mkdir(exist_ok=True)
             path.write_text(text)
-        install = [sys.executable, "-m", "pip", "--python", str(self.bin / "python"), "install", "--no-deps", "--no-index", str(wheel)]
+        install = [
+            sys.executable,
+            "-m",
+            "pip",
+            "--python",
+            str(self.bin / "python"),
+            "install",
+            "--no-deps",
+            "--no-index",
+            str(wheel),
+        ]
         subprocess.run(install, capture_output=True, check=True)
         # What redpaxos depends on comes from this environment, after all that is installed in the fresh one.
         (self.packages / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
@@ -149,21 +159,27 @@ def test_nothing_of_the_application_is_overwritten(environment: Environment) -> 
 
 
 @pytest.mark.parametrize("program", IMPORTS.values(), ids=IMPORTS)
-def test_the_application_imports_its_own_modules_and_redpaxos_in_any_order(environment: Environment, program: str) -> None:
+def test_the_application_imports_its_own_modules_and_redpaxos_in_any_order(
+    environment: Environment, program: str
+) -> None:
     assert environment.run("python", "-c", program + SHOWN) == "the actors of a play, lorries, south of Corfu\n"
 
 
 def test_a_node_a_published_proposal_a_client_and_a_scheduler_run_beside_the_application(
     environment: Environment, redis_server: RedisServer
 ) -> None:
-    """The main job of redpaxos, by the commands of the README: five processes start, and beat waits a second for its first task."""
+    """The main job of redpaxos, by the commands of the README: five processes start, and beat waits a second for its
+    first task.
+    """
     variables = {"REDPAXOS_CLUSTER": "installed", "REDPAXOS_REDIS": redis_server.url}
     await_line(environment.start("redpaxos", "node", "run", "n1", "--members", "n1", **variables), "is up")
     with redis.Redis.from_url(redis_server.url) as client, client.pubsub(ignore_subscribe_messages=True) as listener:
         listener.subscribe("redpaxos:installed:chosen")
         listener.get_message(timeout=DEADLINE_SECONDS)
         assert client.publish("redpaxos:installed:propose", '{"value": "Hello, Paxos!", "id": "greeting"}') == 1
-        chosen = next(message for message in iter(lambda: listener.get_message(timeout=DEADLINE_SECONDS), object()) if message)
+        chosen = next(
+            message for message in iter(lambda: listener.get_message(timeout=DEADLINE_SECONDS), object()) if message
+        )
     assert json.loads(chosen["data"])["value"] == "Hello, Paxos!"
     program = f"""
 import actors, redpaxos
@@ -173,4 +189,6 @@ with redpaxos.connect({redis_server.url!r}, cluster="installed") as client:
 """
     assert environment.run("python", "-c", program) == "the actors of a play, Hello, Paxos!\n"
     beat = ["celery", "-A", "shop", "beat", "-S", "redpaxos.celery:Scheduler", "-l", "info", "--pidfile", ""]
-    await_line(environment.start("redpaxos", "lock", "run", "beat", "--", *beat, **variables), "Sending due task invoices")
+    await_line(
+        environment.start("redpaxos", "lock", "run", "beat", "--", *beat, **variables), "Sending due task invoices"
+    )

@@ -44,7 +44,10 @@ PLANTED_IMPORTS = (
     ("cli.planted", "redpaxos", "top"),
     ("", "redpaxos.cli", "program"),
     ("channels.planted", "redpaxos.actors", "layers"),
-    *((f"{part}.actor_user", "redpaxos.actors", "clients") for part in ("client", "recipes", "locks", "rpc", "tracing")),
+    *(
+        (f"{part}.actor_user", "redpaxos.actors", "clients")
+        for part in ("client", "recipes", "locks", "rpc", "tracing")
+    ),
     ("kv", "redpaxos.actors", "clients"),
     ("machine", "redpaxos.actors", "clients"),
     ("simulation.scenarios.planted", "redpaxos.simulation.runs", "simulation"),
@@ -81,7 +84,9 @@ def complaints(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
         with path.open("a") as source:
             source.write(f"{line}\n")
     command = [str(Path(sysconfig.get_path("scripts"), "lint-imports")), "--no-logo", "--no-cache"]
-    outcome = subprocess.run(command, cwd=tree, env=os.environ | {"COLUMNS": "400"}, capture_output=True, text=True, check=False)
+    outcome = subprocess.run(
+        command, cwd=tree, env=os.environ | {"COLUMNS": "400"}, capture_output=True, text=True, check=False
+    )
     assert outcome.returncode == 1, outcome.stdout + outcome.stderr
     # Each broken contract has its name as an underlined heading.
     _, *parts = re.split(r"^(.+)\n-{4,}$", outcome.stdout.partition("Broken contracts")[2], flags=re.MULTILINE)
@@ -100,7 +105,9 @@ def test_the_wheel_ships_one_package_whole_and_typed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("module", "imported", "contract"), PLANTED_IMPORTS)
-def test_a_forbidden_import_breaks_its_contract(complaints: dict[str, str], module: str, imported: str, contract: str) -> None:
+def test_a_forbidden_import_breaks_its_contract(
+    complaints: dict[str, str], module: str, imported: str, contract: str
+) -> None:
     importer = f"redpaxos.{module}".rstrip(".")
     assert f" {importer} -> {imported} (l." in complaints[contract]
 
@@ -136,13 +143,65 @@ def test_a_folder_is_small_and_its_map_names_everything_in_it_once(package: Path
 
 
 def test_no_file_of_the_product_is_too_long() -> None:
-    lengths = {str(path.relative_to(ROOT)): len(path.read_text().splitlines()) for package in PACKAGES for path in package.glob("*.py")}
+    lengths = {
+        str(path.relative_to(ROOT)): len(path.read_text().splitlines())
+        for package in PACKAGES
+        for path in package.glob("*.py")
+    }
     assert {path: length for path, length in lengths.items() if length > LINE_COUNT} == {}
 
 
 def test_a_class_name_has_one_meaning() -> None:
     """The twins for asyncio, the drop-in and the textbook's roles are named after the classes that they stand for."""
     twins = ("redpaxos/asyncio/", "redpaxos/redis/", "redpaxos/textbook.py")
-    files = [file for package in PACKAGES for file in package.glob("*.py") if not file.relative_to(ROOT).as_posix().startswith(twins)]
-    counts = Counter(name for file in files for name in re.findall(r"^class ([A-Z]\w*)", file.read_text(), re.MULTILINE))
+    files = [
+        file
+        for package in PACKAGES
+        for file in package.glob("*.py")
+        if not file.relative_to(ROOT).as_posix().startswith(twins)
+    ]
+    counts = Counter(
+        name for file in files for name in re.findall(r"^class ([A-Z]\w*)", file.read_text(), re.MULTILINE)
+    )
     assert {name for name, count in counts.items() if count > 1} <= SHARED_NAMES
+
+
+def _contains(node: ast.AST, kind: type) -> bool:
+    return any(isinstance(inner, kind) for inner in ast.walk(node) if inner is not node)
+
+
+def _second_thought(node: ast.AST) -> str:
+    """Return how this statement or expression packs two thoughts into one, or nothing. Ruff has no rules for these."""
+    match node:
+        case ast.Assign(targets=[_, _, *_]):
+            return "a = b = x"
+        case ast.Assign(targets=[ast.Tuple(elts=names)], value=ast.Tuple(elts=values)):
+            is_swap = list(map(ast.unparse, names)) == list(map(ast.unparse, reversed(values)))
+            return "" if is_swap else "a, b = x, y"
+        case ast.IfExp() if _contains(node, ast.IfExp):
+            return "nested if-else"
+        case ast.IfExp() | ast.BoolOp() if _contains(node, ast.NamedExpr):
+            return ":= in a compound expression"
+        case ast.Compare() if any(isinstance(side, ast.Compare) for side in (node.left, *node.comparators)):
+            return "comparison of a comparison"
+        case ast.Compare(ops=[_, _, *_] as operators):
+            kinds = (ast.Lt | ast.LtE, ast.Gt | ast.GtE, ast.Eq)
+            is_of_one_kind = any(all(isinstance(each, kind) for each in operators) for kind in kinds)
+            return "" if is_of_one_kind else "chain of different comparisons"
+    return ""
+
+
+def _dense_lines(source: str) -> list[tuple[int, str]]:
+    return [(node.lineno, how) for node in ast.walk(ast.parse(source)) if (how := _second_thought(node))]
+
+
+def test_the_product_has_one_thought_on_a_line() -> None:
+    files = [file for package in PACKAGES for file in package.glob("*.py")]
+    assert [(str(file.relative_to(ROOT)), *found) for file in files for found in _dense_lines(file.read_text())] == []
+
+
+@pytest.mark.parametrize(
+    "line", ["a = b = 0", "a, b = 1, 2", "a if b else c if d else e", "a and (b := c)", "a == (b in c)", "a < b >= c"]
+)
+def test_a_line_with_two_thoughts_is_found(line: str) -> None:
+    assert len(_dense_lines(line)) == 1

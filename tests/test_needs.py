@@ -1,4 +1,6 @@
-"""A machine that lacks a program skips the tests that need it, CI cannot overlook that, and a server that fails leaves nothing behind."""
+"""A machine that lacks a program skips the tests that need it, CI cannot overlook that, and a server that fails leaves
+nothing behind.
+"""
 
 import os
 import re
@@ -41,7 +43,9 @@ def run_sample(directory, sample, *options):
     return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize(("options", "code", "summary"), [((), 0, "1 passed, 1 skipped"), (("--no-skips",), 1, "1 passed, 1 error")])
+@pytest.mark.parametrize(
+    ("options", "code", "summary"), [((), 0, "1 passed, 1 skipped"), (("--no-skips",), 1, "1 passed, 1 error")]
+)
 def test_a_missing_program_is_named_before_any_fixture_starts(tmp_path, options, code, summary):
     run = run_sample(tmp_path, SAMPLE, *options)
     assert run.returncode == code, run.stdout + run.stderr
@@ -52,7 +56,11 @@ def test_a_missing_program_is_named_before_any_fixture_starts(tmp_path, options,
 def test_no_test_is_skipped_in_another_way():
     """CI finds the tests that a bare machine has skipped by their marker."""
     skip = re.compile(r"pytest\.(mark\.)?(skip|importorskip)")
-    skipping = [path.relative_to(TESTS).as_posix() for path in TESTS.rglob("*.py") if skip.search(path.read_text(encoding="utf-8"))]
+    skipping = [
+        path.relative_to(TESTS).as_posix()
+        for path in TESTS.rglob("*.py")
+        if skip.search(path.read_text(encoding="utf-8"))
+    ]
     assert skipping == ["conftest.py"], 'write @pytest.mark.needs("program") instead'
 
 

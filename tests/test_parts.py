@@ -47,7 +47,10 @@ def test_a_stop_breaks_off_a_running_part_and_lets_it_clean_up(tmp_path: Path) -
 @pytest.mark.parametrize("in_turn", [True, False])
 def test_what_ended_well_is_not_done_again_and_what_went_wrong_is(tmp_path: Path, in_turn: bool) -> None:
     """Each run starts its worker processes."""
-    parts: dict[str, Part] = {"sound": partial(note, "sound", str(tmp_path)), "ill": partial(note, "ill", str(tmp_path), 1)}
+    parts: dict[str, Part] = {
+        "sound": partial(note, "sound", str(tmp_path)),
+        "ill": partial(note, "ill", str(tmp_path), 1),
+    }
     wrong = [work_off(parts, tmp_path / "kept.json", in_turn=in_turn) for _ in range(3)]
     assert wrong == [1, 0, 0]
     assert {name: len((tmp_path / name).read_text()) for name in parts} == {"sound": 1, "ill": 2}
@@ -67,5 +70,7 @@ def test_a_part_that_went_wrong_can_be_repeated_with_the_command_that_is_printed
     work_off({"ill": partial(note, "it's ill", str(tmp_path), 1)}, in_turn=True)
     (command,) = (line.removeprefix(REPEAT) for line in capsys.readouterr().out.splitlines() if line.startswith(REPEAT))
     _, *arguments = shlex.split(command)
-    assert subprocess.run([sys.executable, *arguments], check=True, capture_output=True, text=True).stdout.startswith("process ")
+    assert subprocess.run([sys.executable, *arguments], check=True, capture_output=True, text=True).stdout.startswith(
+        "process "
+    )
     assert (tmp_path / "it's ill").read_text() == ".."

@@ -1,4 +1,6 @@
-"""One number: the package's version names the release on the wire, and everything that shows a version shows that one."""
+"""One number: the package's version names the release on the wire, and everything that shows a version
+shows that one.
+"""
 
 import re
 import subprocess
@@ -14,7 +16,9 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 def printed(*arguments):
-    return subprocess.run([sys.executable, "-m", *arguments], cwd=ROOT, capture_output=True, text=True, check=True).stdout.strip()
+    return subprocess.run(
+        [sys.executable, "-m", *arguments], cwd=ROOT, capture_output=True, text=True, check=True
+    ).stdout.strip()
 
 
 def test_the_version_names_the_release_on_the_wire():

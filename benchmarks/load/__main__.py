@@ -1,4 +1,6 @@
-"""A load process: `python -m benchmarks.load KIND ARGUMENT...`, started by the harness and spoken to by lines (base.py)."""
+"""A load process: `python -m benchmarks.load KIND ARGUMENT...`, started by the harness and spoken to by lines
+(base.py).
+"""
 
 import sys
 

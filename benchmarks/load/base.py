@@ -1,7 +1,7 @@
 """The port of a load, and the process that serves one.
 
-A load process says `{"ready": true}`, then takes one Job a line on its standard input and answers each with one Sample a line. A load
-in another language speaks the same lines.
+A load process says `{"ready": true}`, then takes one Job a line on its standard input and answers each with one Sample
+a line. A load in another language speaks the same lines.
 """
 
 import sys

@@ -1,4 +1,7 @@
-"""A process for each outstanding operation, with connections of its own, as the workers of a fleet have them. All share one window."""
+"""A process for each outstanding operation, with connections of its own, as the workers of a fleet have them.
+
+All share one window.
+"""
 
 import multiprocessing
 import time
@@ -16,7 +19,10 @@ _BEGIN_SECONDS = 0.5
 
 
 def run_in_processes(job: Job, open_cycle: OpenCycle, *modules: str) -> Sample:
-    """Start the processes, and measure when all have done one operation. The `modules` are imported once for all of them."""
+    """Start the processes, and measure when all have done one operation.
+
+    The `modules` are imported once for all of them.
+    """
     context = multiprocessing.get_context("forkserver")
     context.set_forkserver_preload(list(modules))
     with ExitStack() as stack:
@@ -35,7 +41,13 @@ def run_in_processes(job: Job, open_cycle: OpenCycle, *modules: str) -> Sample:
             pipe.send(window)
         results = [pipe.recv() for pipe in pipes]
     found = [latency for seen, _ in results for latency in seen.latencies]
-    return Sample(len(found), job.seconds, sum(seen.total for seen, _ in results), histogram(found), sum(cpu for _, cpu in results))
+    return Sample(
+        len(found),
+        job.seconds,
+        sum(seen.total for seen, _ in results),
+        histogram(found),
+        sum(cpu for _, cpu in results),
+    )
 
 
 def _work(open_cycle: OpenCycle, name: str, pipe: Connection) -> None:

@@ -1,7 +1,7 @@
 """A closed loop over redpaxos' own messages: what a client has to know of the wire, without its threads.
 
-It does not matter here how frames travel: a carrier hands in what arrived, and sends what refill() and overdue() return. Each command
-has an id, so that one sent twice is executed once.
+It does not matter here how frames travel: a carrier hands in what arrived, and sends what refill() and overdue()
+return. Each command has an id, so that one sent twice is executed once.
 """
 
 import itertools
@@ -55,7 +55,9 @@ class Participant:
     def encode(self, channel: str, number: int, group: str, message: WireMessage) -> bytes:
         """A frame of this number."""
         letters = (Letter(group, message),)
-        return self._codec.encode(Envelope(self._cluster, self.name, "", "", self._incarnation, number, letters), channel)
+        return self._codec.encode(
+            Envelope(self._cluster, self.name, "", "", self._incarnation, number, letters), channel
+        )
 
     def open(self, channel: str, payload: bytes) -> Envelope:
         """What is in a frame."""
@@ -155,7 +157,9 @@ class ClosedLoop:
         owner = first_ballot_owner(self._members) if group != LOG else self._leader
         target = owner if owner in self._incarnations else self._leader
         # Where clients put it, so that the acceptor beside the proposer is not woken.
-        return self._participant.frame(f"{target}/desk", group, Submit(commands, next(self._attempts), self._incarnations[target]))
+        return self._participant.frame(
+            f"{target}/desk", group, Submit(commands, next(self._attempts), self._incarnations[target])
+        )
 
     def _locate(self, now: float) -> list[Frame]:
         if now - self._located_at < LOCATE_SECONDS:

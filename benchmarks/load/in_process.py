@@ -1,4 +1,6 @@
-"""Three nodes and their clients in one process, with storage in memory: what the protocol and the actors cost without disk and server."""
+"""Three nodes and their clients in one process, with storage in memory: what the protocol and the actors cost without
+disk and server.
+"""
 
 import threading
 from collections.abc import Callable, Sequence
@@ -50,7 +52,14 @@ def as_one(samples: Sequence[Sample], *, same_work: bool) -> Sample:
     together = merge(samples, {}, 1.0, same_work=same_work)
     seconds = samples[0].seconds
     cpu_seconds = max(sample.cpu_seconds for sample in samples)
-    return Sample(round(together.per_second * seconds), seconds, together.total, together.histogram, cpu_seconds, together.repeated)
+    return Sample(
+        round(together.per_second * seconds),
+        seconds,
+        together.total,
+        together.histogram,
+        cpu_seconds,
+        together.repeated,
+    )
 
 
 def memory_stores(node: str) -> Callable[[str], MemoryStorage]:

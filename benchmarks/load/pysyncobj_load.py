@@ -1,4 +1,5 @@
-"""A PySyncObj node that can put itself under load, as an application that embeds it does; without an address of its own an observer.
+"""A PySyncObj node that can put itself under load, as an application that embeds it does; without an address of its own
+an observer.
 
 Its own thread does the work and calls back when a command is applied here; each callback sends the next command.
 """

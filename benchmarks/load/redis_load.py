@@ -1,4 +1,6 @@
-"""Load on one Redis: SETs on one connection, as many under way as are wanted; Redis syncs once for all that it reads at a time."""
+"""Load on one Redis: SETs on one connection, as many under way as are wanted; Redis syncs once for all that it reads at
+a time.
+"""
 
 import time
 from collections import deque
@@ -33,7 +35,9 @@ class RedisLoad:
             now = time.perf_counter()
             cpu.look(now)
             if now < window.end and free:
-                self._socket.sendall(b"".join(command(b"SET", b"k%d" % (n % _KEY_COUNT), value) for n in range(number, number + free)))
+                self._socket.sendall(
+                    b"".join(command(b"SET", b"k%d" % (n % _KEY_COUNT), value) for n in range(number, number + free))
+                )
                 sent.extend([now] * free)
                 number, free = number + free, 0
             if not sent:

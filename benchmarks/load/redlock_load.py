@@ -1,4 +1,6 @@
-"""Load on pottery's Redlock: a thread for each outstanding lock, which takes it and gives it back, as an application does."""
+"""Load on pottery's Redlock: a thread for each outstanding lock, which takes it and gives it back, as an application
+does.
+"""
 
 import time
 from collections.abc import Callable, Iterator

@@ -44,7 +44,10 @@ class SocketLoad:
         """Send, and answer every drain of answers with as many commands."""
         if job.style == "processes":
             return run_in_processes(
-                job, partial(_open_cycle, job, self._url, self._cluster, self._secret), __name__, "redpaxos.transport.redis.threaded"
+                job,
+                partial(_open_cycle, job, self._url, self._cluster, self._secret),
+                __name__,
+                "redpaxos.transport.redis.threaded",
             )
         if job.style in ("client", "unconfirmed"):
             client = self._shared_client()
@@ -146,7 +149,9 @@ def _open_cycle(job: Job, url: str, cluster: str, secret: bytes, name: str) -> I
 
 def make_loop(participant: Participant, job: Job, window: Window) -> ClosedLoop | SessionLoop:
     """The loop for a job."""
-    return SessionLoop(participant, job, window) if job.load in ("put", "read") else ClosedLoop(participant, job, window)
+    return (
+        SessionLoop(participant, job, window) if job.load in ("put", "read") else ClosedLoop(participant, job, window)
+    )
 
 
 def run_futures(client: Client, job: Job) -> Sample:
@@ -159,7 +164,9 @@ def run_futures(client: Client, job: Job) -> Sample:
 
     def hand_in() -> None:
         sent_at = time.perf_counter()
-        client.kv.submit(Put(f"{job.prefix}-{next(numbers)}", value)).add_done_callback(lambda written: go_on(written, sent_at))
+        client.kv.submit(Put(f"{job.prefix}-{next(numbers)}", value)).add_done_callback(
+            lambda written: go_on(written, sent_at)
+        )
 
     def go_on(written: Future[KeyValueResult], sent_at: float) -> None:
         if written.exception() is None:
@@ -179,7 +186,9 @@ def run_futures(client: Client, job: Job) -> Sample:
 
 
 def run_threads(client: Client, job: Job) -> Sample:
-    """A thread for each outstanding command, calling put(), propose() or decide(), or taking a lock and giving it back."""
+    """A thread for each outstanding command, calling put(), propose() or decide(), or taking a lock and
+    giving it back.
+    """
     window = Window(job, time.perf_counter())
     cpu = CpuClock(window)
     value = Raw(b'"%s"' % (b"v" * (job.value_bytes - 2)))

@@ -1,7 +1,7 @@
 """A closed loop over a session: puts to the key-value store, each executed once, or linearizable reads of one key.
 
-It does not matter here how frames travel: a carrier hands in what arrived, and sends what refill() and overdue() return. A put that is
-sent twice has the same number, and is executed once.
+It does not matter here how frames travel: a carrier hands in what arrived, and sends what refill() and overdue()
+return. A put that is sent twice has the same number, and is executed once.
 """
 
 import itertools
@@ -142,14 +142,19 @@ class SessionLoop:
         if self._job.load == "read":
             return [(channel, frame % (packed(participant.number(channel)), packed(number))) for number in numbers]
         known = packed(first_unanswered)
-        return [(channel, frame % (packed(participant.number(channel)), packed(number), known, _digits(number))) for number in numbers]
+        return [
+            (channel, frame % (packed(participant.number(channel)), packed(number), known, _digits(number)))
+            for number in numbers
+        ]
 
     def _stencil(self, channel: str) -> bytes:
         """A frame with one operation, without its numbers."""
         leader = channel, self._incarnations[self._leader]
         if leader not in self._stencils:
             frame_number, number, first_unanswered = MARKS[:3]
-            example = self._participant.encode(channel, frame_number, LOG, self._message(number, first_unanswered, _DIGITS.encode()))
+            example = self._participant.encode(
+                channel, frame_number, LOG, self._message(number, first_unanswered, _DIGITS.encode())
+            )
             marks = [packed(frame_number), packed(number)]
             marks += [packed(first_unanswered), _DIGITS.encode()] if self._job.load == "put" else []
             self._stencils[leader] = stencil(example, marks)

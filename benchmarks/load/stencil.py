@@ -1,6 +1,7 @@
 """Stencils: frames that differ in some numbers only, cut from one that was encoded.
 
-The load shares its cores with the nodes that it measures, and what it spends they cannot. Filling a frame in takes a tenth of encoding it.
+The load shares its cores with the nodes that it measures, and what it spends they cannot. Filling a frame in takes a
+tenth of encoding it.
 """
 
 from collections.abc import Sequence
@@ -14,7 +15,9 @@ MARKS = tuple(0x2A4B4C4D4E4F5000 + number for number in range(4))
 
 
 def stencil(frame: bytes, marks: Sequence[bytes]) -> bytes:
-    """The frame as a template for the operator %, which takes other bytes for each of the marks; ValueError unless each is there once."""
+    """The frame as a template for the operator %, which takes other bytes for each of the marks; ValueError unless each
+    is there once.
+    """
     template = frame.replace(b"%", b"%%")
     for mark in marks:
         if template.count(mark) != 1:

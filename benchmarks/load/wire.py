@@ -1,6 +1,7 @@
 """Redis pub/sub over bare sockets, as fast as Python can: no thread, no lock, one send for all that is to be sent.
 
-The floor is measured with it, and the load that has to keep up with the nodes. Loopback or Unix sockets of a server without password.
+The floor is measured with it, and the load that has to keep up with the nodes. Loopback or Unix sockets of a server
+without password.
 """
 
 import socket

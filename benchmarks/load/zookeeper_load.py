@@ -1,8 +1,8 @@
 """Load on ZooKeeper: one session, as many requests under way as are wanted, each of them one that clients send.
 
-A put is setData on one of many nodes, a decree is create, which fails if another client was first; a read is sync and, once that is
-answered, getData: sent right behind the sync, 3.8.0 now and then leaves it lying until something else arrives. kazoo encodes the
-requests; a bare socket sends them, because kazoo's own threads would be the limit.
+A put is setData on one of many nodes, a decree is create, which fails if another client was first; a read is sync and,
+once that is answered, getData: sent right behind the sync, 3.8.0 now and then leaves it lying until something else
+arrives. kazoo encodes the requests; a bare socket sends them, because kazoo's own threads would be the limit.
 """
 
 import itertools

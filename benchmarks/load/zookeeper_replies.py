@@ -1,7 +1,7 @@
 """Which of ZooKeeper's replies answer a command.
 
-A command is one request, or one that has to be answered before the other is sent. Requests are numbered so that it shows: the reply to an
-odd one answers a command, and an even one is followed by the next odd one.
+A command is one request, or one that has to be answered before the other is sent. Requests are numbered so that it
+shows: the reply to an odd one answers a command, and an even one is followed by the next odd one.
 """
 
 import struct
@@ -29,7 +29,9 @@ class Replies:
         """The requests whose replies are whole by this; that somebody created a node before is a reply like others."""
         data = self._rest + chunk
         place, numbers = 0, []
-        while len(data) - place >= LENGTH.size and len(data) - place >= (size := LENGTH.size + LENGTH.unpack_from(data, place)[0]):
+        while len(data) - place >= LENGTH.size and len(data) - place >= (
+            size := LENGTH.size + LENGTH.unpack_from(data, place)[0]
+        ):
             _, number, _, error = _HEAD.unpack_from(data, place)
             if error not in (0, _NODE_EXISTS):
                 raise ZooKeeperError(f"request {number} failed with error {error}")

@@ -37,7 +37,10 @@ class Plan(Struct, frozen=True):
 
     def only(self, load: str | None) -> "Plan":
         """Return the plan with the rows of this load alone; with None, all."""
-        stages = [structs.replace(stage, rows=[row for row in stage.rows if load in (None, row.case.job.load)]) for stage in self.stages]
+        stages = [
+            structs.replace(stage, rows=[row for row in stage.rows if load in (None, row.case.job.load)])
+            for stage in self.stages
+        ]
         return structs.replace(self, stages=[stage for stage in stages if stage.rows])
 
     def delayed_by(self, seconds: float) -> "Plan":
@@ -106,7 +109,15 @@ _LOCKS = [
 ]
 
 PLANS = {
-    "main": Plan([Stage(_lone()), Stage([_beside("1,000 puts outstanding", _job("put", 1000), ETCD, BEFORE)]), Stage(_CONTENDED)], 5, 1.5),
+    "main": Plan(
+        [
+            Stage(_lone()),
+            Stage([_beside("1,000 puts outstanding", _job("put", 1000), ETCD, BEFORE)]),
+            Stage(_CONTENDED),
+        ],
+        5,
+        1.5,
+    ),
     "steady": Plan(_STEADY, 25, 0.2),
     "hosts": Plan([*_LINKS, Stage(_LARGE)], 5, 1.0),
     "loads": Plan([Stage(_LOADS)], 3, 0.8),

@@ -57,8 +57,12 @@ ROSTER = {
     OURS: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, route=at.route)),
     TO_ALL: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, settings={"quorum_first": False})),
     NEAR: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, route=at.route, is_leader_near=True)),
-    SIGNED: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, secret=b"the same on every node and client")),
-    BEFORE: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, checkout=at.before or THIS_CHECKOUT), is_older=True),
+    SIGNED: Entry(
+        lambda at: RedpaxosCluster(at.directory, client_count=1, secret=b"the same on every node and client")
+    ),
+    BEFORE: Entry(
+        lambda at: RedpaxosCluster(at.directory, client_count=1, checkout=at.before or THIS_CHECKOUT), is_older=True
+    ),
     ETCD: Entry(lambda at: EtcdCluster(at.directory, at.route or direct), programs=("etcd",), files=(LOAD_PROGRAM,)),
     ZOOKEEPER: Entry(lambda at: ZooKeeperCluster(at.directory), programs=("java",), modules=("kazoo",), files=(JAR,)),
     PYSYNCOBJ[0]: Entry(lambda at: PySyncObjCluster(at.directory, "at once"), modules=("pysyncobj",)),

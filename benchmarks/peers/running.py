@@ -32,12 +32,16 @@ class Comparison(Struct):
     conditions: dict[str, str] = {}
 
 
-def run_plan(plan: Plan, note: Callable[[str], None], data_directory: Path | None, before: Checkout | None) -> Comparison:
+def run_plan(
+    plan: Plan, note: Callable[[str], None], data_directory: Path | None, before: Checkout | None
+) -> Comparison:
     """Start, measure and end each stage's systems. `before` is an older checkout to compare with."""
     found = Comparison()
     for stage in plan.stages:
         with ExitStack() as stack:
-            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="redpaxos-peers-", dir=data_directory)))
+            directory = Path(
+                stack.enter_context(tempfile.TemporaryDirectory(prefix="redpaxos-peers-", dir=data_directory))
+            )
             setting = Setting(directory, before, direct if stage.tcp else None)
             if stage.delay_seconds is not None:
                 relay = stack.enter_context(closing(RelayProcess(stage.delay_seconds, directory / "relay.log")))
@@ -68,4 +72,6 @@ def _run_stage(plan: Plan, stage: Stage, setting: Setting, note: Callable[[str],
 
 
 def _line(row: Row, results: dict[Case, Result]) -> Line:
-    return Line(row.label, results[row.case], {name: results[case] for name, case in row.yardsticks.items() if case in results})
+    return Line(
+        row.label, results[row.case], {name: results[case] for name, case in row.yardsticks.items() if case in results}
+    )

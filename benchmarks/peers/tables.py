@@ -22,7 +22,11 @@ def tables(name: str, found: Comparison) -> list[str]:
     """Return the tables of the plan with this name."""
     if name == "loads":
         return [_by_peer(found.lines)]
-    return [_with_ranges(found.lines), *([_links(found.links)] if found.links else []), *([_cpu(found.lines)] if name == "cpu" else [])]
+    return [
+        _with_ranges(found.lines),
+        *([_links(found.links)] if found.links else []),
+        *([_cpu(found.lines)] if name == "cpu" else []),
+    ]
 
 
 def ratios(ours: Result, theirs: Result) -> list[float]:
@@ -36,8 +40,14 @@ def picture(lines: Sequence[Line]) -> str:
     puts = [line for line in lines if line.label == "puts"]
     series = {OURS: [line.ours.summary.per_second for line in puts]}
     for peer in (ETCD, ZOOKEEPER):
-        series[peer] = [line.yardsticks[peer].summary.per_second if peer in line.yardsticks else math.nan for line in puts]
-    return bars("Writes a second: 64 bytes, three nodes", [f"{line.ours.case.job.outstanding:,} outstanding" for line in puts], series)
+        series[peer] = [
+            line.yardsticks[peer].summary.per_second if peer in line.yardsticks else math.nan for line in puts
+        ]
+    return bars(
+        "Writes a second: 64 bytes, three nodes",
+        [f"{line.ours.case.job.outstanding:,} outstanding" for line in puts],
+        series,
+    )
 
 
 def _with_ranges(lines: Sequence[Line]) -> str:
@@ -65,7 +75,10 @@ def _by_peer(lines: Sequence[Line]) -> str:
     columns = {ETCD: (ETCD,), ZOOKEEPER: (ZOOKEEPER,), "PySyncObj": PYSYNCOBJ, REDIS: (REDIS,)}
     rows = []
     for line in lines:
-        medians = [[median(ratios(line.ours, line.yardsticks[n])) for n in names if n in line.yardsticks] for names in columns.values()]
+        medians = [
+            [median(ratios(line.ours, line.yardsticks[n])) for n in names if n in line.yardsticks]
+            for names in columns.values()
+        ]
         cells = [f"{min(each):.2f}" if each else "" for each in medians]
         rows.append([line.label, f"{line.ours.case.job.outstanding:,}", *_speed(line.ours), *cells])
     return markdown(["load", "outstanding", "a second", "p50, ms", "p99, ms", *(f"× {name}" for name in columns)], rows)
@@ -88,7 +101,9 @@ def _cpu(lines: Sequence[Line]) -> str:
                 for each in rounds
             ]
             micros = [median(column) * 1e6 for column in zip(*seconds, strict=True)]
-            rows.append([line.label, result.case.system, *(f"{each:,.0f}" if each else "" for each in (*micros, sum(micros)))])
+            rows.append(
+                [line.label, result.case.system, *(f"{each:,.0f}" if each else "" for each in (*micros, sum(micros)))]
+            )
     return markdown(["CPU for one, µs", "system", "client", "busiest node", "second", "third", "Redis", "all"], rows)
 
 

@@ -55,5 +55,8 @@ def measure(system: System, job: Job, clients: int) -> Measured:
     start_seconds = job.outstanding if job.style == "processes" else 0
     samples = [load.finish(start_seconds + job.seconds + 20.0) for load in loads]
     wall_seconds = time.perf_counter() - begin
-    used = {kind: sorted((cpu_seconds_of(pid) - before[pid] for pid in ids), reverse=True) for kind, ids in processes.items()}
+    used = {
+        kind: sorted((cpu_seconds_of(pid) - before[pid] for pid in ids), reverse=True)
+        for kind, ids in processes.items()
+    }
     return merge(samples, used, wall_seconds, same_work=job.load == "decree")

@@ -31,7 +31,10 @@ THIS_CHECKOUT = Checkout(Path(__file__).parents[2])
 
 
 def find_checkout(path: Path) -> Checkout:
-    """Return the checkout in a directory, or the one that is installed for a Python. Raises ValueError if there is none."""
+    """Return the checkout in a directory, or the one that is installed for a Python.
+
+    Raises ValueError if there is none.
+    """
     if path.is_dir():
         found = Checkout(path.absolute())
     else:
@@ -44,7 +47,10 @@ def find_checkout(path: Path) -> Checkout:
 
 
 def describe_python(python: str) -> str:
-    """Return the version, the home and the build of a Python. One without profile-guided optimisation is a fifth slower."""
+    """Return the version, the home and the build of a Python.
+
+    One without profile-guided optimisation is a fifth slower.
+    """
     return _run(python, _WHICH)
 
 

@@ -1,4 +1,6 @@
-"""etcd: three members on the loopback, each with a data directory of its own, loaded by a compiled client at the leader."""
+"""etcd: three members on the loopback, each with a data directory of its own, loaded by a compiled client at the
+leader.
+"""
 
 import json
 import os
@@ -59,13 +61,30 @@ class EtcdCluster:
         """Its version, and its load's."""
         version = subprocess.run(["etcd", "--version"], check=True, capture_output=True, text=True).stdout.splitlines()
         go = next((line for line in version if line.startswith("Go Version")), "")
-        return {"version": version[0].removeprefix("etcd Version: "), "go": go.removeprefix("Go Version: "), "durable": "synced log"}
+        return {
+            "version": version[0].removeprefix("etcd Version: "),
+            "go": go.removeprefix("Go Version: "),
+            "durable": "synced log",
+        }
 
     def _start(self, number: int, advertised: Sequence[str]) -> Child:
         peer, client = (f"http://127.0.0.1:{port}" for port in self._ports[number])
         everyone = ",".join(f"m{other}={url}" for other, url in enumerate(advertised))
-        command = [shutil.which("etcd") or "etcd", "--name", f"m{number}", "--data-dir", str(self._directory / f"m{number}")]
-        command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", advertised[number], "--listen-client-urls", client]
+        command = [
+            shutil.which("etcd") or "etcd",
+            "--name",
+            f"m{number}",
+            "--data-dir",
+            str(self._directory / f"m{number}"),
+        ]
+        command += [
+            "--listen-peer-urls",
+            peer,
+            "--initial-advertise-peer-urls",
+            advertised[number],
+            "--listen-client-urls",
+            client,
+        ]
         command += ["--advertise-client-urls", client, "--initial-cluster", everyone, "--initial-cluster-state", "new"]
         environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD_")}
         if platform.machine() == "aarch64":

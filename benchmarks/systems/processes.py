@@ -26,7 +26,9 @@ class ProcessError(Exception):
 class Child:
     """One process, with its errors in a file and, where `talks`, its input and output for us."""
 
-    def __init__(self, command: Sequence[str], log: Path, *, talks: bool = False, environment: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self, command: Sequence[str], log: Path, *, talks: bool = False, environment: Mapping[str, str] | None = None
+    ) -> None:
         self._command = command
         self._log = log
         with log.open("ab") as errors:

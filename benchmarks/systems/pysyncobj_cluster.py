@@ -1,6 +1,8 @@
-"""PySyncObj: three nodes in memory only, which is its fastest; the load is in the leader's own process, as in an application.
+"""PySyncObj: three nodes in memory only, which is its fastest; the load is in the leader's own process, as in an
+application.
 
-An observer in a process of its own, the other way to load it, did as much at best, because the leader has to send it the log as well.
+An observer in a process of its own, the other way to load it, did as much at best, because the leader has to send it
+the log as well.
 """
 
 import time
@@ -31,7 +33,9 @@ class PySyncObjCluster:
         addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
         for address in addresses:
             others = ",".join(other for other in addresses if other != address)
-            self._nodes.append(python_load(self._directory / "nodes.log", "pysyncobj", address, others, self._configuration))
+            self._nodes.append(
+                python_load(self._directory / "nodes.log", "pysyncobj", address, others, self._configuration)
+            )
         self._leader = self._find_leader(time.monotonic() + _READY_SECONDS)
 
     def close(self) -> None:

@@ -1,7 +1,7 @@
 """Redlock, as pottery has it: a lock with a time limit on three Redis servers that know nothing of each other.
 
-It gives no fencing token, and whoever pauses for longer than the limit, or whose clock jumps, holds it together with somebody else, so
-what it does is less than what it is compared with.
+It gives no fencing token, and whoever pauses for longer than the limit, or whose clock jumps, holds it together with
+somebody else, so what it does is less than what it is compared with.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,7 +33,9 @@ class RedlockServers:
             server = RedisServer(*SYNCED, "--dir", str(home))
             self._servers.append(server)
             server.start()
-        self._load = python_load(self._directory / "load.log", "redlock", *(url_of(server, self._route) for server in self._servers))
+        self._load = python_load(
+            self._directory / "load.log", "redlock", *(url_of(server, self._route) for server in self._servers)
+        )
 
     def close(self) -> None:
         """All of them."""

@@ -22,7 +22,9 @@ _NEAR_NODE = "n1"
 
 
 class RedpaxosCluster:
-    """Three times `redpaxos node run`, over a Unix socket or, with a route, over TCP. Nodes and loads run the code of `checkout`.
+    """Three times `redpaxos node run`, over a Unix socket or, with a route, over TCP.
+
+    Nodes and loads run the code of `checkout`.
 
     With `is_leader_near`, the leader reaches Redis directly, and only the other nodes and the loads follow the route.
     """
@@ -50,7 +52,12 @@ class RedpaxosCluster:
         self._servers = [RedisServer() for _ in range(server_count)]
         self.url = " ".join(url_of(server, route) for server in self._servers)
         self._nodes = Cluster(
-            self._servers[0], self._directory, name=CLUSTER, url=self.url, inside=lambda node: checkout.prefix, forks=False
+            self._servers[0],
+            self._directory,
+            name=CLUSTER,
+            url=self.url,
+            inside=lambda node: checkout.prefix,
+            forks=False,
         )
         self._nodes.python = checkout.python
         self._release = 0
@@ -66,7 +73,9 @@ class RedpaxosCluster:
             try:
                 client.propose("first", timeout=_READY_SECONDS)
             except NotDoneError as error:
-                raise ProcessError(f"{self.name} did not start; the nodes that ended said: {self._nodes.ended()}") from error
+                raise ProcessError(
+                    f"{self.name} did not start; the nodes that ended said: {self._nodes.ended()}"
+                ) from error
             client.kv.put("read", b"v" * Job("read", 1, 1.0).value_bytes)
             if self._is_leader_near:
                 eventually(lambda: client.transfer_lead(_NEAR_NODE))
@@ -94,7 +103,10 @@ class RedpaxosCluster:
                 self._nodes.start(node, options=options)
 
     def _is_settled(self, health: Health) -> bool:
-        """Return whether every node votes and runs as its own release. Until then the nodes do not use all that they have."""
+        """Return whether every node votes and runs as its own release.
+
+        Until then the nodes do not use all that they have.
+        """
         settled = [report for report in health.reports if report.admitted and report.cluster_release == report.release]
         return len(settled) == len(self._nodes.members)
 
@@ -108,7 +120,10 @@ class RedpaxosCluster:
 
     def processes(self) -> Mapping[str, Sequence[int]]:
         """The nodes and the server."""
-        return {"nodes": [self._nodes.pid(node) for node in self._nodes.members], "redis": [server.pid for server in self._servers]}
+        return {
+            "nodes": [self._nodes.pid(node) for node in self._nodes.members],
+            "redis": [server.pid for server in self._servers],
+        }
 
     def loads(self) -> Sequence[LoadProcess]:
         """One process a client."""

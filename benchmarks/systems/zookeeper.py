@@ -64,7 +64,12 @@ class ZooKeeperCluster:
         """Its version, Java's, and what encodes the load."""
         found = subprocess.run(["java", "-version"], check=True, capture_output=True, text=True).stderr.splitlines()
         server = ask(self._ports[0][0], "srvr").partition("\n")[0].removeprefix("Zookeeper version: ").partition("-")[0]
-        return {"version": server, "java": found[0], "load": f"encoded by kazoo {version('kazoo')}", "durable": "forceSync=yes"}
+        return {
+            "version": server,
+            "java": found[0],
+            "load": f"encoded by kazoo {version('kazoo')}",
+            "durable": "forceSync=yes",
+        }
 
     def _start(self, number: int) -> Child:
         home = self._directory / f"s{number + 1}"
@@ -89,7 +94,14 @@ class ZooKeeperCluster:
 
 def configuration(home: Path, number: int, ports: Sequence[tuple[int, int, int]]) -> str:
     """The settings of one server: times as in the example that comes with it."""
-    lines = ["tickTime=2000", "initLimit=10", "syncLimit=5", "forceSync=yes", "admin.enableServer=false", f"dataDir={home}"]
+    lines = [
+        "tickTime=2000",
+        "initLimit=10",
+        "syncLimit=5",
+        "forceSync=yes",
+        "admin.enableServer=false",
+        f"dataDir={home}",
+    ]
     lines += ["clientPortAddress=127.0.0.1", f"clientPort={ports[number][0]}"]
     lines += [f"server.{other + 1}=127.0.0.1:{peer}:{election}" for other, (_, peer, election) in enumerate(ports)]
     return "\n".join(lines) + "\n"

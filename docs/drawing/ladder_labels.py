@@ -90,7 +90,9 @@ def _store_label(message: WireMessage) -> str:
     match message:
         case Call(actions=(Operations(bodies=(body,)),)):
             command = kv.command_decoder.decode(body)
-            return describe_operation(kv.KEY_VALUE, kv.encode(command.then[0]) if isinstance(command, kv.Transaction) else body)
+            return describe_operation(
+                kv.KEY_VALUE, kv.encode(command.then[0]) if isinstance(command, kv.Transaction) else body
+            )
         case Read(question=question):
             asked = msgspec.msgpack.decode(question, type=kv.KeyValueQuestion)
             return f"get {asked.key}" if isinstance(asked, kv.Get) else "watch the claim ahead"

@@ -1,7 +1,8 @@
-"""Run the scenes of the ladders in docs/protocol.md: real roles, and a network that loses or delays the messages that a scene selects.
+"""Run the scenes of the ladders in docs/protocol.md: real roles, and a network that loses or delays the messages that a
+scene selects.
 
-Every actor is a role group from paxos/assembly.py with a store of its own. Messages arrive in the order of sending. An actor receives its
-own messages at once. The scenes are in docs/drawing/ladders.py.
+Every actor is a role group from paxos/assembly.py with a store of its own. Messages arrive in the order of sending. An
+actor receives its own messages at once. The scenes are in docs/drawing/ladders.py.
 """
 
 from collections import deque
@@ -171,7 +172,9 @@ class Scene:
             self._waiting.append(_Parcel(source, tuple(targets), message))
 
     def _takes(self, name: str, message: WireMessage) -> bool:
-        return name not in self._drivers or any(type(message) in role.handles for role in self._drivers[name].role_group.roles)
+        return name not in self._drivers or any(
+            type(message) in role.handles for role in self._drivers[name].role_group.roles
+        )
 
 
 def _assemble_new_acceptor(context: NodeContext, group: str, store_reader: StoreReader) -> RoleGroup:
@@ -181,7 +184,9 @@ def _assemble_new_acceptor(context: NodeContext, group: str, store_reader: Store
 
 def _assemble_replacing_acceptor(context: NodeContext, group: str, store_reader: StoreReader) -> RoleGroup:
     """Return the roles of an acceptor that replaces another."""
-    return assemble_acceptor(context, group, store_reader, StateTransfer(context, store_reader, f"store of {context.node}"))
+    return assemble_acceptor(
+        context, group, store_reader, StateTransfer(context, store_reader, f"store of {context.node}")
+    )
 
 
 def _assemble_first_owner(context: NodeContext, group: str, store_reader: StoreReader) -> RoleGroup:

@@ -1,7 +1,8 @@
-"""Draw the ladders of the manual: `python -m docs.drawing.ladders` runs each scene with the real roles, and writes what happened.
+"""Draw the ladders of the manual: `python -m docs.drawing.ladders` runs each scene with the real roles, and writes what
+happened.
 
-A scene decides only what is sent first, which messages are lost or late, and which timers expire. The roles do the rest.
-tests/readme/test_docs.py compares the pages with the scenes.
+A scene decides only what is sent first, which messages are lost or late, and which timers expire. The roles do the
+rest. tests/readme/test_docs.py compares the pages with the scenes.
 """
 
 import re
@@ -261,7 +262,9 @@ def new_member() -> str:
     scene.names = ("a1", "a2", "a4")
     with scene.losing(lambda parcel, target: target == "a2", drawn=False):
         scene.send("p1", Accept(Ballot(1, "p1"), 0, encode_batch(Ballot(1, "p1"), (Command("", b'"blue"'),)), 0), "a1")
-    scene.remark("a1 and a3 have voted for blue, and a3 is lost; a4 replaces it, and the others already count a4 as a member")
+    scene.remark(
+        "a1 and a3 have voted for blue, and a3 is lost; a4 replaces it, and the others already count a4 as a member"
+    )
     scene.begin("a4")
     scene.run()
     scene.expire("a4", NEXT_STATE)
@@ -269,7 +272,7 @@ def new_member() -> str:
     return scene.draw()
 
 
-# ---- the lessons of docs/paxos.md --------------------------------------------------------------------------------------------------------
+# ---- the lessons of docs/paxos.md ------------------------------------------------------------------------------------
 
 
 def no_phase_1() -> str:
@@ -335,7 +338,9 @@ def _store(*clients: str) -> Scene:
 
 
 def _call(session: int, number: int, command: kv.KeyValueCommand) -> Call:
-    return Call((Operations(session, number, number, kv.KEY_VALUE, (kv.encode(command),)),), attempt=number + 1, incarnation=1)
+    return Call(
+        (Operations(session, number, number, kv.KEY_VALUE, (kv.encode(command),)),), attempt=number + 1, incarnation=1
+    )
 
 
 LESSONS: dict[str, Callable[[], str]] = {

@@ -23,7 +23,9 @@ _AFTERWORD = "  Now you:"
 def main() -> None:
     """Run the demo, and draw it."""
     environment = os.environ | {"FORCE_COLOR": "1", "TERM": "xterm-256color", "COLUMNS": str(_COLUMNS)}
-    demo = subprocess.run([sys.executable, "-m", "redpaxos", "demo"], env=environment, capture_output=True, text=True, check=True)
+    demo = subprocess.run(
+        [sys.executable, "-m", "redpaxos", "demo"], env=environment, capture_output=True, text=True, check=True
+    )
     PICTURE.write_text(draw(demo.stdout), encoding="utf-8")
 
 

@@ -31,7 +31,9 @@ OWN, OTHER = Ballot(1, "n1"), Ballot(1, "n2")
 class LaneStage(Stage):
     """An actor of n1, with another beside it. What it hands over is in the journal."""
 
-    def __init__(self, kind, members=MEMBERS, settings=None, *, release=RELEASE, offer=RELEASE, machines=STANDARD_MACHINES):
+    def __init__(
+        self, kind, members=MEMBERS, settings=None, *, release=RELEASE, offer=RELEASE, machines=STANDARD_MACHINES
+    ):
         super().__init__(kind, settings=settings, membership=first_members(members), machines=machines)
         self.members = members
         self.context = self.wiring.context
@@ -57,7 +59,9 @@ class LaneStage(Stage):
         self._frame_counts[channel] += 1
         number = self._frame_counts[channel]
         if source.startswith(CLIENT_PREFIX):
-            return channel, Envelope("demo", source, "", "", 1, number, (Letter(LOG, message),), release=self.context.releases.cluster)
+            return channel, Envelope(
+                "demo", source, "", "", 1, number, (Letter(LOG, message),), release=self.context.releases.cluster
+            )
         store = "acceptor" if target == DESK else "log"
         self._write_counts[source, store] += type(message) is Accepted
         return channel, self._node_envelope(source, store, number, message)
@@ -91,7 +95,9 @@ class LaneStage(Stage):
             if type(message) is CheckMarks:
                 node = message.recorded[0].store.partition("/")[0]
                 answer = MarksChecked(message.number, self._mark(node, message.store), ())
-                self.mailbox.deliver(CHANNELS.outgoing("n1", node), CODEC.encode(self._node_envelope(node, message.store, 0, answer)))
+                self.mailbox.deliver(
+                    CHANNELS.outgoing("n1", node), CODEC.encode(self._node_envelope(node, message.store, 0, answer))
+                )
                 self.drain()
 
     def forget_acts(self):
@@ -100,7 +106,9 @@ class LaneStage(Stage):
         self._searched_count = 0
 
     def messages(self):
-        """Return each message that was published or handed over: how it has left, its channel's target, and the message."""
+        """Return each message that was published or handed over: how it has left, its channel's target, and the
+        message.
+        """
         frames = [(act, *what) for act, what in self.journal if act != "write" and ":from:" in what[0]]
         return [
             (act, channel.partition(":from:")[0].rpartition(":")[2], letter.message)

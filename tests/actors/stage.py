@@ -124,7 +124,12 @@ class Stage(Host):
         self._sent_count: dict[tuple[str, str], int] = {}
         self.wiring = Wiring(
             context=NodeContext(
-                node, members.quorum, settings or Settings(), self.storage.identity.incarnation, machines, membership=members
+                node,
+                members.quorum,
+                settings or Settings(),
+                self.storage.identity.incarnation,
+                machines,
+                membership=members,
             ),
             channels=CHANNELS,
             codec=CODEC,
@@ -158,9 +163,13 @@ class Stage(Host):
     def failed(self, reason):
         self.failures.append(reason)
 
-    def put(self, source: str, *messages: WireMessage, target: str = "acceptors", group: str = LOG, store: str = "log") -> None:
+    def put(
+        self, source: str, *messages: WireMessage, target: str = "acceptors", group: str = LOG, store: str = "log"
+    ) -> None:
         """Put one frame from a node into the mailbox, or from a client if `store` is empty."""
-        self.put_frame(CHANNELS.outgoing(target, source), self.frame(source, *messages, target=target, group=group, store=store))
+        self.put_frame(
+            CHANNELS.outgoing(target, source), self.frame(source, *messages, target=target, group=group, store=store)
+        )
 
     def frame(
         self,
@@ -201,7 +210,10 @@ class Stage(Host):
         )
 
     def put_frame(self, channel: str, payload: bytes) -> None:
-        """Put any payload into the mailbox, as the transport would. A payload on a JSON channel goes to the actor's own callback."""
+        """Put any payload into the mailbox, as the transport would.
+
+        A payload on a JSON channel goes to the actor's own callback.
+        """
         deliver = self.transport.subscriptions.get(channel)
         if deliver is not None:
             deliver(channel, payload)
@@ -217,7 +229,9 @@ class Stage(Host):
             self.actor.on_receive(WAKE)
         self.mailbox.attach(lambda: None)
 
-    def play(self, source: str, *messages: WireMessage, target: str = "acceptors", group: str = LOG, store: str = "log") -> None:
+    def play(
+        self, source: str, *messages: WireMessage, target: str = "acceptors", group: str = LOG, store: str = "log"
+    ) -> None:
         """Send one frame, and run one cycle."""
         self.put(source, *messages, target=target, group=group, store=store)
         self.drain()

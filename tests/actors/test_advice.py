@@ -22,7 +22,9 @@ REMOVE = "or if those were a mistake, remove this node's data directory"
 
 
 def advice(*records: Record, store: str = "acceptor") -> str:
-    """Return what a node is told that has written these records, and then gets other members than at its first start."""
+    """Return what a node is told that has written these records, and then gets other members than at its
+    first start.
+    """
     stores = {name: MemoryStorage("demo", "n1", f"{name}-of-n1") for name in ("acceptor", "log")}
     check_members("n1", stores, TYPO)
     stores[store].write(records, sync=True)
@@ -33,7 +35,9 @@ def advice(*records: Record, store: str = "acceptor") -> str:
 
 def test_a_typo_in_the_members_can_be_corrected_before_the_node_has_taken_part() -> None:
     told = advice(PeerStore("n2/introduced", "store-of-n2"), PeerStore(ADMITTED, "acceptor-of-n1"))
-    assert told.startswith("the acceptor store of node n1 belongs to members n1,n2,n4, expected n1,n2,n3: use --members n1,n2,n4, ")
+    assert told.startswith(
+        "the acceptor store of node n1 belongs to members n1,n2,n4, expected n1,n2,n3: use --members n1,n2,n4, "
+    )
     assert REMOVE in told
 
 
@@ -63,4 +67,7 @@ def test_nobody_is_told_to_remove_a_directory_on_which_others_rely(store: str, r
     ids=["lost", "copied", "old", "damaged"],
 )
 def test_whoever_is_told_to_replace_a_node_learns_when_that_cannot_work(told: str) -> None:
-    assert "with --replaces, under this name or a new one; if a majority of the members is lost, only a new cluster helps" in told
+    assert (
+        "with --replaces, under this name or a new one; if a majority of the members is lost, only a new cluster helps"
+        in told
+    )

@@ -1,4 +1,6 @@
-"""The way of a lone request stays short: how many of our functions three nodes and a client call for it, and in how many files."""
+"""The way of a lone request stays short: how many of our functions three nodes and a client call for it, and in how
+many files.
+"""
 
 import sys
 import threading
@@ -20,19 +22,26 @@ NAMES = ("n3", "n2", "n1")
 OURS = str(Path(redpaxos.__file__).parent)
 ROOM = 1.1
 # Timers are rare, so that a busy machine counts no more than an idle one.
-SETTINGS = Settings(heartbeat_seconds=5.0, election_timeout_seconds=10.0, retry_seconds=2.0, tell_seconds=0.0001, audit_seconds=60.0)
+SETTINGS = Settings(
+    heartbeat_seconds=5.0, election_timeout_seconds=10.0, retry_seconds=2.0, tell_seconds=0.0001, audit_seconds=60.0
+)
 
 
 @pytest.fixture(scope="module")
 def count():
     """Return a function that gives the calls and files of a request. The network, in memory, is not counted.
 
-    They are the least of many requests, because an actor takes one cycle more for each vote that the system happens to deliver alone.
+    They are the least of many requests, because an actor takes one cycle more for each vote that the system happens to
+    deliver alone.
     """
     files = []
 
     def note(frame, event, _):
-        if event == "call" and (name := frame.f_code.co_filename).startswith(OURS) and not name.startswith(f"{OURS}/transport"):
+        if (
+            event == "call"
+            and (name := frame.f_code.co_filename).startswith(OURS)
+            and not name.startswith(f"{OURS}/transport")
+        ):
             files.append(name)
 
     def count_once(act, number):
@@ -57,7 +66,9 @@ def count():
             wait_until(lambda node=node: node.is_ready, f"{name} is ready")
         client = stack.enter_context(Client(network(), "count"))
         client.kv.put("key", b"value", timeout=60)
-        yield lambda act: [min(column) for column in zip(*(count_once(act, number) for number in range(21)), strict=True)]
+        yield lambda act: [
+            min(column) for column in zip(*(count_once(act, number) for number in range(21)), strict=True)
+        ]
 
 
 def take_lock(client, _):

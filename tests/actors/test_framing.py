@@ -21,7 +21,14 @@ def test_acknowledgements_of_consecutive_slots_become_one_range() -> None:
 
 def test_acknowledgements_are_not_merged_over_gaps_ballots_groups_and_other_letters() -> None:
     nack = Letter(LOG, Nack(FIRST, SECOND))
-    letters = [accepted(0, 0), accepted(2, 2), accepted(3, 3, SECOND), accepted(4, 4, SECOND, "decree:a"), nack, accepted(5, 5, SECOND)]
+    letters = [
+        accepted(0, 0),
+        accepted(2, 2),
+        accepted(3, 3, SECOND),
+        accepted(4, 4, SECOND, "decree:a"),
+        nack,
+        accepted(5, 5, SECOND),
+    ]
     assert merge_accepted(letters) == letters
     assert merge_accepted([]) == []
 

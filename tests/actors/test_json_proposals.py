@@ -49,7 +49,12 @@ def test_the_leader_proposes_a_burst_bit_by_bit_and_in_order() -> None:
     stage.journal.clear()
     publish(stage, 700)
     stage.drain()
-    actions = [action for message in stage.said if isinstance(message, Accept) for action in decode_batch(message.value).actions]
+    actions = [
+        action
+        for message in stage.said
+        if isinstance(message, Accept)
+        for action in decode_batch(message.value).actions
+    ]
     assert [getattr(action, "id", "") for action in actions] == [f"id-{number}" for number in range(700)]
 
 
@@ -60,7 +65,9 @@ def test_the_publisher_of_too_many_proposals_is_told_that_the_cluster_is_overloa
     stage.drain()
     told = rejected(stage)
     assert {"reason": "unknown: overloaded, try later", "group": "log", "id": "id-24999"} in told
-    assert told[-1] == {"reason": f"unknown: overloaded, try later; {5000 - len(told) + 1} more proposals found no room"}
+    assert told[-1] == {
+        "reason": f"unknown: overloaded, try later; {5000 - len(told) + 1} more proposals found no room"
+    }
 
 
 def test_without_a_leader_every_node_tells_it() -> None:

@@ -1,4 +1,6 @@
-"""A frame skips the checks only if the last one on its channel has passed them, and it differs by its number and mark alone."""
+"""A frame skips the checks only if the last one on its channel has passed them, and it differs by its number and mark
+alone.
+"""
 
 import pytest
 from msgspec.structs import replace

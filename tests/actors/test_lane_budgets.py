@@ -1,4 +1,6 @@
-"""What a lone put costs on a real server and a real journal: bytecode instructions, calls of Python functions, and syncs."""
+"""What a lone put costs on a real server and a real journal: bytecode instructions, calls of Python functions, and
+syncs.
+"""
 
 import sys
 import threading
@@ -25,7 +27,9 @@ NAMES = ("n3", "n2", "n1")
 LEADER = "ProposerActor-n1"
 FOLLOWERS = ("AcceptorActor-n2", "AcceptorActor-n3")
 # Timers are rare, so that a busy machine counts no more than an idle one.
-SETTINGS = Settings(heartbeat_seconds=30.0, election_timeout_seconds=60.0, retry_seconds=10.0, tell_seconds=30.0, audit_seconds=60.0)
+SETTINGS = Settings(
+    heartbeat_seconds=30.0, election_timeout_seconds=60.0, retry_seconds=10.0, tell_seconds=30.0, audit_seconds=60.0
+)
 PUT_COUNT = 100
 
 

@@ -28,7 +28,7 @@ def expire_last_timer(stage):
     stage.run_cycles()
 
 
-# ---- the acceptor ----------------------------------------------------------------------------------------------------------------
+# ---- the acceptor ----------------------------------------------------------------------------------------------------
 
 
 def test_the_acceptors_lane_syncs_the_vote_and_then_sends_it_with_the_mark_of_that_write():
@@ -110,7 +110,7 @@ def test_no_frame_overtakes_one_that_waits_in_the_mailbox():
     assert stage.said[-1] == Nack(OTHER, Ballot(2, "n2"))
 
 
-# ---- the leader ------------------------------------------------------------------------------------------------------------------
+# ---- the leader ------------------------------------------------------------------------------------------------------
 
 
 def test_a_lone_put_needs_no_cycle_and_is_answered_after_a_quorum():
@@ -211,10 +211,12 @@ def test_a_known_client_is_answered_in_its_release_after_it_has_asked_for_a_repo
     stage.put_next()
     stage.forget_acts()
     stage.vote("n1", "n2")
-    assert [envelope.release for channel, envelope in stage.sent if CLIENT in channel] == [stage.context.releases.cluster]
+    assert [envelope.release for channel, envelope in stage.sent if CLIENT in channel] == [
+        stage.context.releases.cluster
+    ]
 
 
-# ---- the mailbox -----------------------------------------------------------------------------------------------------------------
+# ---- the mailbox -----------------------------------------------------------------------------------------------------
 
 
 class Interrupted:

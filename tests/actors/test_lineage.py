@@ -1,4 +1,6 @@
-"""What an actor does for its lineage: marks in writes and frames, silence during the search for a twin, doubts, and a revert."""
+"""What an actor does for its lineage: marks in writes and frames, silence during the search for a twin, doubts, and a
+revert.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -29,7 +31,9 @@ def turned(*records, **more):
 
 def play(stage, source, message, sequence=0, *, store="log", group=LOG):
     letters = (Letter(group, message),)
-    envelope = Envelope("demo", source, store, f"store-of-{source}", 1, sequence, letters, FINGERPRINT, release=4, mark=MARK)
+    envelope = Envelope(
+        "demo", source, store, f"store-of-{source}", 1, sequence, letters, FINGERPRINT, release=4, mark=MARK
+    )
     stage.put_frame(CHANNELS.outgoing("n1", source), CODEC.encode(envelope))
     stage.drain()
 
@@ -105,5 +109,9 @@ def test_a_sender_is_told_when_its_numbers_go_back():
 @pytest.mark.parametrize(("sequence", "restart_count"), [(1, 0), (2, 1)])
 def test_a_node_restarts_if_another_has_heard_more_than_it_has_sent(sequence, restart_count):
     stage = turned()
-    play(stage, "n2", FramesHeard("store-of-n1", stage.storage.identity.incarnation, CHANNELS.outgoing("n1", "n1"), sequence))
+    play(
+        stage,
+        "n2",
+        FramesHeard("store-of-n1", stage.storage.identity.incarnation, CHANNELS.outgoing("n1", "n1"), sequence),
+    )
     assert len(stage.restarts) == restart_count

@@ -122,7 +122,7 @@ def test_no_item_is_lost_between_many_threads_and_one_actor() -> None:
         thread.join()
 
 
-# ---- waiting for items, timers and a transport on one thread ---------------------------------------------------------------------
+# ---- waiting for items, timers and a transport on one thread ---------------------------------------------------------
 
 
 class Socket:
@@ -191,13 +191,17 @@ def test_a_timer_expires_while_the_actor_waits_and_not_early():
 
 
 def test_timers_expire_in_order_of_time_and_then_of_starting(socket):
-    socket.timers.change("log", [StartTimer("late", 60.0), StartTimer("c", 0.0), StartTimer("b", 0.0), StartTimer("a", 0.0)])
+    socket.timers.change(
+        "log", [StartTimer("late", 60.0), StartTimer("c", 0.0), StartTimer("b", 0.0), StartTimer("a", 0.0)]
+    )
     assert 0 < socket.timers.run_due(100.0) <= 60.0
     assert [expiry.timer for expiry in socket.mailbox.take(100)] == ["c", "b", "a"]
 
 
 def test_a_cancelled_or_restarted_timer_neither_expires_nor_shortens_the_wait(socket):
-    socket.timers.change("log", [StartTimer("egg", 0.0), StartTimer("tea", 5.0), CancelTimer("tea"), StartTimer("egg", 60.0)])
+    socket.timers.change(
+        "log", [StartTimer("egg", 0.0), StartTimer("tea", 5.0), CancelTimer("tea"), StartTimer("egg", 60.0)]
+    )
     assert socket.timers.run_due(7.0) == 7.0
     assert socket.mailbox.empty()
 

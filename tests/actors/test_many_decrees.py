@@ -1,4 +1,6 @@
-"""Thousands of decrees at once: a proposer opens as many as it can decide quickly, and the others wait for their turn."""
+"""Thousands of decrees at once: a proposer opens as many as it can decide quickly, and the others wait for
+their turn.
+"""
 
 import pytest
 
@@ -21,7 +23,10 @@ def ask(stage: Stage, *groups: str, attempt: int = 1) -> None:
 
 
 def vote(stage: Stage) -> int:
-    """Answer what the proposer has sent since the last call, as the other two acceptors would. Return how many values it proposed."""
+    """Answer what the proposer has sent since the last call, as the other two acceptors would.
+
+    Return how many values it proposed.
+    """
     sent = [(letter.group, letter.message) for _, envelope in stage.sent for letter in envelope.letters]
     stage.journal.clear()
     for group, message in sent:
@@ -94,15 +99,24 @@ def test_a_decided_decree_is_answered_without_roles() -> None:
     stage.put_frame(CHANNELS.json_channel("propose"), b'{"decree": "0"}')
     stage.drain()
     (answer,) = outcomes(stage)
-    assert (answer.kind, answer.entries[0].value, stage.actor.report()["groups"]) == (OutcomeKind.DONE, b"1", open_count)
+    assert (answer.kind, answer.entries[0].value, stage.actor.report()["groups"]) == (
+        OutcomeKind.DONE,
+        b"1",
+        open_count,
+    )
     assert CHANNELS.json_channel("chosen") in [what[0] for _, what in stage.journal if isinstance(what, tuple)]
 
 
 @pytest.mark.parametrize(("value_bytes", "room_count"), [(1, 10_000), (100_000, 9)])
 def test_waiting_requests_are_bounded_by_number_and_by_bytes(value_bytes: int, room_count: int) -> None:
     queue = DecreeQueue(1_000_000 if value_bytes > 1 else 100_000_000)
-    taken = [queue.put("decree:x", "client", Submit((Command(f"{number}", b"1" * value_bytes),), 1, 1)) for number in range(10_001)]
+    taken = [
+        queue.put("decree:x", "client", Submit((Command(f"{number}", b"1" * value_bytes),), 1, 1))
+        for number in range(10_001)
+    ]
     assert taken.count(True) == len(queue.waiting) == room_count
-    assert queue.put("decree:x", "client", Submit((Command("0", b"1" * value_bytes),), 2, 1)), "it takes the place of the first attempt"
+    assert queue.put("decree:x", "client", Submit((Command("0", b"1" * value_bytes),), 2, 1)), (
+        "it takes the place of the first attempt"
+    )
     assert queue.take() == ("decree:x", "client", Submit((Command("0", b"1" * value_bytes),), 2, 1))
     assert queue.put("decree:x", "client", Submit((Command("new", b"1" * value_bytes),), 1, 1))

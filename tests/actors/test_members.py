@@ -43,7 +43,7 @@ def admitted(node: str) -> PeerStore:
     return PeerStore(ADMITTED, f"acceptor-of-{node}")
 
 
-# ---- what stores remember --------------------------------------------------------------------------------------------------------
+# ---- what stores remember --------------------------------------------------------------------------------------------
 
 
 def test_every_store_of_a_node_gets_the_latest_members_that_one_of_them_knows() -> None:
@@ -70,7 +70,9 @@ def test_a_node_that_never_was_a_member_is_refused() -> None:
 
 
 def test_a_member_that_was_replaced_stops() -> None:
-    with pytest.raises(StoreMismatchError, match="n3 is not a member any more, another node has replaced it: the members are n1,n2,n4"):
+    with pytest.raises(
+        StoreMismatchError, match="n3 is not a member any more, another node has replaced it: the members are n1,n2,n4"
+    ):
         latest_members("n3", stores_of("n3", admitted("n3")), LATER)
 
 
@@ -106,7 +108,9 @@ def test_a_member_that_was_removed_stops() -> None:
             latest_members("n3", stores_of("n3", admitted("n3")), members)
 
 
-@pytest.mark.parametrize("named", ["new-acceptor", "acceptor-of-n3"], ids=["another store is named", "this store is named"])
+@pytest.mark.parametrize(
+    "named", ["new-acceptor", "acceptor-of-n3"], ids=["another store is named", "this store is named"]
+)
 def test_a_store_that_has_voted_takes_no_later_seat_of_its_name(named: str) -> None:
     with pytest.raises(StoreMismatchError, match="n3 came back on a new disk, and this is the old one"):
         latest_members("n3", stores_of("n3", admitted("n3")), FOUNDERS.joined("n3", named, 1, lost="n3"))
@@ -136,12 +140,14 @@ def test_a_node_starts_with_the_members_whose_decree_it_has_learned() -> None:
     assert latest_members("n1", stores, FOUNDERS) == LATER
 
 
-# ---- what actors hear ------------------------------------------------------------------------------------------------------------
+# ---- what actors hear ------------------------------------------------------------------------------------------------
 
 
 def frame(members: Membership, message: WireMessage, source: str = "n2") -> tuple[str, bytes]:
     """Return a frame from a node with these members, and its channel."""
-    envelope = Envelope("demo", source, "log", f"store-of-{source}", 1, 1, (Letter(LOG, message),), members.quorum.fingerprint)
+    envelope = Envelope(
+        "demo", source, "log", f"store-of-{source}", 1, 1, (Letter(LOG, message),), members.quorum.fingerprint
+    )
     return CHANNELS.outgoing("everyone", source), CODEC.encode(envelope)
 
 
@@ -206,7 +212,7 @@ def test_a_new_member_restarts_once_its_transferred_state_is_on_disk() -> None:
     assert stage.storage.peer_stores()[ADMITTED] == "store-of-n4"
 
 
-# ---- names that return, and removals ---------------------------------------------------------------------------------------------
+# ---- names that return, and removals ---------------------------------------------------------------------------------
 
 _numbers = itertools.count(1)
 
@@ -232,7 +238,10 @@ def test_a_node_that_learns_of_a_change_restarts_unless_it_leaves(node: str, res
 def test_an_acceptor_remembers_one_log_store_for_each_seat_of_a_name() -> None:
     prepare, storage = ("n3", LOG, Prepare(Ballot(1, "n3"), 0)), JournalStorage("n1", [])
     asking = ((FOUNDERS, "old"), (FOUNDERS, "new"), (RETURNED, "new"), (RETURNED, "old"), (RETURNED, "new"))
-    answers = [type(hear(Stage(storage=storage, membership=members), prepare, store_id=store_id)[0]) for members, store_id in asking]
+    answers = [
+        type(hear(Stage(storage=storage, membership=members), prepare, store_id=store_id)[0])
+        for members, store_id in asking
+    ]
     assert answers == [Promise, StoreMismatch, Promise, StoreMismatch, Promise]
 
 
@@ -259,8 +268,14 @@ def page(*votes: GroupVote) -> tuple[str, str, WireMessage]:
 
 def test_a_member_decides_on_the_next_members_only_when_it_has_refreshed() -> None:
     stage, ballot = refreshing(), Ballot(1, "n2")
-    assert hear(stage, ("n2", members_group(2), Accept(ballot, 0, b"v", 0)), ("n2", members_group(2), Prepare(ballot, 0))) == []
-    assert len(hear(stage, *(("n2", group, Prepare(ballot, 0)) for group in (LOG, "decree:colour", members_group(1))))) == 3
+    assert (
+        hear(stage, ("n2", members_group(2), Accept(ballot, 0, b"v", 0)), ("n2", members_group(2), Prepare(ballot, 0)))
+        == []
+    )
+    assert (
+        len(hear(stage, *(("n2", group, Prepare(ballot, 0)) for group in (LOG, "decree:colour", members_group(1)))))
+        == 3
+    )
     assert stage.actor.report()["refreshing"]
     hear(stage, page())
     for each in (stage, Stage(storage=stage.storage, membership=stage.wiring.context.membership)):

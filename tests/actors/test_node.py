@@ -46,7 +46,9 @@ class Cluster:
         self.chosen = Inbox()
         self.publisher.subscribe(CHANNELS.json_channel("chosen"), self.chosen.deliver)
 
-    def start(self, name: str, members: tuple[str, ...] = MEMBERS, make_storage: MakeStorage | None = None, **config: Any) -> Node:
+    def start(
+        self, name: str, members: tuple[str, ...] = MEMBERS, make_storage: MakeStorage | None = None, **config: Any
+    ) -> Node:
         """Start one more node, and return it when it has subscribed or failed."""
         make = make_storage or (lambda store: MemoryStorage("demo", name, f"{store}-of-{name}"))
         node = Node(NodeConfig(name, "demo", members, **config), self._connect(), make)
@@ -57,9 +59,14 @@ class Cluster:
         return node
 
     def propose(self, value: object) -> dict[str, Any]:
-        """Publish a proposal on the JSON channel, and return its announcement. A new leader may announce older ones again."""
+        """Publish a proposal on the JSON channel, and return its announcement.
+
+        A new leader may announce older ones again.
+        """
         command_id = f"id-{value}"
-        self.publisher.publish(CHANNELS.json_channel("propose"), json.dumps({"value": value, "id": command_id}).encode())
+        self.publisher.publish(
+            CHANNELS.json_channel("propose"), json.dumps({"value": value, "id": command_id}).encode()
+        )
         wait_until(lambda: self._announced(command_id) is not None, f"{command_id} is chosen", DEADLINE_SECONDS)
         announced = self._announced(command_id)
         assert announced is not None
@@ -206,7 +213,9 @@ def failing(after: Callable[[Sequence[Record]], bool]) -> MakeStorage:
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 def test_a_node_whose_disk_fails_stops_completely_and_says_why(cluster: Cluster) -> None:
-    node = cluster.start("n1", ("n1",), failing(lambda records: any(isinstance(record, RoundUsed) for record in records)))
+    node = cluster.start(
+        "n1", ("n1",), failing(lambda records: any(isinstance(record, RoundUsed) for record in records))
+    )
     with pytest.raises(NodeFailedError, match="node n1 stopped: no space left on device"):
         node.wait(DEADLINE_SECONDS)
     wait_until(lambda: not open_threads(), "the node's threads end")
@@ -290,7 +299,9 @@ def full(name: str, store: str, is_full: threading.Event) -> MakeStorage:
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-@pytest.mark.parametrize(("store", "passed"), [("log", "follows no leader"), ("acceptor", "takes over from the leader")])
+@pytest.mark.parametrize(
+    ("store", "passed"), [("log", "follows no leader"), ("acceptor", "takes over from the leader")]
+)
 def test_a_leader_whose_disk_is_full_is_replaced_before_any_timeout(
     cluster: Cluster, caplog: pytest.LogCaptureFixture, store: str, passed: str
 ) -> None:
@@ -299,7 +310,12 @@ def test_a_leader_whose_disk_is_full_is_replaced_before_any_timeout(
     patient = Settings(election_timeout_seconds=30.0, election_jitter_seconds=0.1)
     is_full = threading.Event()
     # It starts first, because n1 looks for a quorum only once.
-    cluster.start("n2", make_storage=lambda each: admitted(MemoryStorage("demo", "n2", each)), roles=("acceptor",), settings=patient)
+    cluster.start(
+        "n2",
+        make_storage=lambda each: admitted(MemoryStorage("demo", "n2", each)),
+        roles=("acceptor",),
+        settings=patient,
+    )
     first = cluster.start("n1", make_storage=full("n1", store, is_full), settings=patient)
     cluster.propose(1)
     stores = {each: MemoryStorage("demo", "n3", f"{each}-of-n3") for each in ("acceptor", "log")}
@@ -315,7 +331,9 @@ def test_a_leader_whose_disk_is_full_is_replaced_before_any_timeout(
 
 
 @pytest.mark.usefixtures("soon_outranks")
-def test_a_node_of_higher_priority_takes_over_and_one_of_priority_0_never_leads(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_node_of_higher_priority_takes_over_and_one_of_priority_0_never_leads(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level("INFO", "redpaxos")
     members = ("n1", "n2")
     cluster.start("n1", members, priority=0)
@@ -336,7 +354,9 @@ class Refusing(MemoryTransport):
 
 
 def test_a_node_that_may_not_subscribe_stops_and_says_why() -> None:
-    node = Node(NodeConfig("n1", "demo", ("n1",)), Refusing(MemoryHub()), lambda name: MemoryStorage("demo", "n1", name))
+    node = Node(
+        NodeConfig("n1", "demo", ("n1",)), Refusing(MemoryHub()), lambda name: MemoryStorage("demo", "n1", name)
+    )
     node.start()
     with pytest.raises(NodeFailedError, match="no permission to subscribe"):
         node.wait(DEADLINE_SECONDS)

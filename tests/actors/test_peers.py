@@ -44,7 +44,11 @@ def stage() -> Stage:
 
 def unknown_store_frame(incarnation: int = 1) -> bytes:
     """Return a frame of node n2 from an unknown store."""
-    return CODEC.encode(Envelope("demo", "n2", "log", "another", incarnation, 1, (Letter(LOG, Prepare(Ballot(9, "n2"), 0)),), FINGERPRINT))
+    return CODEC.encode(
+        Envelope(
+            "demo", "n2", "log", "another", incarnation, 1, (Letter(LOG, Prepare(Ballot(9, "n2"), 0)),), FINGERPRINT
+        )
+    )
 
 
 @pytest.mark.parametrize("known_frames", [1, 300])
@@ -68,7 +72,9 @@ def test_an_acceptors_answer_counts_only_for_the_store_that_asked(stage: Stage) 
     asker.put_frame(channel, CODEC.encode(promise))
     asker.drain()
     assert not asker.refused
-    asker.put_frame(channel, CODEC.encode(replace(promise, sequence=promise.sequence + 1, addressee="the store before")))
+    asker.put_frame(
+        channel, CODEC.encode(replace(promise, sequence=promise.sequence + 1, addressee="the store before"))
+    )
     asker.drain()
     assert asker.refused == {"other store": 1}
 
@@ -85,7 +91,9 @@ def test_a_late_message_from_a_nodes_former_store_does_not_make_it_reject_itself
 
 def test_no_two_incarnations_of_a_node_are_equal_even_after_a_lost_disk() -> None:
     incarnations = [
-        MemoryStorage("demo", "n1", store_id, boot_count).identity.incarnation for store_id in ("one", "two") for boot_count in (1, 2)
+        MemoryStorage("demo", "n1", store_id, boot_count).identity.incarnation
+        for store_id in ("one", "two")
+        for boot_count in (1, 2)
     ]
     assert len(set(incarnations)) == 4
     assert all(0 < incarnation < 2**62 for incarnation in incarnations)
@@ -112,7 +120,10 @@ def n2_frame(store: str, store_id: str, message: WireMessage, incarnation: int =
 @pytest.mark.parametrize("kind", [LearnerActor, ProposerActor])
 @pytest.mark.parametrize(
     ("store", "early", "proving"),
-    [("acceptor", RegisterStore(EMPTY), Accepted(BALLOT, 0, 0)), ("log", Prepare(BALLOT, 0), Decided(BALLOT, 0, encode_batch(BALLOT, ())))],
+    [
+        ("acceptor", RegisterStore(EMPTY), Accepted(BALLOT, 0, 0)),
+        ("log", Prepare(BALLOT, 0), Decided(BALLOT, 0, encode_batch(BALLOT, ()))),
+    ],
 )
 def test_an_empty_disk_that_was_started_by_mistake_does_not_shut_out_the_original(
     kind: type[RoleActor], store: str, early: WireMessage, proving: WireMessage
@@ -190,11 +201,15 @@ def test_two_nodes_that_reject_each_other_do_not_answer_and_one_that_most_reject
     assert stage.refused["stranger"] == 2
     assert not any(isinstance(message, StoreMismatch) for message in stage.said)
     stage.put_frame(CHANNELS.outgoing("n1", "n3"), other_store_frame("n3", mismatch, 1))
-    with pytest.raises(PeerStoreMismatchError, match="node n1 and n2, n3 do not know each other's stores: check its --data-dir"):
+    with pytest.raises(
+        PeerStoreMismatchError, match="node n1 and n2, n3 do not know each other's stores: check its --data-dir"
+    ):
         stage.drain()
 
 
-def test_a_node_whose_peers_are_known_is_not_stopped_by_unknown_stores(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_whose_peers_are_known_is_not_stopped_by_unknown_stores(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("redpaxos.paxos.joining.peers._KNOWN_COUNT", 2)
     for source in ("n2", "n3"):
         for _ in range(3):
@@ -208,7 +223,9 @@ def test_a_node_whose_peers_are_known_is_not_stopped_by_unknown_stores(stage: St
 def test_one_member_that_remembers_a_wrong_store_stops_no_other(stage: Stage) -> None:
     for _ in range(3):
         stage.play("n2", StoreMismatch("acceptor", "another", "store-of-n1"), target="n1")
-    assert len([line for line in stage.lines if "has acceptor store store-of-n1, but n2 remembers another" in line]) == 1
+    assert (
+        len([line for line in stage.lines if "has acceptor store store-of-n1, but n2 remembers another" in line]) == 1
+    )
     stage.put("n3", StoreMismatch("acceptor", "another", "store-of-n1"), target="n1")
     with pytest.raises(PeerStoreMismatchError, match="has acceptor store store-of-n1, but n3 remembers another"):
         stage.drain()
@@ -221,11 +238,17 @@ def test_a_new_node_stops_if_one_member_remembers_another_store() -> None:
         stage.drain()
 
 
-def own_frame(stage: Stage, boot_count: int, number: int, target: str = "acceptors", nonce: int | None = None) -> tuple[str, bytes]:
+def own_frame(
+    stage: Stage, boot_count: int, number: int, target: str = "acceptors", nonce: int | None = None
+) -> tuple[str, bytes]:
     """Return a frame that the node itself or a copy of it has sent, and its channel."""
-    identity = replace(stage.storage.identity, boot_count=boot_count, nonce=stage.storage.identity.nonce if nonce is None else nonce)
+    identity = replace(
+        stage.storage.identity, boot_count=boot_count, nonce=stage.storage.identity.nonce if nonce is None else nonce
+    )
     letters = (Letter(LOG, AskReport()),)
-    envelope = Envelope("demo", stage.node, "log", "store-of-" + stage.node, identity.incarnation, number, letters, FINGERPRINT)
+    envelope = Envelope(
+        "demo", stage.node, "log", "store-of-" + stage.node, identity.incarnation, number, letters, FINGERPRINT
+    )
     return CHANNELS.outgoing(target, stage.node), CODEC.encode(envelope)
 
 
@@ -240,7 +263,9 @@ def test_a_nodes_own_messages_of_any_incarnation_are_no_sign_of_a_copy() -> None
     assert not stage.failures
 
 
-def test_a_nodes_own_message_is_no_sign_of_a_copy_after_answers_to_very_many_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_nodes_own_message_is_no_sign_of_a_copy_after_answers_to_very_many_clients(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("redpaxos.channels.sequence_numbers._CHANNEL_COUNT", 3)
     stage = Stage(ProposerActor)
     for number in range(10):
@@ -263,7 +288,9 @@ def test_a_copy_is_noticed_by_its_decisions_although_these_do_not_wake_the_actor
 
 
 @pytest.mark.parametrize(("boot_count", "number", "nonce"), [(1, 1000, None), (2, 1, None), (1, 1, 7)])
-def test_a_message_in_a_nodes_name_that_it_never_sent_shows_a_copy_of_its_store(boot_count: int, number: int, nonce: int | None) -> None:
+def test_a_message_in_a_nodes_name_that_it_never_sent_shows_a_copy_of_its_store(
+    boot_count: int, number: int, nonce: int | None
+) -> None:
     stage = Stage(ProposerActor)
     stage.put_frame(*own_frame(stage, boot_count, number, nonce=nonce))
     with pytest.raises(PeerStoreMismatchError, match=r"is an old copy: .* its twin"):
@@ -308,7 +335,10 @@ def test_a_node_ignores_a_mismatch_of_another_store(stage: Stage, message: Store
 def test_a_node_with_other_members_is_rejected_because_majorities_may_not_intersect(stage: Stage) -> None:
     other = majority(("n1", "n2", "n4")).fingerprint
     letters = (Letter(LOG, Prepare(Ballot(9, "n2"), 0)),)
-    stage.put_frame(CHANNELS.outgoing("acceptors", "n2"), CODEC.encode(Envelope("demo", "n2", "log", "store-of-n2", 1, 1, letters, other)))
+    stage.put_frame(
+        CHANNELS.outgoing("acceptors", "n2"),
+        CODEC.encode(Envelope("demo", "n2", "log", "store-of-n2", 1, 1, letters, other)),
+    )
     stage.drain()
     assert stage.said == [Members(first_members(("n1", "n2", "n3")))], "this asks n2 whether n1 missed a change"
     assert (stage.refused["other members"], stage.lines) == (1, []), "not logged, because it may pass"
@@ -329,7 +359,9 @@ def test_a_node_with_other_members_is_rejected_because_majorities_may_not_inters
     ],
 )
 @pytest.mark.parametrize("kind", [AcceptorActor, ProposerActor])
-def test_messages_that_only_nodes_may_send_are_rejected_from_clients(kind: type[RoleActor], message: WireMessage) -> None:
+def test_messages_that_only_nodes_may_send_are_rejected_from_clients(
+    kind: type[RoleActor], message: WireMessage
+) -> None:
     stage = Stage(kind)
     stage.play("c1", message, store="", target="everyone")
     assert (stage.refused, stage.writes, stage.said) == ({"forged": 1}, [], [])

@@ -38,7 +38,11 @@ def test_an_actor_that_has_turned_still_reads_release_1_and_does_not_turn_back_a
 
 def test_each_client_is_answered_as_it_spoke_and_offered_the_release_of_the_cluster():
     stage = turned()
-    assert [answer(stage, "client-1", AskReport(), release=release) for release in (1, 2, 1)] == [(1, 2), (2, 2), (1, 2)]
+    assert [answer(stage, "client-1", AskReport(), release=release) for release in (1, 2, 1)] == [
+        (1, 2),
+        (2, 2),
+        (1, 2),
+    ]
     assert answer(Stage(), "client-1", AskReport(), release=2) == (2, 1), "no client turns a cluster"
 
 

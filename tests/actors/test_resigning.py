@@ -6,7 +6,16 @@ from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.messages.leadership import Ready, Resigned
-from redpaxos.paxos.messages.wire import Echo, Heartbeat, Prepare, Probe, ProbeReply, Promise, Submit, TransferLeadership
+from redpaxos.paxos.messages.wire import (
+    Echo,
+    Heartbeat,
+    Prepare,
+    Probe,
+    ProbeReply,
+    Promise,
+    Submit,
+    TransferLeadership,
+)
 from redpaxos.paxos.values import Command
 from tests.actors.stage import Stage
 

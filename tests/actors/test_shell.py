@@ -46,7 +46,7 @@ def stage() -> Stage:
     return Stage()
 
 
-# ---- writing before sending ------------------------------------------------------------------------------------------------------
+# ---- writing before sending ------------------------------------------------------------------------------------------
 
 
 def test_it_writes_before_it_sends(stage: Stage) -> None:
@@ -61,7 +61,9 @@ def test_promises_and_votes_are_synced_and_what_a_quorum_has_on_disk_is_not(stag
     assert stage.storage.syncs == [True]
     learner = Stage(LearnerActor)
     for slot in (0, 1):
-        learner.play("n2", ChosenPage(slot, ((BALLOT, encode_batch(BALLOT, (Command("", b"1"),))),), slot + 1), target="n1")
+        learner.play(
+            "n2", ChosenPage(slot, ((BALLOT, encode_batch(BALLOT, (Command("", b"1"),))),), slot + 1), target="n1"
+        )
     assert learner.storage.syncs == [False, False]
 
 
@@ -89,11 +91,19 @@ def test_a_decision_makes_no_roles_unless_a_client_asks_for_it_in_the_same_cycle
     learner = Stage(ProposerActor)
     learner.put("n2", Decided(BALLOT, 0, value), target="learners", group="decree:colour")
     learner.drain()
-    assert [record.group for records in learner.writes for record in records if isinstance(record, Learned)] == ["decree:colour"]
+    assert [record.group for records in learner.writes for record in records if isinstance(record, Learned)] == [
+        "decree:colour"
+    ]
     assert learner.actor.report()["groups"] == 1
     for group in ("decree:size", "decree:colour"):
         learner.put("n2", Decided(BALLOT, 0, value), target="learners", group=group)
-        learner.put("c1", Submit((Command("other", b"2"),), 1, learner.wiring.context.incarnation), target="n1", group=group, store="")
+        learner.put(
+            "c1",
+            Submit((Command("other", b"2"),), 1, learner.wiring.context.incarnation),
+            target="n1",
+            group=group,
+            store="",
+        )
     learner.put("n2", Decided(BALLOT, 0, value), target="learners", group="decree:place")
     learner.put("c2", ReadLog(7, 1), target="n1", group="decree:place", store="")
     learner.drain()
@@ -166,7 +176,12 @@ def test_frames_are_numbered_by_channel_and_name_their_sender_and_its_store(stag
     ]
     (_, envelope), *_ = stage.sent
     incarnation = stage.storage.identity.incarnation
-    assert (envelope.source, envelope.store, envelope.store_id, envelope.incarnation) == ("n1", "acceptor", "store-of-n1", incarnation)
+    assert (envelope.source, envelope.store, envelope.store_id, envelope.incarnation) == (
+        "n1",
+        "acceptor",
+        "store-of-n1",
+        incarnation,
+    )
 
 
 def test_large_answers_travel_in_several_frames_of_moderate_size(stage: Stage) -> None:
@@ -202,7 +217,7 @@ def test_a_new_acceptor_asks_others_to_register_its_store_and_registers_theirs()
     assert stage.said == [StoreRegistered("store-of-n2"), RegisterStore("store-of-n1")]
 
 
-# ---- rejected messages -----------------------------------------------------------------------------------------------------------
+# ---- rejected messages -----------------------------------------------------------------------------------------------
 
 ACCEPTORS_FROM_N2 = CHANNELS.outgoing("acceptors", "n2")
 
@@ -235,7 +250,11 @@ def test_a_rejected_message_is_counted_logged_once_and_harmless(stage: Stage, pa
 def test_a_sender_on_a_clients_channel_is_a_client_whatever_it_sends(stage: Stage) -> None:
     letters = (Letter(LOG, Prepare(Ballot(9, "n2"), 0)),)
     evil = "n2:from:client-x"
-    for channel, source, store in (("client-x", "client-x", "s"), ("client-x:from:n2", "n2", "store-of-n2"), (evil, evil, "s")):
+    for channel, source, store in (
+        ("client-x", "client-x", "s"),
+        ("client-x:from:n2", "n2", "store-of-n2"),
+        (evil, evil, "s"),
+    ):
         frame = CODEC.encode(Envelope("demo", source, "log", store, 1, 1, letters, FINGERPRINT))
         stage.put_frame(CHANNELS.outgoing("acceptors", channel), frame)
     stage.drain()
@@ -289,11 +308,15 @@ def test_conflicting_votes_for_a_decree_are_logged_and_stop_no_node() -> None:
     ballot = Ballot(1, "n1")
     for acceptor, value in (("n2", b"red"), ("n3", b"blue"), ("n3", b"blue")):
         vote = Vote(0, Ballot(0, "n2"), encode_batch(Ballot(0, "n2"), (Command("x", value),)))
-        stage.put_letters(acceptor, Letter(group, Promise(ballot, 0, END_SLOT, (vote,))), target="n1/desk", store="acceptor")
+        stage.put_letters(
+            acceptor, Letter(group, Promise(ballot, 0, END_SLOT, (vote,))), target="n1/desk", store="acceptor"
+        )
     stage.drain()
     assert stage.refused == {"contradicted": 2}
     (warning,) = [line for line in stage.lines if "refused" in line]
-    assert warning.endswith("refused: 'decree:colour': votes for two values at 0.n2: node n2 was started with an old copy of its log store")
+    assert warning.endswith(
+        "refused: 'decree:colour': votes for two values at 0.n2: node n2 was started with an old copy of its log store"
+    )
 
 
 def test_a_frame_that_arrives_twice_is_handled_once(stage: Stage) -> None:
@@ -307,7 +330,9 @@ def test_a_frame_that_arrives_twice_is_handled_once(stage: Stage) -> None:
 
 def test_two_actors_of_one_node_are_told_apart_by_their_stores(stage: Stage) -> None:
     for store in ("log", "acceptor"):
-        frame = CODEC.encode(Envelope("demo", "n2", store, f"{store}-of-n2", 1, 1, (Letter(LOG, Prepare(BALLOT, 0)),), FINGERPRINT))
+        frame = CODEC.encode(
+            Envelope("demo", "n2", store, f"{store}-of-n2", 1, 1, (Letter(LOG, Prepare(BALLOT, 0)),), FINGERPRINT)
+        )
         stage.put_frame(ACCEPTORS_FROM_N2, frame)
     stage.drain()
     assert len(stage.said) == 2
@@ -322,7 +347,7 @@ def test_frames_out_of_order_are_all_handled_and_leave_no_gap(stage: Stage) -> N
     assert stage.actor.report()["gaps"] == 0
 
 
-# ---- subscriptions, reports and memory -------------------------------------------------------------------------------------------
+# ---- subscriptions, reports and memory -------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -333,18 +358,30 @@ def test_frames_out_of_order_are_all_handled_and_leave_no_gap(stage: Stage) -> N
         (ProposerActor, ["everyone", "learners", "n1", "n1/desk", "proposers"]),
     ],
 )
-def test_each_actor_subscribes_to_its_audiences_and_its_own_node(kind: type[AcceptorActor], audiences: list[str]) -> None:
+def test_each_actor_subscribes_to_its_audiences_and_its_own_node(
+    kind: type[AcceptorActor], audiences: list[str]
+) -> None:
     heard = Stage(kind).transport.subscriptions
-    assert {channel for channel in heard if channel.endswith(":from:*")} == {CHANNELS.incoming(audience) for audience in audiences}
+    assert {channel for channel in heard if channel.endswith(":from:*")} == {
+        CHANNELS.incoming(audience) for audience in audiences
+    }
 
 
 @pytest.mark.parametrize(
     ("kind", "fields"),
-    [(AcceptorActor, {"promised", "chosen_through"}), (LearnerActor, {"slots", "revision"}), (ProposerActor, {"phase", "leader", "round"})],
+    [
+        (AcceptorActor, {"promised", "chosen_through"}),
+        (LearnerActor, {"slots", "revision"}),
+        (ProposerActor, {"phase", "leader", "round"}),
+    ],
 )
-def test_every_actor_sends_one_report_a_cycle_to_each_client_that_asks(kind: type[AcceptorActor], fields: set[str]) -> None:
+def test_every_actor_sends_one_report_a_cycle_to_each_client_that_asks(
+    kind: type[AcceptorActor], fields: set[str]
+) -> None:
     stage = Stage(kind)
-    stage.play("n1", target="n1", store="log" if kind is AcceptorActor else "acceptor")  # It hears its own node, so it is not mute.
+    stage.play(
+        "n1", target="n1", store="log" if kind is AcceptorActor else "acceptor"
+    )  # It hears its own node, so it is not mute.
     stage.play("c1", *[AskReport()] * 100, store="")
     (report,) = stage.said
     assert isinstance(report, Report)
@@ -384,7 +421,10 @@ def test_thousands_of_groups_take_turns_in_memory_and_none_forgets() -> None:
 
 @pytest.mark.parametrize(
     "heard",
-    [[("n2", Prepare(BALLOT, 0)), ("n2", Accept(BALLOT, 0, LARGE, 0))], [("n2", Accept(BALLOT, 0, LARGE, 0)), ("n3", Prepare(RIVAL, 0))]],
+    [
+        [("n2", Prepare(BALLOT, 0)), ("n2", Accept(BALLOT, 0, LARGE, 0))],
+        [("n2", Accept(BALLOT, 0, LARGE, 0)), ("n3", Prepare(RIVAL, 0))],
+    ],
     ids=["a promise and a vote", "a vote that needed no roles"],
 )
 def test_large_decrees_are_not_all_kept_in_memory(heard: list[tuple[str, Prepare | Accept]]) -> None:
@@ -405,7 +445,9 @@ def test_a_group_that_waits_for_something_is_not_evicted() -> None:
     stage.drain()
     assert stage.actor.report()["groups"] <= 4096
     for acceptor in ("n2", "n3"):
-        stage.play(acceptor, Promise(Ballot(1, "n1"), 0, END_SLOT, ()), target="n1", group="decree:busy", store="acceptor")
+        stage.play(
+            acceptor, Promise(Ballot(1, "n1"), 0, END_SLOT, ()), target="n1", group="decree:busy", store="acceptor"
+        )
     assert isinstance(stage.said[-1], Accept)
 
 
@@ -417,7 +459,9 @@ def test_a_store_is_closed_when_the_actor_stops(stage: Stage) -> None:
 
 def test_a_vote_that_is_delivered_twice_convinces_nobody() -> None:
     stage = Stage(LearnerActor)
-    vote = stage.frame("n3", VotesPage((Vote(0, BALLOT, encode_batch(BALLOT, ())),)), target="learners", store="acceptor")
+    vote = stage.frame(
+        "n3", VotesPage((Vote(0, BALLOT, encode_batch(BALLOT, ())),)), target="learners", store="acceptor"
+    )
     for _ in range(2):
         stage.put_frame(CHANNELS.outgoing("learners", "n3"), vote)
     stage.drain()
@@ -429,7 +473,9 @@ def test_a_promise_that_is_delivered_twice_elects_nobody() -> None:
     submit = Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation)
     stage.play("c1", submit, target="n1", group="decree:colour", store="")
     assert any(isinstance(message, Prepare) for message in stage.said)
-    promise = stage.frame("n3", Promise(Ballot(1, "n1"), 0, END_SLOT, ()), target="n1", group="decree:colour", store="acceptor")
+    promise = stage.frame(
+        "n3", Promise(Ballot(1, "n1"), 0, END_SLOT, ()), target="n1", group="decree:colour", store="acceptor"
+    )
     for _ in range(2):
         stage.put_frame(CHANNELS.outgoing("n1", "n3"), promise)
     stage.drain()

@@ -16,7 +16,17 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.replicas import SnapshotSaved
-from redpaxos.paxos.messages.wire import Accept, Accepted, AskChosen, ChosenPage, Decided, Heartbeat, Prepare, Promise, Submit
+from redpaxos.paxos.messages.wire import (
+    Accept,
+    Accepted,
+    AskChosen,
+    ChosenPage,
+    Decided,
+    Heartbeat,
+    Prepare,
+    Promise,
+    Submit,
+)
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.values import Command
@@ -40,13 +50,24 @@ def beside_another(kind, release=4):
 def ways_of(stage, kind):
     """Return how each message of this type has left the actor, and on which channel."""
     frames = [(act, *what) for act, what in stage.journal if act != "write"]
-    return [(act, channel) for act, channel, payload in frames for letter in CODEC.decode(payload).letters if type(letter.message) is kind]
+    return [
+        (act, channel)
+        for act, channel, payload in frames
+        for letter in CODEC.decode(payload).letters
+        if type(letter.message) is kind
+    ]
 
 
 def propose(stage):
     """Let the proposer win phase 1 of a decree, and propose a value."""
     group, target = decree_group("colour"), "n1" + LEARNER_SUFFIX
-    stage.play("client", Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation), target=target, group=group, store="")
+    stage.play(
+        "client",
+        Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation),
+        target=target,
+        group=group,
+        store="",
+    )
     for acceptor in ("n2", "n3"):
         stage.play(acceptor, Promise(OWN, 0, END_SLOT, ()), target=target, group=group, store="acceptor")
 
@@ -66,7 +87,7 @@ def visited_acceptor():
     return stage
 
 
-# ---- frames between the own actors -----------------------------------------------------------------------------------------------
+# ---- frames between the own actors -----------------------------------------------------------------------------------
 
 
 def test_a_proposal_is_handed_to_the_own_acceptor_after_it_is_published_for_the_others():
@@ -90,7 +111,10 @@ def test_only_the_vote_for_the_own_node_is_handed_over_and_only_after_its_sync()
     stage.put_frame(*own_accept(stage, 0))
     stage.play("n2", Accept(OTHER, 1, b"w", 0))
     assert (stage.acts[0], stage.storage.syncs[-1]) == ("write", True)
-    assert ways_of(stage, Accepted) == [("publish", CHANNELS.outgoing("n2/desk", "n1")), ("hand over", CHANNELS.outgoing("n1/desk", "n1"))]
+    assert ways_of(stage, Accepted) == [
+        ("publish", CHANNELS.outgoing("n2/desk", "n1")),
+        ("hand over", CHANNELS.outgoing("n1/desk", "n1")),
+    ]
 
 
 def test_an_acceptor_that_hands_over_its_votes_hands_over_its_marks_too():
@@ -100,7 +124,10 @@ def test_an_acceptor_that_hands_over_its_votes_hands_over_its_marks_too():
     for _, expire in list(stage.wiring.timers.waiting):
         expire()
     stage.drain()
-    assert ways_of(stage, Marks) == [("publish", CHANNELS.outgoing("everyone", "n1")), ("hand over", CHANNELS.outgoing("n1/desk", "n1"))]
+    assert ways_of(stage, Marks) == [
+        ("publish", CHANNELS.outgoing("everyone", "n1")),
+        ("hand over", CHANNELS.outgoing("n1/desk", "n1")),
+    ]
 
 
 def test_a_frame_that_was_handed_over_does_not_show_that_the_node_may_publish():
@@ -110,7 +137,7 @@ def test_a_frame_that_was_handed_over_does_not_show_that_the_node_may_publish():
     assert stage.actor.report()["is_mute"]
 
 
-# ---- visits ----------------------------------------------------------------------------------------------------------------------
+# ---- visits ----------------------------------------------------------------------------------------------------------
 
 
 def test_a_visit_writes_the_vote_and_then_sends_it():
@@ -177,7 +204,9 @@ class Waiting:
 def test_an_actor_is_visited_only_while_it_waits_and_has_no_earlier_work():
     visits = []
     waiting = Waiting(lambda _, payload: visits.append(payload) or payload != b"declined")
-    found = waiting.wait_during(lambda: [waiting.mailbox.hand_over("c", payload) for payload in (b"first", b"declined", b"later")])
+    found = waiting.wait_during(
+        lambda: [waiting.mailbox.hand_over("c", payload) for payload in (b"first", b"declined", b"later")]
+    )
     assert found == [("c", b"declined"), ("c", b"later")]
     waiting.mailbox.hand_over("c", b"busy")
     assert (visits, waiting.mailbox.take(10)) == ([b"first", b"declined"], [("c", b"busy")])
@@ -196,7 +225,7 @@ def test_the_error_of_a_visit_comes_before_all_else_and_ends_the_visits():
     assert waiting.mailbox.visit is None
 
 
-# ---- records in bulk -------------------------------------------------------------------------------------------------------------
+# ---- records in bulk -------------------------------------------------------------------------------------------------
 
 
 def learner_of(*values):

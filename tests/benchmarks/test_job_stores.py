@@ -9,5 +9,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove]
 
 
 def test_every_case_runs_all_jobs_of_a_burst_once():
-    table = subprocess.check_output([sys.executable, "-m", "benchmarks.job_stores", "--counts", "100"], text=True, timeout=300)
+    table = subprocess.check_output(
+        [sys.executable, "-m", "benchmarks.job_stores", "--counts", "100"], text=True, timeout=300
+    )
     assert [row.split(" | ")[4] for row in table.splitlines()[2:]] == ["100"] * 4

@@ -1,4 +1,6 @@
-"""Fixtures for the command line: a clean environment, commands that run in this process, and nodes as real processes."""
+"""Fixtures for the command line: a clean environment, commands that run in this process, and nodes as real
+processes.
+"""
 
 import json
 import os
@@ -56,8 +58,13 @@ def chronicle() -> Iterator[Chronicle]:
 
 
 @pytest.fixture(scope="module")
-def cluster(redis_server: RedisServer, tmp_path_factory: pytest.TempPathFactory, chronicle: Chronicle) -> Iterator[Redpaxos]:
-    """Start three nodes in this process on a real server. Return the command line with their address; its results are recorded."""
+def cluster(
+    redis_server: RedisServer, tmp_path_factory: pytest.TempPathFactory, chronicle: Chronicle
+) -> Iterator[Redpaxos]:
+    """Start three nodes in this process on a real server.
+
+    Return the command line with their address; its results are recorded.
+    """
 
     def run(*arguments: str, env: dict[str, str] | None = None, **options: Any) -> Result:
         environment = {"REDPAXOS_CLUSTER": CLUSTER, "REDPAXOS_REDIS": redis_server.unix_url, **(env or {})}
@@ -68,7 +75,9 @@ def cluster(redis_server: RedisServer, tmp_path_factory: pytest.TempPathFactory,
     with ExitStack() as running:
         for name in MEMBERS:
             config = NodeConfig(name, CLUSTER, MEMBERS)
-            node = Node(config, open_transport(redis_server.unix_url), disk_stores(tmp_path_factory.mktemp(name), config))
+            node = Node(
+                config, open_transport(redis_server.unix_url), disk_stores(tmp_path_factory.mktemp(name), config)
+            )
             running.callback(node.stop)
             node.start()
         eventually(lambda: run("status").exit_code == 0)
@@ -120,7 +129,9 @@ class NodeProcess:
     def __init__(self, directory: Path, url: str, name: str, *options: str, cluster: str, is_fork: bool) -> None:
         command = ["node", "run", name, "--cluster", cluster, "--redis", url]
         command += ["--members", ",".join(MEMBERS), "--data-dir", str(directory / name), *options]
-        start = partial(Fork, command) if is_fork else partial(start_child, [sys.executable, "-m", "redpaxos", *command])
+        start = (
+            partial(Fork, command) if is_fork else partial(start_child, [sys.executable, "-m", "redpaxos", *command])
+        )
         (out, to_out), (log, to_log) = os.pipe(), os.pipe()
         self.process = start(to_out, errors=to_log)
         os.close(to_out)
@@ -160,7 +171,9 @@ def start_node(redis_server: RedisServer, tmp_path: Path) -> Iterator[StartNode]
     """
     started: list[NodeProcess] = []
 
-    def start(name: str, *options: str, url: str = redis_server.unix_url, cluster: str = CLUSTER, is_fork: bool = True) -> NodeProcess:
+    def start(
+        name: str, *options: str, url: str = redis_server.unix_url, cluster: str = CLUSTER, is_fork: bool = True
+    ) -> NodeProcess:
         started.append(NodeProcess(tmp_path, url, name, *options, cluster=cluster, is_fork=is_fork))
         return started[-1]
 
@@ -171,7 +184,10 @@ def start_node(redis_server: RedisServer, tmp_path: Path) -> Iterator[StartNode]
 
 
 def lines_of(result: Result) -> list[dict[str, Any]]:
-    """Return the JSON objects that a command printed, one per line. Long numbers are cut, since Python refuses to convert them."""
+    """Return the JSON objects that a command printed, one per line.
+
+    Long numbers are cut, since Python refuses to convert them.
+    """
     return [json.loads(line, parse_int=lambda digits: int(digits[:4000])) for line in result.stdout.splitlines()]
 
 

@@ -44,7 +44,9 @@ def start(redis_server, tmp_path, redpaxos):
             return (
                 nodes,
                 client,
-                lambda *words, **more: redpaxos(*map(str, words), "--cluster", name, "--redis", redis_server.unix_url, **more),
+                lambda *words, **more: redpaxos(
+                    *map(str, words), "--cluster", name, "--redis", redis_server.unix_url, **more
+                ),
             )
 
         yield start
@@ -67,7 +69,10 @@ def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, t
     with pytest.raises(RejectedError, match="being restored"):
         client.kv.put("early", "")
     assert "not finished" in said(run("backup", tmp_path / "part"))
-    assert run("restore", FORMAT_1).stdout == "restored and verified: keys 2, log entries 2, decrees 2, forgotten decrees 1\n"
+    assert (
+        run("restore", FORMAT_1).stdout
+        == "restored and verified: keys 2, log entries 2, decrees 2, forgotten decrees 1\n"
+    )
     assert run("restore", FORMAT_1).stdout.startswith("already restored")
     assert run("backup", tmp_path / "same").exit_code == 0
     assert data_in(tmp_path / "same") == data_in(FORMAT_1)
@@ -80,14 +85,20 @@ def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, t
     client.kv.get("later", node="n1")
     nodes.kill("n2", "n3")
     assert run("backup", tmp_path / "alone", "--timeout", 0.2, "--require-quorum").exit_code == 4
-    eventually(lambda: f"keys after revision {last}," in run("backup", unused(tmp_path / "alone"), "--timeout", 0.5).stderr)
+    eventually(
+        lambda: f"keys after revision {last}," in run("backup", unused(tmp_path / "alone"), "--timeout", 0.5).stderr
+    )
     eventually(lambda: "name a new file" in said(run("backup", tmp_path / "same", "--timeout", 0.3)))
     assert data_in(tmp_path / "same") == data_in(FORMAT_1)
 
     _, client, run = start("second")
     assert "ephemeral" in run("restore", tmp_path / "alone").stderr
     assert (client.kv.get("large").revision, client.kv.get("mine")) == (large.revision, None)
-    assert (client.first_revision(), client.propose(1, id="trimmed").revision, client.propose("next").revision) == (6, 5, 8)
+    assert (client.first_revision(), client.propose(1, id="trimmed").revision, client.propose("next").revision) == (
+        6,
+        5,
+        8,
+    )
     assert client.decide("primary", "other").value == "db-7"
     with pytest.raises(IdUsedError):
         client.propose(2, id="trimmed")
@@ -103,7 +114,12 @@ def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_mach
     stores["acceptor"].write([Voted(f"decree:{name}", 0, FIRST, batch(RED)) for name in "ab"], sync=True)
     stores["log"].write([Learned(f"decree:{name}", 0, RIVAL, batch(BLUE), 1, 1, ()) for name in "bc"], sync=True)
     machines = (*STANDARD_MACHINES, ("mine", KeyValue))
-    node = Node(NodeConfig("n1", "alone", ("n1", "n2", "n3")), open_transport(redis_server.unix_url), stores.get, machines=machines)
+    node = Node(
+        NodeConfig("n1", "alone", ("n1", "n2", "n3")),
+        open_transport(redis_server.unix_url),
+        stores.get,
+        machines=machines,
+    )
     told = "(is_unconfirmed): 1\nredpaxos: your own state machines are not in the backup: mine"
     words = ("--timeout", "0.3", "--cluster", "alone", "--redis", redis_server.unix_url)
     node.start()
@@ -133,7 +149,9 @@ def test_keys_end_that_were_written_with_a_ttl(start):
     ends = (change.key for change in client.kv.watch("", 1, timeout=20) if change.value is None)
     assert {next(ends) for _ in range(3)} == set("abc")
     assert "put a 1 --ttl 0.05" in run("log", "slots").stdout
-    assert ["put", "a", "1", {"ttl": 0.05}] in [line.get("command") for line in lines_of(run("log", "slots", "-o", "json"))]
+    assert ["put", "a", "1", {"ttl": 0.05}] in [
+        line.get("command") for line in lines_of(run("log", "slots", "-o", "json"))
+    ]
     for ttl in (0, -1, True, "1", float("nan"), 1e99):
         with pytest.raises(RejectedError, match="ttl must be a number"):
             client.kv.put("a", "1", ttl=ttl)
@@ -153,7 +171,9 @@ def test_a_backup_goes_through_a_pipe_and_the_restore_names_the_cluster_that_sti
     restored = run("restore", "-", input=piped.stdout_bytes)
     assert (restored.exit_code, rehearsal.kv.get("order").value) == (0, b"paid")
     # The question waits a second for its answers, which a busy node may miss.
-    eventually(lambda: "own cluster original still answers (n1)" in run("restore", "-", input=piped.stdout_bytes).stderr)
+    eventually(
+        lambda: "own cluster original still answers (n1)" in run("restore", "-", input=piped.stdout_bytes).stderr
+    )
 
     nodes.kill("n1")
     shutil.rmtree(nodes.directory)

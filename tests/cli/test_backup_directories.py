@@ -59,7 +59,10 @@ def data_in(backup):
 
 
 def files_in(directory):
-    return {path: (path.stat().st_mtime_ns, path.is_file() and path.read_bytes()) for path in (directory, *directory.rglob("*"))}
+    return {
+        path: (path.stat().st_mtime_ns, path.is_file() and path.read_bytes())
+        for path in (directory, *directory.rglob("*"))
+    }
 
 
 def test_the_newest_log_goes_on_with_the_votes_of_the_highest_ballot_up_to_a_gap(directory):
@@ -69,14 +72,24 @@ def test_the_newest_log_goes_on_with_the_votes_of_the_highest_ballot_up_to_a_gap
         # Slot 2 repeats an id, and so gives no entry.
         assert [entry.id for entry in backup.records(EntryRecord)] == [RED.id, BLUE.id]
         header = backup.header
-        assert (header.node, header.stopped_nodes, header.slot, header.unconfirmed_slot_count) == ("n2", ("n1", "n2"), 3, 2)
+        assert (header.node, header.stopped_nodes, header.slot, header.unconfirmed_slot_count) == (
+            "n2",
+            ("n1", "n2"),
+            3,
+            2,
+        )
 
 
 def test_a_decree_is_forgotten_or_else_learned_or_else_has_its_latest_vote(directory):
     first = directory("n1", acceptor=[voted(0, RED, RIVAL, f"decree:{name}") for name in "abc"])
-    votes = [voted(0, BLUE, FIRST, f"decree:{name}") for name in "acd"] + [Promised("decree:a", FORGOTTEN), Truncated("decree:a", 1)]
+    votes = [voted(0, BLUE, FIRST, f"decree:{name}") for name in "acd"] + [
+        Promised("decree:a", FORGOTTEN),
+        Truncated("decree:a", 1),
+    ]
     second = directory("n2", acceptor=votes, log=[Learned("decree:b", 0, FIRST, batch(BLUE), 1, 1, ())])
-    found = [(decree.name, decree.id, decree.is_unconfirmed) for decree in backup_of(first, second).records(DecreeRecord)]
+    found = [
+        (decree.name, decree.id, decree.is_unconfirmed) for decree in backup_of(first, second).records(DecreeRecord)
+    ]
     assert found == [("a", "", False), ("b", BLUE.id, False), ("c", RED.id, True), ("d", BLUE.id, True)]
 
 
@@ -106,7 +119,10 @@ def test_a_log_without_its_snapshot_needs_another_directory(directory):
     cut = directory("n1", log=[learned(0, RED), learned(1, BLUE), Truncated(LOG, 1)])
     with pytest.raises(RejectedError, match="has dropped the slots from 0 on"):
         backup_of(cut)
-    assert [entry.id for entry in backup_of(cut, directory("n2", log=[learned(0, RED)])).records(EntryRecord)] == [RED.id, BLUE.id]
+    assert [entry.id for entry in backup_of(cut, directory("n2", log=[learned(0, RED)])).records(EntryRecord)] == [
+        RED.id,
+        BLUE.id,
+    ]
 
 
 def test_the_backup_has_the_id_that_all_stores_have(directory):

@@ -36,7 +36,11 @@ cli(["backup", sys.argv[1], "--data-dir", ".", "--cluster", "held"])
 
 
 def content_of(backup):
-    return backup.checksum, backup.header, [list(backup.records(kind)) for kind in (KeyRecord, EntryRecord, DecreeRecord, Summary)]
+    return (
+        backup.checksum,
+        backup.header,
+        [list(backup.records(kind)) for kind in (KeyRecord, EntryRecord, DecreeRecord, Summary)],
+    )
 
 
 @pytest.mark.parametrize(

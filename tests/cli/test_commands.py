@@ -46,7 +46,9 @@ def logged(cluster: Redpaxos, *options: str) -> list[dict[str, object]]:
         ("1 2", "1 2"),
     ],
 )
-def test_a_value_is_sent_as_json_if_it_is_valid_and_otherwise_as_a_string(cluster: Redpaxos, argument: str, value: object) -> None:
+def test_a_value_is_sent_as_json_if_it_is_valid_and_otherwise_as_a_string(
+    cluster: Redpaxos, argument: str, value: object
+) -> None:
     result = cluster("propose", argument, "-o", "json")
     assert result.exit_code == 0, result.stderr
     (printed,) = lines_of(result)
@@ -87,7 +89,9 @@ def test_the_log_prints_the_json_text_of_a_value_unchanged(cluster: Redpaxos) ->
     assert f'"value":{text},' in cluster("log", "show", "-o", "json", "--from", str(revision)).stdout
 
 
-@pytest.mark.parametrize("digits", ["7" * 5000, "1e99999999999999999999", "-1e99999999999999999999"], ids=["long", "large", "small"])
+@pytest.mark.parametrize(
+    "digits", ["7" * 5000, "1e99999999999999999999", "-1e99999999999999999999"], ids=["long", "large", "small"]
+)
 def test_a_number_that_python_cannot_convert_is_a_value_too(cluster: Redpaxos, digits: str) -> None:
     result = cluster("propose", "-o", "json", "--", digits)
     assert f'"value":{digits},' in result.stdout
@@ -127,7 +131,11 @@ def test_a_decree_has_the_same_value_for_every_client(cluster: Redpaxos) -> None
     assert cluster("decide", "colour", "blue", "--mine").exit_code == 0
     later = cluster("decide", "colour", "red", "-o", "json")
     assert later.exit_code == 0
-    assert (lines_of(later)[0]["value"], lines_of(later)[0]["mine"], lines_of(later)[0]["decree"]) == ("blue", False, "colour")
+    assert (lines_of(later)[0]["value"], lines_of(later)[0]["mine"], lines_of(later)[0]["decree"]) == (
+        "blue",
+        False,
+        "colour",
+    )
     assert cluster("decide", "colour", "red", "--mine").exit_code == 3
     assert 'colour is "blue"' in cluster("decide", "colour").stdout
 
@@ -147,7 +155,10 @@ def test_every_node_shows_the_same_log_with_the_keys_of_the_chosen_channel(clust
 
 def test_a_revision_behind_the_end_of_the_log_is_reported(cluster: Redpaxos) -> None:
     end = lines_of(cluster("propose", "the last", "-o", "json"))[0]["revision"] + 1
-    assert (cluster("log", "show", "--from", str(end)).stdout, cluster("log", "show", "--from", str(end)).stderr) == ("", "")
+    assert (cluster("log", "show", "--from", str(end)).stdout, cluster("log", "show", "--from", str(end)).stderr) == (
+        "",
+        "",
+    )
     result = cluster("log", "show", "--from", str(end + 1))
     assert (result.exit_code, result.stdout) == (0, "")
     assert said(result).startswith("redpaxos: the log ends at revision ")
@@ -166,9 +177,13 @@ def test_every_node_shows_every_chosen_slot(cluster: Redpaxos) -> None:
         (entry["slot"], entry["revision"], entry["value"]) for entry in logged(cluster)
     ]
     (put,) = [record for record in records if record.get("command") == ["put", "shown", "by slot"]]
-    opened = [record["client"] for record in records if record["kind"] == "open" and record["session"] == put["session"]]
+    opened = [
+        record["client"] for record in records if record["kind"] == "open" and record["session"] == put["session"]
+    ]
     assert len(opened) == 1
-    assert "  put shown 'by slot'  session " in cluster("log", "slots", "--from", str(put["slot"])).stdout.splitlines()[0]
+    assert (
+        "  put shown 'by slot'  session " in cluster("log", "slots", "--from", str(put["slot"])).stdout.splitlines()[0]
+    )
 
 
 def test_a_slot_behind_the_end_of_the_log_is_reported(cluster: Redpaxos) -> None:
@@ -211,7 +226,9 @@ def test_status_shows_every_node_and_who_leads(cluster: Redpaxos) -> None:
     assert all(name in result.stdout for name in MEMBERS)
     (record,) = lines_of(cluster("status", "-o", "json"))
     assert record["leader"] in MEMBERS
-    assert [(node["node"], sorted(node["actors"])) for node in record["nodes"]] == [(name, ["acceptor", "proposer"]) for name in MEMBERS]
+    assert [(node["node"], sorted(node["actors"])) for node in record["nodes"]] == [
+        (name, ["acceptor", "proposer"]) for name in MEMBERS
+    ]
     leading = {node["node"] for node in record["nodes"] if node["actors"]["proposer"]["phase"] == "leading"}
     assert leading == {record["leader"]}
     (node,) = lines_of(cluster("status", "-o", "json", "--node", "n2"))[0]["nodes"]
@@ -224,7 +241,12 @@ def test_an_actor_that_does_not_answer_is_null_in_its_node() -> None:
         for node, kind, groups in (("n2", "acceptor", 1), ("n1", "acceptor", 2), ("n1", "proposer", 3))
     ]
     assert [report.as_json() for report in read_reports(reports)] == [
-        {"node": "n1", "members": ["n1", "n2"], "actors": {"acceptor": {"groups": 2}, "proposer": {"groups": 3}}, "servers": []},
+        {
+            "node": "n1",
+            "members": ["n1", "n2"],
+            "actors": {"acceptor": {"groups": 2}, "proposer": {"groups": 3}},
+            "servers": [],
+        },
         {"node": "n2", "members": ["n1", "n2"], "actors": {"acceptor": {"groups": 1}, "proposer": None}, "servers": []},
     ]
 
@@ -252,7 +274,10 @@ def test_status_reports_nodes_that_were_started_with_different_members() -> None
     ]
     health = Health(reports)
     assert not health.well
-    assert health.line == "nodes were started with different --members and ignore each other: n1, n2 with n1,n2,n3; n4 with n1,n2,n4"
+    assert (
+        health.line
+        == "nodes were started with different --members and ignore each other: n1, n2 with n1,n2,n3; n4 with n1,n2,n4"
+    )
 
 
 def test_status_reports_nodes_that_do_not_know_the_current_members() -> None:
@@ -266,14 +291,22 @@ def test_status_reports_nodes_that_do_not_know_the_current_members() -> None:
 def waiting(node: str, members: list[str], other: str, needed: int) -> dict[str, Any]:
     """Return the report of an acceptor whose store only one other acceptor has registered."""
     admission = {"admitted": False, "acquainted": [other], "acquaintances_needed": needed}
-    return {"node": node, "kind": "acceptor", "actors": ["acceptor"], "members": members, "membership": {"number": 0}} | admission
+    return {
+        "node": node,
+        "kind": "acceptor",
+        "actors": ["acceptor"],
+        "members": members,
+        "membership": {"number": 0},
+    } | admission
 
 
 def test_status_reports_acceptors_that_wait_for_others_at_the_first_start() -> None:
     reports = [waiting(node, ["n1", "n2", "n3"], other, 2) for node, other in (("n1", "n2"), ("n2", "n1"))]
     health = Health(reports)
     assert not health.quorum
-    assert health.line.startswith("no quorum: 2 of 3 acceptors answer; first start: n1, n2 wait for n3; if one of these has stopped, ")
+    assert health.line.startswith(
+        "no quorum: 2 of 3 acceptors answer; first start: n1, n2 wait for n3; if one of these has stopped, "
+    )
 
 
 def test_status_reports_how_many_more_nodes_a_first_start_of_five_needs() -> None:
@@ -360,7 +393,10 @@ def test_another_node_becomes_the_leader(cluster: Redpaxos) -> None:
     result = cluster("lead", "transfer", transferee)
     assert (result.exit_code, result.stdout) == (0, f"{transferee} leads\n")
     assert json.loads(cluster("status", "-o", "json").stdout)["leader"] == transferee
-    assert json.loads(cluster("lead", "transfer", transferee, "-o", "json").stdout) == {"cluster": CLUSTER, "leader": transferee}
+    assert json.loads(cluster("lead", "transfer", transferee, "-o", "json").stdout) == {
+        "cluster": CLUSTER,
+        "leader": transferee,
+    }
 
 
 def test_a_node_that_cannot_lead_is_exit_code_4_and_an_invalid_name_is_a_usage_error(cluster: Redpaxos) -> None:

@@ -48,7 +48,9 @@ def test_a_plain_server_gets_a_line_for_each_check(server, redpaxos):
     found = {line[11:23].strip(): line.split()[0] for line in lines}
     assert found.pop("round trip") in ("ok", "warning")
     assert found.pop("buffer") == ("warning" if server.cli("CONFIG", "GET", UNCOUNTED_SIZE) else "ok")
-    assert found == dict.fromkeys(("TLS", "commands", "channels", "role", "connections", "memory"), "ok") | {"login": "warning"}
+    assert found == dict.fromkeys(("TLS", "commands", "channels", "role", "connections", "memory"), "ok") | {
+        "login": "warning"
+    }
 
 
 def test_it_changes_nothing_and_a_cluster_hears_nothing(server, doctor):
@@ -77,7 +79,12 @@ def test_the_users_of_the_manual_pass_for_their_own_channels_only(server, doctor
         server.cli(*line.split())
     n1, app = (server.url.replace("//", f"//{user}:SECRET-OF-{user.upper()}@") for user in ("n1", "app"))
     found = doctor(n1, *NODE)
-    assert [found[check].partition(":")[0] for check in ("login", "channels", "role", "memory")] == ["ok", "ok", "ok", "unknown"]
+    assert [found[check].partition(":")[0] for check in ("login", "channels", "role", "memory")] == [
+        "ok",
+        "ok",
+        "ok",
+        "unknown",
+    ]
     assert doctor(app, "--cluster", "demo")["channels"].startswith("ok")
     assert ":from:n2: " in doctor(n1, "--cluster", "demo", "--name", "n2")["channels"]
     assert doctor(n1, "--cluster", "other")["channels"].startswith("failed: PUBLISH redpaxos:{other.0}")
@@ -86,7 +93,9 @@ def test_the_users_of_the_manual_pass_for_their_own_channels_only(server, doctor
 def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):
     server.cli("CONFIG", "SET", "requirepass", "hush")
     assert doctor(server.url)["login"].startswith("failed")
-    assert doctor(server.url.replace("//", "//:hush-not@"))["login"].endswith("what --login-file or --login-command gives")
+    assert doctor(server.url.replace("//", "//:hush-not@"))["login"].endswith(
+        "what --login-file or --login-command gives"
+    )
     assert doctor(server.url, "--login-command", "echo hush")["login"] == "ok: accepted, from the login command echo"
 
 
@@ -98,7 +107,11 @@ def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):
         (("--rename-command", "CONFIG", ""), "buffer", "unknown"),
         (("--maxclients", "10"), "connections", "warning"),
         (("--maxmemory", "1"), "memory", "warning"),
-        (("--client-output-buffer-limit", "pubsub", "1mb", "0", "0"), "buffer", "warning: a subscriber is cut off when it is 1 MiB"),
+        (
+            ("--client-output-buffer-limit", "pubsub", "1mb", "0", "0"),
+            "buffer",
+            "warning: a subscriber is cut off when it is 1 MiB",
+        ),
     ],
 )
 def test_a_limit_is_named(options, check, beginning, doctor):

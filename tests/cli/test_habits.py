@@ -27,7 +27,9 @@ def test_a_synonym_reads_the_variables_of_its_command(cluster):
     assert "previous" in cluster("kv", "set", "k", "v", "-o", "json", env={"REDPAXOS_KV_PUT_PREVIOUS": "1"}).stdout
 
 
-@pytest.mark.parametrize("before", [("job",), ("job", "--"), ("job", "--ttl", "5"), ("--ttl", "5", "job"), ("--", "job")])
+@pytest.mark.parametrize(
+    "before", [("job",), ("job", "--"), ("job", "--ttl", "5"), ("--ttl", "5", "job"), ("--", "job")]
+)
 def test_lock_runs_a_command_without_the_word_run(cluster, before):
     assert cluster("lock", *before, "sh", "-c", 'test "$REDPAXOS_LOCK" = job && exit 9').exit_code == 9
 
@@ -59,7 +61,10 @@ def test_health_reads_and_writes_nothing(cluster):
 
 
 def test_health_says_what_is_missing(cluster, tmp_path):
-    for options, reason in [(("--cluster", "other"), "no node answers"), (("--redis", f"unix://{tmp_path}/none"), "Redis is running")]:
+    for options, reason in [
+        (("--cluster", "other"), "no node answers"),
+        (("--redis", f"unix://{tmp_path}/none"), "Redis is running"),
+    ]:
         result = cluster("health", "--timeout", "0.1", "-o", "json", *options)
         assert (result.exit_code, lines_of(result)[0]["well"]) == (4, False)
         assert reason in said(result)

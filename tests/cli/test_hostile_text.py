@@ -73,7 +73,9 @@ def test_a_message_echoes_little_of_a_large_input(redpaxos, command):
     assert len(said(result)) < 700
 
 
-@pytest.mark.parametrize("command", [("propose", r'"so nice \ud83d"'), ("kv", "txn", r'{"then": [["put", "k", "\ud83d"]]}')])
+@pytest.mark.parametrize(
+    "command", [("propose", r'"so nice \ud83d"'), ("kv", "txn", r'{"then": [["put", "k", "\ud83d"]]}')]
+)
 def test_the_command_line_names_half_of_an_emoji(redpaxos, command):
     assert "is a lone surrogate, such as half of an emoji" in said(redpaxos(*command, "--cluster", "c"))
 
@@ -86,7 +88,11 @@ def test_the_client_names_half_of_an_emoji(check):
 
 @pytest.mark.parametrize(
     ("content", "cause"),
-    [("{,}", "unexpected ',}' at line 1, column 2"), ("[]", "expected an object"), ('{"seed": "x"}', 'seed cannot be "x"')],
+    [
+        ("{,}", "unexpected ',}' at line 1, column 2"),
+        ("[]", "expected an object"),
+        ('{"seed": "x"}', 'seed cannot be "x"'),
+    ],
 )
 def test_a_broken_plan_is_refused_with_the_place_or_the_field(redpaxos, tmp_path, content, cause):
     (tmp_path / "plan").write_text(content, encoding="utf-16")

@@ -74,7 +74,13 @@ def test_a_transaction_executes_one_of_its_two_lists(cluster: Redpaxos) -> None:
     text = json.dumps(
         {
             "if": [["version", "once", "=", 0], ["value", "once", "!=", "done"], ["revision", "once", "<", 1]],
-            "then": [["put", "once", "done"], ["get", "once"], ["ls", "once"], ["delete", "none"], ["delete-prefix", "none"]],
+            "then": [
+                ["put", "once", "done"],
+                ["get", "once"],
+                ["ls", "once"],
+                ["delete", "none"],
+                ["delete-prefix", "none"],
+            ],
             "else": [["get", "once"]],
         }
     )
@@ -82,7 +88,13 @@ def test_a_transaction_executes_one_of_its_two_lists(cluster: Redpaxos) -> None:
     assert first.exit_code == 0, first.stderr
     (branch,) = lines_of(first)
     assert branch["succeeded"] is True
-    assert [list(result) for result in branch["results"]] == [["revision"], ["items", "more"], ["items", "more"], ["count"], ["count"]]
+    assert [list(result) for result in branch["results"]] == [
+        ["revision"],
+        ["items", "more"],
+        ["items", "more"],
+        ["count"],
+        ["count"],
+    ]
     second = cluster("kv", "txn", "-", input=text)
     assert second.exit_code == 3
     assert "a condition did not hold" in second.stdout
@@ -91,7 +103,14 @@ def test_a_transaction_executes_one_of_its_two_lists(cluster: Redpaxos) -> None:
 
 @pytest.mark.parametrize(
     "text",
-    ["{", '{"when": []}', '{"if": [["age", "key", "=", 1]]}', '{"if": [["value", "key", "=", 1]]}', '{"then": [["put", "key"]]}', "[]"],
+    [
+        "{",
+        '{"when": []}',
+        '{"if": [["age", "key", "=", 1]]}',
+        '{"if": [["value", "key", "=", 1]]}',
+        '{"then": [["put", "key"]]}',
+        "[]",
+    ],
 )
 def test_a_malformed_transaction_is_a_usage_error(cluster: Redpaxos, text: str) -> None:
     result = cluster("kv", "txn", text)
@@ -144,7 +163,11 @@ def test_a_watch_prints_every_change_since_a_revision(cluster: Redpaxos, redis_s
         cluster("kv", "put", "watched/b", "2")
         seen.append(json.loads(watcher.stdout.readline()))
         watcher.kill()
-    assert [(change["key"], change["value"]) for change in seen] == [("watched/a", "1"), ("watched/a", None), ("watched/b", "2")]
+    assert [(change["key"], change["value"]) for change in seen] == [
+        ("watched/a", "1"),
+        ("watched/a", None),
+        ("watched/b", "2"),
+    ]
 
 
 def test_a_watch_from_a_revision_that_does_not_exist_yet_warns(cluster: Redpaxos, redis_server: RedisServer) -> None:
@@ -172,4 +195,6 @@ def test_without_a_cluster_a_request_is_not_done(redpaxos: Redpaxos, redis_serve
 def test_a_value_of_exactly_one_mib_is_accepted(cluster):
     assert cluster("kv", "put", "k" * 1024, "-", input=b"\xff" * 2**20).exit_code == 0
     assert cluster("kv", "get", "k" * 1024).stdout_bytes == b"\xff" * 2**20
-    assert "the value has 1048577 bytes, at most 1048576 are allowed" in said(cluster("kv", "put", "k", "-", input=b"x" * (2**20 + 1)))
+    assert "the value has 1048577 bytes, at most 1048576 are allowed" in said(
+        cluster("kv", "put", "k", "-", input=b"x" * (2**20 + 1))
+    )

@@ -71,9 +71,13 @@ def test_waiting_processes_are_listed_and_can_give_up(cluster: Redpaxos, redis_s
     assert "busy" not in cluster("lock", "ls").stdout
 
 
-def test_the_command_dies_with_the_process_that_holds_its_lock(cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path) -> None:
+def test_the_command_dies_with_the_process_that_holds_its_lock(
+    cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path
+) -> None:
     file = tmp_path / "pid"
-    with supervisor(redis_server, "tied", "--ttl", "1", command=("sh", "-c", f"echo $$ > {file}; exec sleep 60")) as process:
+    with supervisor(
+        redis_server, "tied", "--ttl", "1", command=("sh", "-c", f"echo $$ > {file}; exec sleep 60")
+    ) as process:
         eventually(lambda: "tied" in cluster("lock", "ls").stdout and file.exists() and file.read_text().endswith("\n"))
         process.kill()
         process.wait()
@@ -112,7 +116,9 @@ def test_a_command_that_ended_while_the_lock_was_held_succeeds_even_if_the_relea
             assert process.wait(20) == 0
 
 
-def test_a_command_that_outlived_its_lock_does_not_count_as_done(cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path) -> None:
+def test_a_command_that_outlived_its_lock_does_not_count_as_done(
+    cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path
+) -> None:
     """The process is paused longer than the lock lasts, and Redis is unreachable when it continues."""
     begun, ended = tmp_path / "begun", tmp_path / "ended"
     command = ("sh", "-c", f"echo up > {begun}; sleep 1.5; echo up > {ended}")
@@ -129,7 +135,9 @@ def test_a_command_that_outlived_its_lock_does_not_count_as_done(cluster: Redpax
 def test_a_command_that_ended_as_its_lock_was_lost_is_not_certain(is_held: bool) -> None:
     answers, codes = iter((True, is_held)), iter((None, 0))
     held = SimpleNamespace(name="job", token=7, holds=lambda timeout: next(answers))
-    command = SimpleNamespace(start=lambda **environment: None, wait=lambda seconds: next(codes), end=lambda seconds: None)
+    command = SimpleNamespace(
+        start=lambda **environment: None, wait=lambda seconds: next(codes), end=lambda seconds: None
+    )
     assert run_held(cast(Lock, held), 10.0, cast(Supervised, command)) == (0, is_held)
 
 
@@ -151,13 +159,16 @@ def test_lock_run_also_waits_for_the_cluster_unless_its_time_is_over(
         assert waits.stderr.readline().endswith(b"; trying again\n")
         start_node("n1", "--members", "n1", cluster="late")
         assert waits.wait(20) == 0
-    nowhere = redpaxos("lock", "run", "job", "--cluster", "late", "--redis", "redis://127.0.0.1:1", "--wait", "0.1", "--", "true")
+    nowhere = redpaxos(
+        "lock", "run", "job", "--cluster", "late", "--redis", "redis://127.0.0.1:1", "--wait", "0.1", "--", "true"
+    )
     assert (nowhere.exit_code, "trying again" in nowhere.stderr) == (4, False)
 
 
 # Writes down each signal that it gets, and ends on SIGTERM.
 LOGS_SIGNALS = (
-    """trap 'echo int >> {0}' INT; trap 'echo usr1 >> {0}' USR1; trap 'exit 3' TERM; echo up >> {0}; while :; do sleep 0.05; done"""
+    """trap 'echo int >> {0}' INT; trap 'echo usr1 >> {0}' USR1; trap 'exit 3' TERM; """
+    """echo up >> {0}; while :; do sleep 0.05; done"""
 )
 
 
@@ -174,9 +185,12 @@ def test_signals_are_forwarded_to_the_command(cluster: Redpaxos, redis_server: R
 def test_the_command_gets_ctrl_c_only_once(cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path) -> None:
     file = tmp_path / "signals"
     keys, terminal = os.openpty()
-    with supervisor(redis_server, "typed", command=("sh", "-c", LOGS_SIGNALS.format(file)), terminal=terminal) as process:
+    with supervisor(
+        redis_server, "typed", command=("sh", "-c", LOGS_SIGNALS.format(file)), terminal=terminal
+    ) as process:
         eventually(lambda: file.exists() and file.read_text() == "up\n")
-        # Signals that arrive during the start are always forwarded. The answer to this one shows that the start is over.
+        # Signals that arrive during the start are always forwarded. The answer to this one shows that the start is
+        # over.
         process.send_signal(signal.SIGUSR1)
         eventually(lambda: "usr1" in file.read_text())
         os.write(keys, b"\x03")
@@ -204,7 +218,10 @@ def test_processes_that_a_terminated_command_leaves_are_terminated_too_and_waite
 
 def test_processes_of_a_command_run_until_the_command_has_shut_down(tmp_path: Path) -> None:
     file = tmp_path / "pid"
-    ends = f"trap 'sleep 0.5; kill -0 $(cat {file}); exit $?' TERM; (sleep 60 & echo $! > {file}); while true; do sleep 0.05; done"
+    ends = (
+        f"trap 'sleep 0.5; kill -0 $(cat {file}); exit $?' TERM; "
+        f"(sleep 60 & echo $! > {file}); while true; do sleep 0.05; done"
+    )
     with Supervised(("sh", "-c", ends)) as supervised:
         supervised.start()
         eventually(lambda: file.exists() and file.read_text().endswith("\n"))
@@ -217,7 +234,10 @@ def test_a_command_that_does_not_end_in_time_is_killed_with_all_processes_that_i
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def clock() -> float:
-        """Stand still until the shell has ended. A busy machine could use up the patience before SIGTERM is even sent."""
+        """Stand still until the shell has ended.
+
+        A busy machine could use up the patience before SIGTERM is even sent.
+        """
         return 0.0 if supervised._child.poll() is None else 1.0  # noqa: SLF001
 
     file = tmp_path / "pid"
@@ -235,7 +255,10 @@ def test_ctrl_c_ends_background_processes_that_ignore_it(capsys: pytest.CaptureF
     with Supervised(("sh", "-c", "(trap '' INT; sleep 60) & exit 3")) as supervised:
         supervised.start()
         assert supervised.wait(0.3) is None
-        assert capsys.readouterr().err == "redpaxos: sh has ended, but left processes running; the lock is held until they end\n"
+        assert (
+            capsys.readouterr().err
+            == "redpaxos: sh has ended, but left processes running; the lock is held until they end\n"
+        )
         signal.raise_signal(signal.SIGINT)
         assert supervised.wait(10.0) == 3
 
@@ -248,7 +271,9 @@ def test_the_exit_code_is_known_even_if_sigchld_was_ignored() -> None:
     assert signal.signal(signal.SIGCHLD, before) == signal.SIG_IGN
 
 
-def test_a_command_that_may_not_be_signalled_is_reported_once(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_command_that_may_not_be_signalled_is_reported_once(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     def refuse(process: int, number: int) -> None:
         raise PermissionError
 

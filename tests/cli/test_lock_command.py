@@ -45,7 +45,9 @@ def test_a_command_reaches_the_cluster_from_any_directory_however_the_secret_was
     if given == "option":
         options += ["--secret-file", "secret"]
     elif given == "configuration file":
-        Path("redpaxos.toml").write_text(f'cluster = "secret"\nredis = "{redis_server.unix_url}"\nsecret_file = "secret"\n')
+        Path("redpaxos.toml").write_text(
+            f'cluster = "secret"\nredis = "{redis_server.unix_url}"\nsecret_file = "secret"\n'
+        )
         options = ["--config", "redpaxos.toml"]
     elif given == "variable":
         environment = {"REDPAXOS_SECRET_FILE": "secret"}
@@ -54,11 +56,15 @@ def test_a_command_reaches_the_cluster_from_any_directory_however_the_secret_was
         os.write(write, secret_file.read_bytes())
         os.close(write)
         options += ["--secret-file", f"/dev/fd/{read}"]
-    done = redpaxos("lock", "run", "job", *options, "--", "sh", "-c", f"cd / && {REDPAXOS} kv put '{given}' 1", env=environment)
+    done = redpaxos(
+        "lock", "run", "job", *options, "--", "sh", "-c", f"cd / && {REDPAXOS} kv put '{given}' 1", env=environment
+    )
     assert done.exit_code == 0, done.stderr
 
 
-def test_a_command_finds_the_same_configuration_file_if_it_reads_one(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_command_finds_the_same_configuration_file_if_it_reads_one(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     monkeypatch.chdir(tmp_path)
     Path("mine.toml").touch()
     cluster = Cluster("c", ("redis://",), b"", config_file="mine.toml")
@@ -70,20 +76,23 @@ def test_a_command_finds_the_same_configuration_file_if_it_reads_one(monkeypatch
 def test_files_in_the_address_are_found_from_any_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
     url = "rediss://:ssl_certfile=x@host?ssl_ca_certs=ca.pem&ssl_certfile=/etc/mine.pem&ssl_keyfile=keys/mine%20key"
-    expected = (
-        f"rediss://:ssl_certfile=x@host?ssl_ca_certs={tmp_path}/ca.pem&ssl_certfile=/etc/mine.pem&ssl_keyfile={tmp_path}/keys/mine%20key"
-    )
+    expected = f"rediss://:ssl_certfile=x@host?ssl_ca_certs={tmp_path}/ca.pem&ssl_certfile=/etc/mine.pem&ssl_keyfile={tmp_path}/keys/mine%20key"
     assert environment_of(Cluster("c", (url,), b""))["REDPAXOS_REDIS"] == expected
 
 
 def test_a_command_that_hangs_is_stopped_and_the_lock_is_free(cluster: Redpaxos) -> None:
     hangs = cluster("lock", "run", "hangs", "--watchdog", "0.2", "--", "sleep", "60")
-    assert (hangs.exit_code, hangs.stderr) == (5, "redpaxos: the command is stopped, because it gave no sign of life for 0.2 s\n")
+    assert (hangs.exit_code, hangs.stderr) == (
+        5,
+        "redpaxos: the command is stopped, because it gave no sign of life for 0.2 s\n",
+    )
     assert cluster("lock", "run", "hangs", "--wait", "0", "--", "true").exit_code == 0
 
 
 def test_a_command_may_be_silent_for_as_long_as_the_watchdog_waits(monkeypatch: pytest.MonkeyPatch) -> None:
-    clock = SimpleNamespace(monotonic=lambda: clock.seconds, time=lambda: clock.seconds + clock.set_to, seconds=0.0, set_to=1e9)
+    clock = SimpleNamespace(
+        monotonic=lambda: clock.seconds, time=lambda: clock.seconds + clock.set_to, seconds=0.0, set_to=1e9
+    )
     monkeypatch.setattr("redpaxos.cli.watchdog.time", clock)
     with Watchdog(60.0) as watchdog:
         file = Path(watchdog.start()["REDPAXOS_WATCHDOG_FILE"])

@@ -25,7 +25,9 @@ def locked(tmp_path_factory):
         server.cli("ACL", "SETUSER", "app", "on", ">hush", "+@all", "allchannels")
         server.cli("ACL", "SETUSER", "default", "off")
         url = f"redis://app@127.0.0.1:{server.port}"
-        with serve("n1", cluster="c", members=["n1"], redis=url, data_dir=file.parent / "n1", login_command=["cat", file]):
+        with serve(
+            "n1", cluster="c", members=["n1"], redis=url, data_dir=file.parent / "n1", login_command=["cat", file]
+        ):
             with connect(url, cluster="c", login_file=file, timeout=60) as client:
                 client.kv.put("colour", "blue")
             yield url, file
@@ -35,7 +37,9 @@ def locked(tmp_path_factory):
 def test_a_login_is_a_flag_a_variable_a_key_and_an_argument(name, locked, redpaxos, monkeypatch, tmp_path):
     url, file = locked
     value = str(file) if name == "login_file" else f"cat '{file}'"
-    (config := tmp_path / "config.toml").write_text(f"{name} = {value if name == 'login_file' else ['cat', str(file)]!r}")
+    (config := tmp_path / "config.toml").write_text(
+        f"{name} = {value if name == 'login_file' else ['cat', str(file)]!r}"
+    )
     get = ("kv", "get", "colour", "--cluster", "c", "--redis", url, "--timeout", "60")
     assert "blue" in redpaxos(*get, "--" + name.replace("_", "-"), value).stdout
     for variable, given in ((f"REDPAXOS_{name.upper()}", value), ("REDPAXOS_CONFIG", str(config))):
@@ -56,7 +60,14 @@ def test_a_login_is_a_flag_a_variable_a_key_and_an_argument(name, locked, redpax
 
 
 def test_no_shell_reads_the_command():
-    assert servers_in({"login_command": "echo $HOME `id` ; '*' >x"}, "").command == ("echo", "$HOME", "`id`", ";", "*", ">x")
+    assert servers_in({"login_command": "echo $HOME `id` ; '*' >x"}, "").command == (
+        "echo",
+        "$HOME",
+        "`id`",
+        ";",
+        "*",
+        ">x",
+    )
 
 
 @pytest.mark.parametrize(
@@ -78,7 +89,9 @@ def test_a_login_that_does_not_work_is_one_line_without_the_secret(options, code
 
 def test_a_command_that_is_slower_than_the_timeout_is_named(locked, redpaxos, monkeypatch):
     monkeypatch.setattr(threaded, "ANSWER_SECONDS", 0.0)
-    done = redpaxos("kv", "get", "colour", "--cluster", "c", "--redis", locked[0], "--timeout", "0.01", "--login-command", "sleep 2")
+    done = redpaxos(
+        "kv", "get", "colour", "--cluster", "c", "--redis", locked[0], "--timeout", "0.01", "--login-command", "sleep 2"
+    )
     assert "the --login-command may be slow" in said(done)
 
 
@@ -87,7 +100,9 @@ def test_a_login_of_the_wrong_type_is_refused(locked, tmp_path, redpaxos):
         with pytest.raises(AddressError, match="login"):
             connect(locked[0], cluster="c", **given)
     (config := tmp_path / "config.toml").write_text("login_command = ['echo', 'hush', 3]")
-    assert said(redpaxos("status", "--config", str(config))).endswith("login_command = …: login_command must be text, or a list of texts")
+    assert said(redpaxos("status", "--config", str(config))).endswith(
+        "login_command = …: login_command must be text, or a list of texts"
+    )
 
 
 def test_the_command_under_a_lock_gets_the_login_in_any_directory(locked, redpaxos, monkeypatch):

@@ -41,7 +41,9 @@ def listed(cluster):
 
 
 def await_voters(cluster, number):
-    eventually(lambda: (found := listed(cluster))["number"] == number and {*found["states"].values()} == {"leads", "votes"})
+    eventually(
+        lambda: (found := listed(cluster))["number"] == number and {*found["states"].values()} == {"leads", "votes"}
+    )
 
 
 def last_line(cluster, node):
@@ -70,7 +72,9 @@ def loaded(cluster):
 
 
 @pytest.mark.prove
-def test_a_leader_that_lost_its_disk_comes_back_under_its_name_twice_and_the_old_disk_is_refused(redis_server, tmp_path):
+def test_a_leader_that_lost_its_disk_comes_back_under_its_name_twice_and_the_old_disk_is_refused(
+    redis_server, tmp_path
+):
     """Seven nodes start, and the members change twice."""
     with Cluster(redis_server, tmp_path, name="again") as cluster:
         cluster.start(options=WAITS)
@@ -124,7 +128,11 @@ def test_members_are_added_and_removed_two_at_a_time_and_a_removed_one_stays_out
 def test_a_removal_leaves_enough_members_that_keep_snapshots(leaving, is_allowed):
     reports = [Report(name, ("acceptor", "proposer"), has_state=True) for name in ("n1", "n2", "n3", "no member")]
     reports += [Report(name, ("acceptor",)) for name in ("a4", "a5")]
-    with nullcontext() if is_allowed else pytest.raises(RejectedError, match="2 of the members that stay must run with all roles"):
+    with (
+        nullcontext()
+        if is_allowed
+        else pytest.raises(RejectedError, match="2 of the members that stay must run with all roles")
+    ):
         require_replicas(first_members(("n1", "n2", "n3", "a4", "a5")), leaving, reports)
 
 
@@ -163,7 +171,9 @@ def test_a_node_that_starts_empty_before_the_others_waits_once_they_refuse_it(re
         cluster.kill(*cluster.members)
         shutil.rmtree(tmp_path / "n2")
         cluster.start("n2", options=REJOINS)
-        eventually(lambda: run(cluster, "member list --timeout 0.2")[1].splitlines()[1:2] == ["n2  waits for the first start"])
+        eventually(
+            lambda: run(cluster, "member list --timeout 0.2")[1].splitlines()[1:2] == ["n2  waits for the first start"]
+        )
         cluster.start("n1", "n3", options=REJOINS)
         await_voters(cluster, 1)
         assert client.decide("colour", "red", timeout=20).value == "green"

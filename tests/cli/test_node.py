@@ -32,8 +32,13 @@ def test_a_signal_that_comes_while_a_node_starts_stops_it_cleanly(start_node: St
     assert "ERROR" not in node.log.read_text()
 
 
-def test_a_signal_that_another_thread_gets_stops_a_node_too(start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer) -> None:
-    """Python then handles it in the main thread, but does not wake it. The same happens to a signal just before that thread waits."""
+def test_a_signal_that_another_thread_gets_stops_a_node_too(
+    start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer
+) -> None:
+    """Python then handles it in the main thread, but does not wake it.
+
+    The same happens to a signal just before that thread waits.
+    """
     node = start_node("n1", "--members", "n1", cluster="alone")
     assert redpaxos("propose", "x", "--cluster", "alone", "--redis", redis_server.unix_url).exit_code == 0
     # The threads of the node itself, which are younger, take no signals.
@@ -73,7 +78,10 @@ def test_one_node_of_three_is_no_quorum_and_the_proposal_is_not_done(
     file.write_text("[settings]\npatience_seconds = 0.4\n")
     start_node("n1", "--config", str(file)).await_ready()
     checked = redpaxos("status", *here, "--check", "--name", "n1")
-    assert (checked.exit_code, "n1 of cluster cli is not healthy: first start: n1 waits for n2, n3" in said(checked)) == (4, True)
+    assert (
+        checked.exit_code,
+        "n1 of cluster cli is not healthy: first start: n1 waits for n2, n3" in said(checked),
+    ) == (4, True)
     status = redpaxos("status", *here, "--timeout", "0.3")
     assert status.exit_code == 4
     assert "no quorum: only 1 of 3 acceptors answer" in status.stdout
@@ -184,7 +192,9 @@ def test_a_node_that_was_down_for_long_or_lost_its_snapshot_gets_the_state_from_
         (tmp_path / "n3" / "log.sqlite3-snapshot").unlink()
 
 
-def test_an_additional_member_stays_one_after_a_restart(start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer) -> None:
+def test_an_additional_member_stays_one_after_a_restart(
+    start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer
+) -> None:
     """Five nodes start, and those that learn of new members start again with them."""
     here = ("--cluster", CLUSTER, "--redis", redis_server.unix_url)
     for name in MEMBERS:
@@ -201,7 +211,10 @@ def test_an_additional_member_stays_one_after_a_restart(start_node: StartNode, r
 def test_a_node_can_only_replace_a_member_that_is_down(start_node: StartNode) -> None:
     for node in [start_node(name) for name in MEMBERS]:
         node.await_ready()
-    for member, reason in (("n1", "n1 is running: only a node that is gone for good can be replaced"), ("n9", "n9 is no member")):
+    for member, reason in (
+        ("n1", "n1 is running: only a node that is gone for good can be replaced"),
+        ("n9", "n9 is no member"),
+    ):
         newcomer = start_node("n4", "--replaces", member)
         assert newcomer.await_end() == 3
         assert reason in newcomer.last_line
@@ -251,13 +264,18 @@ def test_a_users_state_machine_survives_a_replaced_member(
         assert [votes.call(b"ann"), votes.call(b"ann")] == [b"1", b"2"]
         nodes["n3"].end(signal.SIGKILL)
         start_node("n4", "--replaces", "n3", *own, cluster="tally").await_ready()
-        assert [votes.call(b"ann", timeout=DEADLINE_SECONDS), votes.ask(b"ann", node="n4", timeout=DEADLINE_SECONDS)] == [b"3", b"3"]
+        assert [
+            votes.call(b"ann", timeout=DEADLINE_SECONDS),
+            votes.ask(b"ann", node="n4", timeout=DEADLINE_SECONDS),
+        ] == [b"3", b"3"]
 
 
 def test_a_node_whose_state_differs_reports_it_in_one_line(
     start_node: StartNode, redis_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "tally.py").write_text(f"{TALLY}\n\nclass Other(Tally):\n    def digest(self):\n        return 7 * len(self.counts)\n")
+    (tmp_path / "tally.py").write_text(
+        f"{TALLY}\n\nclass Other(Tally):\n    def digest(self):\n        return 7 * len(self.counts)\n"
+    )
     monkeypatch.syspath_prepend(tmp_path)
     config = tmp_path / "redpaxos.toml"
     config.write_text("[settings]\naudit_seconds = 0.05\n")

@@ -18,7 +18,9 @@ def test_an_actor_reports_members_of_another_wire_version_until_it_can_read_them
     stage = Stage()
     frame = stage.frame("n2", Heartbeat(Ballot(1, "n2"), 1))
     for source in ("n2", "client-1"):
-        stage.put_frame(CHANNELS.outgoing("everyone", source), frame[:2] + bytes((LATEST_WIRE_VERSION + 1,)) + frame[3:])
+        stage.put_frame(
+            CHANNELS.outgoing("everyone", source), frame[:2] + bytes((LATEST_WIRE_VERSION + 1,)) + frame[3:]
+        )
     stage.drain()
     assert stage.actor.report()["other_versions"] == {"n2": LATEST_WIRE_VERSION + 1}
     stage.play("n2", Heartbeat(Ballot(1, "n2"), 1))
@@ -42,7 +44,9 @@ def report(others: dict[str, int], **more: Any) -> dict[str, Any]:
     ],
     ids=["no leader", "leader of another version", "leader", "new acceptor", "acceptor", "learner", "election"],
 )
-def test_a_node_is_cut_off_if_it_follows_no_leader_that_it_can_read(reports: list[dict[str, Any]], is_cut_off: bool) -> None:
+def test_a_node_is_cut_off_if_it_follows_no_leader_that_it_can_read(
+    reports: list[dict[str, Any]], is_cut_off: bool
+) -> None:
     assert Health(reports).why_unhealthy("n1") == (ADVICE if is_cut_off else "")
 
 
@@ -56,6 +60,10 @@ def test_a_node_is_refused_if_most_members_say_so() -> None:
     stage.drain()
     refusing, own = stage.actor.report(), report({}, node="n3")
     assert Health([own, refusing]).why_not_ready("n3") == ""
-    assert Health([own, refusing, refusing | {"node": "n2"}]).why_not_ready("n3").startswith("n1, n2 refuse its messages: wire version")
+    assert (
+        Health([own, refusing, refusing | {"node": "n2"}])
+        .why_not_ready("n3")
+        .startswith("n1, n2 refuse its messages: wire version")
+    )
     stage.play("n3", Heartbeat(Ballot(1, "n3"), 1))
     assert stage.actor.report()["refused_members"] == {}

@@ -59,9 +59,24 @@ def test_a_file_whose_reader_has_ended_takes_lines_all_the_same(full_pipe: tuple
 
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_node_whose_log_nobody_reads_starts_and_stops(redis_server: RedisServer, tmp_path: Path, full_pipe: tuple[int, int]) -> None:
-    command = [sys.executable, "-m", "redpaxos", "node", "run", "n1", "--cluster", "unread", "--redis", redis_server.unix_url]
-    process = start_child([*command, "--members", "n1", "--data-dir", str(tmp_path)], subprocess.PIPE, errors=full_pipe[1])
+def test_a_node_whose_log_nobody_reads_starts_and_stops(
+    redis_server: RedisServer, tmp_path: Path, full_pipe: tuple[int, int]
+) -> None:
+    command = [
+        sys.executable,
+        "-m",
+        "redpaxos",
+        "node",
+        "run",
+        "n1",
+        "--cluster",
+        "unread",
+        "--redis",
+        redis_server.unix_url,
+    ]
+    process = start_child(
+        [*command, "--members", "n1", "--data-dir", str(tmp_path)], subprocess.PIPE, errors=full_pipe[1]
+    )
     assert process.stdout is not None
     output = Output(process.stdout)
     output.await_text("up")
@@ -73,7 +88,9 @@ def test_a_node_whose_log_nobody_reads_starts_and_stops(redis_server: RedisServe
 
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_lock_whose_messages_nobody_reads_is_acquired(cluster: Redpaxos, redis_server: RedisServer, full_pipe: tuple[int, int]) -> None:
+def test_a_lock_whose_messages_nobody_reads_is_acquired(
+    cluster: Redpaxos, redis_server: RedisServer, full_pipe: tuple[int, int]
+) -> None:
     here = {**os.environ, "REDPAXOS_CLUSTER": "cli", "REDPAXOS_REDIS": redis_server.unix_url}
     command = [sys.executable, "-m", "redpaxos", "lock", "run", "unread", "--wait", "0.1", "--"]
     with subprocess.Popen([*command, "cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=here) as holder:

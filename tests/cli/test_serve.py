@@ -1,4 +1,6 @@
-"""A node in the process of an application or under an init system: workers, forks, exits, closed streams and a taken port."""
+"""A node in the process of an application or under an init system: workers, forks, exits, closed streams and a taken
+port.
+"""
 
 import os
 import re
@@ -135,7 +137,13 @@ threading.Thread(target=work).start()
 @pytest.fixture
 def run(redis_server, tmp_path, monkeypatch):
     """Name the node in the environment, and return a context for a process, whose output goes to the file `output`."""
-    given = {"NAME": "n1", "MEMBERS": "n1", "CLUSTER": "shop", "REDIS": redis_server.unix_url, "HTTP": f"127.0.0.1:{free_port()}"}
+    given = {
+        "NAME": "n1",
+        "MEMBERS": "n1",
+        "CLUSTER": "shop",
+        "REDIS": redis_server.unix_url,
+        "HTTP": f"127.0.0.1:{free_port()}",
+    }
     for name, value in given.items():
         monkeypatch.setenv(f"REDPAXOS_{name}", value)
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -144,7 +152,9 @@ def run(redis_server, tmp_path, monkeypatch):
     @contextmanager
     def run(*command):
         with Path("output").open("w") as output:
-            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=output, start_new_session=True)
+            process = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=output, stderr=output, start_new_session=True
+            )
         with process:
             try:
                 yield process
@@ -175,7 +185,9 @@ def test_one_worker_of_gunicorn_runs_the_node_and_another_takes_over(run):
     address, revisions = f"127.0.0.1:{free_port()}", []
     with run(sys.executable, "-m", "gunicorn", "shop", "--workers=2", f"--bind={address}") as server:
         for count, ending in enumerate((signal.SIGKILL, signal.SIGTERM, None), 1):
-            eventually(lambda count=count: len(processes_that("serves")) == count and processes_that("stands by") != [], 60)
+            eventually(
+                lambda count=count: len(processes_that("serves")) == count and processes_that("stands by") != [], 60
+            )
             revisions.append(int(get(address).split()[0]))
             assert get(f"{os.environ['REDPAXOS_HTTP']}/live") == b"ok\n"
             if ending:
@@ -232,9 +244,14 @@ def test_a_node_outlives_the_main_thread_and_stops_in_order_at_exit(run):
     assert stored_value().strip() == b"29"
 
 
-@pytest.mark.parametrize("program", [("-m", "redpaxos", "node", "run"), ("-c", "import redpaxos; redpaxos.serve().wait()")])
+@pytest.mark.parametrize(
+    "program", [("-m", "redpaxos", "node", "run"), ("-c", "import redpaxos; redpaxos.serve().wait()")]
+)
 def test_closed_standard_streams_become_no_socket_and_no_store(run, program):
-    with run("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable, *program) as node, redpaxos.connect(timeout=60) as client:
+    with (
+        run("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable, *program) as node,
+        redpaxos.connect(timeout=60) as client,
+    ):
         client.kv.put("key", "value")
         assert {os.readlink(f"/proc/{node.pid}/fd/{number}") for number in range(3)} == {os.devnull}
 

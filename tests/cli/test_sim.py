@@ -91,7 +91,9 @@ def test_files_that_cannot_be_used_are_named_in_one_line(redpaxos: Redpaxos, tmp
 
 def test_a_run_continues_from_its_file(redpaxos: Redpaxos, tmp_path: Path) -> None:
     kept = str(tmp_path / "runs.json")
-    assert redpaxos("sim", "run", "--scheduler", "rounds", "--runs", "2", "--jobs", "1", "--resume", kept).exit_code == 0
+    assert (
+        redpaxos("sim", "run", "--scheduler", "rounds", "--runs", "2", "--jobs", "1", "--resume", kept).exit_code == 0
+    )
     again = redpaxos("sim", "run", "--resume", kept)
     assert again.exit_code == 0, again.output
     assert "2 runs," in again.output

@@ -52,7 +52,11 @@ def operation(command: KeyValueCommand | bytes, machine: str = "kv") -> Operatio
 TRANSACTION = Transaction(
     (Condition("a", Subject.VERSION, ">", 0), Condition("b", Subject.VALUE, "!=", b"x")), (Put("a", b"1"),), (Get("a"),)
 )
-TRANSACTION_JSON = {"if": [["version", "a", ">", 0], ["value", "b", "!=", "x"]], "then": [["put", "a", "1"]], "else": [["get", "a"]]}
+TRANSACTION_JSON = {
+    "if": [["version", "a", ">", 0], ["value", "b", "!=", "x"]],
+    "then": [["put", "a", "1"]],
+    "else": [["get", "a"]],
+}
 
 
 @pytest.mark.parametrize(
@@ -69,7 +73,11 @@ TRANSACTION_JSON = {"if": [["version", "a", ">", 0], ["value", "b", "!=", "x"]],
         (Range("k"), ["ls", "k"], "ls k"),
         (Range("k", "m"), ["range", "k", "m"], "range k m"),
         (Add("n", -2), ["add", "n", -2], "add n -2"),
-        (ClaimFree(Free("a", "b"), b"ann"), ["claim", "a", "b", {"limit": 1, "holder": "ann"}], 'claim a b {"limit": 1, "holder": "ann"}'),
+        (
+            ClaimFree(Free("a", "b"), b"ann"),
+            ["claim", "a", "b", {"limit": 1, "holder": "ann"}],
+            'claim a b {"limit": 1, "holder": "ann"}',
+        ),
         (TRANSACTION, ["txn", TRANSACTION_JSON], f"txn '{json.dumps(TRANSACTION_JSON)}'"),
         (b"rubbish", "rubbish", "rubbish"),
     ],
@@ -78,7 +86,9 @@ def test_an_operation_is_printed_as_arguments_of_the_command_line(
     capsys: Capture, command: KeyValueCommand | bytes, words: object, arguments: str
 ) -> None:
     assert text(capsys, operation(command)) == [f"{arguments}  session 3, number 7"]
-    assert records(capsys, operation(command)) == [{"kind": "operation", "session": 3, "number": 7, "machine": "kv", "command": words}]
+    assert records(capsys, operation(command)) == [
+        {"kind": "operation", "session": 3, "number": 7, "machine": "kv", "command": words}
+    ]
 
 
 def test_an_operation_of_another_machine_is_printed_as_text_or_base64(capsys: Capture) -> None:

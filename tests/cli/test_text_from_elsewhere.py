@@ -1,4 +1,6 @@
-"""Text that Windows, spreadsheets and shells have changed: it gives the value that was meant, or a line that names the cause."""
+"""Text that Windows, spreadsheets and shells have changed: it gives the value that was meant, or a line that names the
+cause.
+"""
 
 import io
 import json
@@ -27,13 +29,15 @@ def value(argument: str, sent: bytes = b"", *, as_string: bool = False) -> objec
     return read if isinstance(read, str) else json.loads(bytes(read))
 
 
-# ---- values ----------------------------------------------------------------------------------------------------------------------
+# ---- values ----------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("text", "meant"), [('{"größe": 1}', {"größe": 1}), ("größe", "größe"), ("42", 42)])
 @pytest.mark.parametrize("line_end", LINE_ENDS)
 @pytest.mark.parametrize("encoding", ENCODINGS)
-def test_the_same_text_is_the_same_value_in_every_encoding(encoding: str, line_end: str, text: str, meant: object) -> None:
+def test_the_same_text_is_the_same_value_in_every_encoding(
+    encoding: str, line_end: str, text: str, meant: object
+) -> None:
     assert value("-", (text + line_end).encode(encoding)) == meant
 
 
@@ -72,13 +76,24 @@ def test_json_behind_anything_that_others_add_is_no_string(text: str) -> None:
     ],
 )
 def test_json_behind_a_comment_or_in_a_code_fence_is_no_string(text: str) -> None:
-    with pytest.raises(BadParameter, match=r"looks like JSON, but is not valid \(JSON has no comments and no code fences\)"):
+    with pytest.raises(
+        BadParameter, match=r"looks like JSON, but is not valid \(JSON has no comments and no code fences\)"
+    ):
         value("-", text.encode())
     assert value(text, as_string=True) == text
 
 
 @pytest.mark.parametrize(
-    "text", ["#42", "#ff0000", "42 # main street", "# Title\n[a link](there)", "# TOML\n[[servers]]\nport = 1", "```sh\nls\n```", "/*/*.py"]
+    "text",
+    [
+        "#42",
+        "#ff0000",
+        "42 # main street",
+        "# Title\n[a link](there)",
+        "# TOML\n[[servers]]\nport = 1",
+        "```sh\nls\n```",
+        "/*/*.py",
+    ],
 )
 def test_text_that_only_begins_like_a_comment_is_a_string(text: str) -> None:
     assert value(text) == text
@@ -110,7 +125,9 @@ def test_text_in_an_encoding_that_nothing_names_is_refused(sent: bytes, cause: s
 
 @pytest.mark.parametrize("command", [("decide", "{}", "db-7"), ("lock", "run", "{}", "true")], ids=" ".join)
 @pytest.mark.parametrize("name", ["\ufeffprimary", "primary\r"])
-def test_no_decree_or_lock_has_a_second_name_that_looks_the_same(redpaxos: Redpaxos, command: tuple[str, ...], name: str) -> None:
+def test_no_decree_or_lock_has_a_second_name_that_looks_the_same(
+    redpaxos: Redpaxos, command: tuple[str, ...], name: str
+) -> None:
     options = ("--cluster", "c", "--redis", "redis://localhost:1", "--timeout", "0.1")
     place = command.index("{}")
     result = redpaxos(*command[:place], *options, name, *command[place + 1 :])
@@ -118,8 +135,16 @@ def test_no_decree_or_lock_has_a_second_name_that_looks_the_same(redpaxos: Redpa
     assert "has a byte order mark or a Windows line end" in said(result)
 
 
-def test_the_store_keeps_data_and_drops_one_line_end_of_text(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    for sent, kept in ((b"5\r\n", b"5"), (b"5\n", b"5"), (b"5\n\n", b"5\n"), (b"\r", b"\r"), (b"\xff\r\n", b"\xff\r\n")):
+def test_the_store_keeps_data_and_drops_one_line_end_of_text(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for sent, kept in (
+        (b"5\r\n", b"5"),
+        (b"5\n", b"5"),
+        (b"5\n\n", b"5\n"),
+        (b"\r", b"\r"),
+        (b"\xff\r\n", b"\xff\r\n"),
+    ):
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(sent)))
         assert _bytes_of("-") == kept
     assert _bytes_of("5\r") == b"5"
@@ -128,7 +153,7 @@ def test_the_store_keeps_data_and_drops_one_line_end_of_text(monkeypatch: pytest
     assert "begins with a byte order mark, and is stored with it" in capsys.readouterr().err
 
 
-# ---- the configuration file ------------------------------------------------------------------------------------------------------
+# ---- the configuration file ------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
@@ -157,7 +182,7 @@ def test_keys_may_have_the_dashes_of_the_command_line(tmp_path: Path) -> None:
         read_config(file)
 
 
-# ---- paths -----------------------------------------------------------------------------------------------------------------------
+# ---- paths -----------------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -185,7 +210,9 @@ def test_a_store_that_release_1_put_into_a_directory_named_tilde_stays_in_use(
     Path(file).parent.mkdir(parents=True)
     Path(file).touch()
     assert FilePath().convert("~/data/n1", None, None) == "~/data/n1"
-    assert caplog.messages == [f"{os.getcwd()}/~/data/n1 exists and stays in use; to use {home}/data/n1, stop the node and move it there"]
+    assert caplog.messages == [
+        f"{os.getcwd()}/~/data/n1 exists and stays in use; to use {home}/data/n1, stop the node and move it there"
+    ]
 
 
 def test_paths_in_the_configuration_file_may_begin_with_a_tilde(redpaxos: Redpaxos, home: Path) -> None:
@@ -196,10 +223,12 @@ def test_paths_in_the_configuration_file_may_begin_with_a_tilde(redpaxos: Redpax
     assert f"cannot use {home}/file/n1: Not a directory" in said(redpaxos("node", "run", "--config", "redpaxos.toml"))
 
 
-# ---- secrets ---------------------------------------------------------------------------------------------------------------------
+# ---- secrets ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("content", [b"key", b"key\n", b"key\r\n", b"\xef\xbb\xbfkey\r\n", "key\r\n".encode("utf-16"), b" key \n\n"])
+@pytest.mark.parametrize(
+    "content", [b"key", b"key\n", b"key\r\n", b"\xef\xbb\xbfkey\r\n", "key\r\n".encode("utf-16"), b" key \n\n"]
+)
 def test_a_secret_file_gives_the_key_of_release_1_however_it_is_read(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "key"
     file.write_bytes(content)
@@ -209,13 +238,16 @@ def test_a_secret_file_gives_the_key_of_release_1_however_it_is_read(tmp_path: P
     assert Codec("c", file.read_bytes()).decode(frame) == envelope
 
 
-def test_a_byte_order_mark_in_a_secret_file_is_reported_without_the_secret(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_byte_order_mark_in_a_secret_file_is_reported_without_the_secret(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     file = tmp_path / "key"
     for encoding in ("utf-8-sig", "utf-16"):
         file.write_bytes("hidden".encode(encoding))
         _read_secret(str(file), "--secret-file")
         assert caplog.messages == [
-            f"{file} begins with a byte order mark, which is a part of the secret: every node and client needs the same file"
+            f"{file} begins with a byte order mark, which is a part of the secret: "
+            "every node and client needs the same file"
         ]
         caplog.clear()
 

@@ -28,14 +28,20 @@ MISTAKES = [
     (("propose", "x", "--cluster", "c", "--timeout", "0"), "'0' is not a number of seconds above 0"),
     (("propose", "x", "--cluster", "c", "--timeout", "nan"), "'nan' is not a number of seconds"),
     (("propose", "x", "--cluster", "c", "--timeout", "inf"), "'inf' is not a number of seconds"),
-    (("propose", "x", "--cluster", "c", "--timeout", "1s"), "'1s' is not a number of seconds above 0, such as 2.5; see redpaxos propose"),
+    (
+        ("propose", "x", "--cluster", "c", "--timeout", "1s"),
+        "'1s' is not a number of seconds above 0, such as 2.5; see redpaxos propose",
+    ),
     (("propose", "x", "--cluster", "c", "--timeout", ""), "'' is not a number of seconds above 0"),
     (("propose", "x", "--cluster", "c", "-o", "xml"), "xml"),
     (("propose", "x", "--cluster", "c", "--secret-file", "/nowhere"), "/nowhere"),
     (("decide", "colour", "--cluster", "c", "--mine"), "--mine"),
     (("decide", "", "blue", "--cluster", "c"), "1 to 128 characters"),
     (("log", "show", "--cluster", "c", "--from", "0"), "0 is not a revision"),
-    (("log", "show", "--cluster", "c", "--from", "4611686018427387903"), "is not a revision: use 1 to 4611686018427387902"),
+    (
+        ("log", "show", "--cluster", "c", "--from", "4611686018427387903"),
+        "is not a revision: use 1 to 4611686018427387902",
+    ),
     (("log", "tail", "--cluster", "c", "--from", HUGE), f"{HUGE} is not a revision"),
     (("log", "show", "--cluster", "c", "--node", NOT_UTF_8), "'\\udcff' is not UTF-8"),
     (("propose", "-5", "--cluster", "c"), "write -- before a value that begins with a dash"),
@@ -58,11 +64,23 @@ MISTAKES = [
     (("node", "run", "n9", "--cluster", "c", "--members", "n1,n2"), "n9 is not among the members n1,n2"),
     (("node", "run", "n1", "--cluster", "c", "--members", "n1,n1"), "name a node twice"),
     (("node", "run", "n1", "--cluster", "c", "--members", "n1", "--roles", "king"), "king"),
-    (("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes"), "'votes' is not NAME=MODULE:CLASS"),
-    (("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes=no_such:Tally"), "No module named 'no_such'"),
-    (("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes=json:Tally"), "json:Tally cannot be imported"),
+    (
+        ("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes"),
+        "'votes' is not NAME=MODULE:CLASS",
+    ),
+    (
+        ("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes=no_such:Tally"),
+        "No module named 'no_such'",
+    ),
+    (
+        ("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes=json:Tally"),
+        "json:Tally cannot be imported",
+    ),
     (("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "=json:loads"), "has 1 to"),
-    (("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes=json:loads"), "json:loads is not a state machine"),
+    (
+        ("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes=json:loads"),
+        "json:loads is not a state machine",
+    ),
     (
         ("node", "run", "n1", "--cluster", "c", "--members", "n1", "--machines", "votes=json:JSONEncoder"),
         "needs the methods execute, query",
@@ -94,15 +112,21 @@ BAD_FILES = [
 ]
 
 
-@pytest.mark.parametrize(("arguments", "expected"), MISTAKES, ids=[ascii(" ".join(arguments)) for arguments, _ in MISTAKES])
-def test_a_mistake_is_one_line_that_names_it_and_exit_code_2(redpaxos: Redpaxos, arguments: tuple[str, ...], expected: str) -> None:
+@pytest.mark.parametrize(
+    ("arguments", "expected"), MISTAKES, ids=[ascii(" ".join(arguments)) for arguments, _ in MISTAKES]
+)
+def test_a_mistake_is_one_line_that_names_it_and_exit_code_2(
+    redpaxos: Redpaxos, arguments: tuple[str, ...], expected: str
+) -> None:
     result = redpaxos(*arguments)
     assert result.exit_code == 2
     assert expected in said(result)
 
 
 @pytest.mark.parametrize(("content", "expected"), BAD_FILES, ids=[expected for _, expected in BAD_FILES])
-def test_a_bad_configuration_file_is_one_line_that_names_it(redpaxos: Redpaxos, tmp_path: Path, content: str, expected: str) -> None:
+def test_a_bad_configuration_file_is_one_line_that_names_it(
+    redpaxos: Redpaxos, tmp_path: Path, content: str, expected: str
+) -> None:
     file = tmp_path / "redpaxos.toml"
     file.write_text(content)
     result = redpaxos("status", "--cluster", "c", "--config", str(file))
@@ -134,7 +158,9 @@ def test_an_invalid_environment_variable_is_not_blamed_on_the_file(redpaxos: Red
     file = tmp_path / "redpaxos.toml"
     file.write_text("priority = 2")
     command = ("node", "run", "n1", "--cluster", "c", "--members", "n1", "--config", str(file))
-    assert "Invalid value for '--priority' (env var: 'REDPAXOS_PRIORITY')" in said(redpaxos(*command, env={"REDPAXOS_PRIORITY": "-1"}))
+    assert "Invalid value for '--priority' (env var: 'REDPAXOS_PRIORITY')" in said(
+        redpaxos(*command, env={"REDPAXOS_PRIORITY": "-1"})
+    )
 
 
 def test_a_missing_configuration_file_is_named(redpaxos: Redpaxos) -> None:
@@ -143,10 +169,16 @@ def test_a_missing_configuration_file_is_named(redpaxos: Redpaxos) -> None:
     assert "/nowhere.toml: No such file" in said(result)
 
 
-def test_the_command_line_wins_over_the_environment_and_the_environment_over_the_file(redpaxos: Redpaxos, tmp_path: Path) -> None:
+def test_the_command_line_wins_over_the_environment_and_the_environment_over_the_file(
+    redpaxos: Redpaxos, tmp_path: Path
+) -> None:
     file = tmp_path / "redpaxos.toml"
     file.write_text('cluster = "c"\nredis = "redis://localhost:1"\n')
-    config, environment, flag = ("--config", str(file)), {"REDPAXOS_REDIS": "redis://localhost:2"}, ("--redis", "redis://localhost:3")
+    config, environment, flag = (
+        ("--config", str(file)),
+        {"REDPAXOS_REDIS": "redis://localhost:2"},
+        ("--redis", "redis://localhost:3"),
+    )
     assert "localhost:1" in said(redpaxos("status", *config))
     assert "localhost:2" in said(redpaxos("status", *config, env=environment))
     assert "localhost:3" in said(redpaxos("status", *config, *flag, env=environment))
@@ -159,25 +191,37 @@ def test_names_in_the_file_can_be_a_list_or_separated_by_commas(redpaxos: Redpax
         assert "n1 is not among the members n2,n3" in said(redpaxos("node", "run", "--config", str(file)))
 
 
-def test_a_directory_of_another_user_is_one_line_that_names_it(redpaxos: Redpaxos, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directory_of_another_user_is_one_line_that_names_it(
+    redpaxos: Redpaxos, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(path: Path) -> bool:
         raise PermissionError(errno.EACCES, "Permission denied", str(path))
 
     monkeypatch.setattr(Path, "exists", refuse)
     for roles in ("acceptor", "learner"):
-        started = redpaxos("node", "run", "n1", "--cluster", "c", "--members", "n1", "--roles", roles, "--data-dir", "/theirs")
+        started = redpaxos(
+            "node", "run", "n1", "--cluster", "c", "--members", "n1", "--roles", roles, "--data-dir", "/theirs"
+        )
         assert "cannot use /theirs: Permission denied" in said(started)
 
 
 def test_an_unreachable_redis_is_exit_code_4(redpaxos: Redpaxos) -> None:
-    for command in (("propose", "x"), ("decide", "colour"), ("log", "show"), ("status",), ("status", "--check", "--name", "n1")):
+    for command in (
+        ("propose", "x"),
+        ("decide", "colour"),
+        ("log", "show"),
+        ("status",),
+        ("status", "--check", "--name", "n1"),
+    ):
         result = redpaxos(*command, "--cluster", "c", "--redis", NO_SERVER)
         assert result.exit_code == 4, command
         assert "localhost:1" in said(result)
 
 
 def test_a_very_long_timeout_does_not_overflow_a_clock(redpaxos: Redpaxos) -> None:
-    assert "Connection refused" in said(redpaxos("status", "--cluster", "c", "--redis", NO_SERVER, "--timeout", "1e300"))
+    assert "Connection refused" in said(
+        redpaxos("status", "--cluster", "c", "--redis", NO_SERVER, "--timeout", "1e300")
+    )
 
 
 def test_the_name_of_a_node_in_the_file_is_not_used_for_a_decree(redpaxos: Redpaxos, tmp_path: Path) -> None:
@@ -186,10 +230,14 @@ def test_the_name_of_a_node_in_the_file_is_not_used_for_a_decree(redpaxos: Redpa
     assert "Missing argument 'NAME'" in said(redpaxos("decide", "--config", str(file)))
 
 
-@pytest.mark.parametrize(("arguments", "code"), [(("decide",), 2), (("status", "--cluster", "c", "--redis", NO_SERVER), 4)])
+@pytest.mark.parametrize(
+    ("arguments", "code"), [(("decide",), 2), (("status", "--cluster", "c", "--redis", NO_SERVER), 4)]
+)
 def test_the_exit_code_is_the_same_if_standard_error_cannot_be_written(arguments: tuple[str, ...], code: int) -> None:
     with Path("/dev/full").open("w") as full:
-        assert subprocess.run([sys.executable, "-m", "redpaxos", *arguments], stderr=full, check=False).returncode == code
+        assert (
+            subprocess.run([sys.executable, "-m", "redpaxos", *arguments], stderr=full, check=False).returncode == code
+        )
 
 
 def test_help_and_version_are_printed(redpaxos: Redpaxos) -> None:
@@ -209,23 +257,35 @@ def test_no_command_in_a_list_is_cut_off_in_80_columns(redpaxos: Redpaxos, group
 
 
 def test_help_imports_no_slow_modules() -> None:
-    check = "import sys, redpaxos.cli; print([name for name in ('redis', 'pykka', 'rich', 'msgspec') if name in sys.modules])"
+    check = (
+        "import sys, redpaxos.cli; print([name for name in ('redis', "
+        "'pykka', 'rich', 'msgspec') if name in sys.modules])"
+    )
     printed = subprocess.run([sys.executable, "-c", check], capture_output=True, text=True, check=True).stdout
     assert printed.strip() == "[]"
 
 
 def test_output_to_a_full_disk_is_one_line_and_exit_code_74() -> None:
     with Path("/dev/full").open("wb") as full:
-        ran = subprocess.run([sys.executable, "-m", "redpaxos", "--version"], stdout=full, stderr=subprocess.PIPE, check=False)
+        ran = subprocess.run(
+            [sys.executable, "-m", "redpaxos", "--version"], stdout=full, stderr=subprocess.PIPE, check=False
+        )
     assert ran.returncode == 74
-    assert ran.stderr.decode() == "redpaxos: cannot write the output: No space left on device; the request may have been done\n"
+    assert (
+        ran.stderr.decode()
+        == "redpaxos: cannot write the output: No space left on device; the request may have been done\n"
+    )
 
 
 @pytest.mark.parametrize(
-    ("command", "code"), [("propose x --cluster c --redis redis://localhost:1", 4), ("sim replay", 0)], ids=["failure", "answer"]
+    ("command", "code"),
+    [("propose x --cluster c --redis redis://localhost:1", 4), ("sim replay", 0)],
+    ids=["failure", "answer"],
 )
 @pytest.mark.parametrize("closed", [">&-", "<&- >&- 2>&-"])
 def test_a_closed_standard_stream_does_not_change_the_exit_code(command: str, code: int, closed: str) -> None:
-    ran = subprocess.run(["sh", "-c", f'"$0" -m redpaxos {command} {closed}', sys.executable], capture_output=True, check=False)
+    ran = subprocess.run(
+        ["sh", "-c", f'"$0" -m redpaxos {command} {closed}', sys.executable], capture_output=True, check=False
+    )
     assert (ran.returncode, ran.stdout) == (code, b"")
     assert b"Traceback" not in ran.stderr

@@ -29,14 +29,21 @@ def test_the_accounts_outlive_a_killed_process(redis_server, tmp_path):
             environment = os.environ | {"REDPAXOS_REDIS": redis_server.unix_url, "PYTHONHASHSEED": number}
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
             apps.append(
-                stack.enter_context(subprocess.Popen([sys.executable, BANK, f"app{number}"], cwd=tmp_path, env=environment, **pipes))
+                stack.enter_context(
+                    subprocess.Popen([sys.executable, BANK, f"app{number}"], cwd=tmp_path, env=environment, **pipes)
+                )
             )
             stack.callback(apps[-1].kill)
         one, two, three = apps
         assert typed(one, "deposit ann 100") == "100"
         assert typed(two, "transfer ann bob 30") == "70"
         with redpaxos.connect(redis_server.unix_url, cluster="bank") as cluster:
-            eventually(lambda: cluster.cluster_id and len({report["node"] for report in cluster.status() if report.get("admitted")}) == 3)
+            eventually(
+                lambda: (
+                    cluster.cluster_id
+                    and len({report["node"] for report in cluster.status() if report.get("admitted")}) == 3
+                )
+            )
         assert typed(three, "transfer ann bob 71") == "overdrawn"
         one.kill()
         assert typed(three, "transfer ann bob 70") == "0"

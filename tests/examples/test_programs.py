@@ -23,13 +23,17 @@ from tests.transport.inbox import wait_until
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 PROGRAMS = sorted(path for path in EXAMPLES.iterdir() if path.suffix in (".py", ".js", ".sh"))
-ENVIRONMENT = os.environ | {"PATH": sysconfig.get_path("scripts") + os.pathsep + os.environ["PATH"], "NODE_PATH": NODE_PATH}
+ENVIRONMENT = os.environ | {
+    "PATH": sysconfig.get_path("scripts") + os.pathsep + os.environ["PATH"],
+    "NODE_PATH": NODE_PATH,
+}
 ENVIRONMENT["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"  # The plugins of this environment take a second to import.
 NODE = """
 import sys, redpaxos
 from zeromq_transport import ZeroMQTransport
 name, directory, *broker = sys.argv[1:]
-redpaxos.serve(name, transport=lambda: ZeroMQTransport(*broker), cluster="demo", members="n1,n2,n3", data_dir=directory).wait()
+transport = lambda: ZeroMQTransport(*broker)
+redpaxos.serve(name, transport=transport, cluster="demo", members="n1,n2,n3", data_dir=directory).wait()
 """
 
 
@@ -55,7 +59,14 @@ def test_every_program_is_short_and_listed():
 @pytest.mark.slow
 def test_the_tests_with_fakeredis_pass(tmp_path):
     """It starts pytest, and four clusters."""
-    done = run(sys.executable, "-m", "pytest", "-p", "no:cacheprovider", shutil.copy(EXAMPLES / "test_with_fakeredis.py", tmp_path))
+    done = run(
+        sys.executable,
+        "-m",
+        "pytest",
+        "-p",
+        "no:cacheprovider",
+        shutil.copy(EXAMPLES / "test_with_fakeredis.py", tmp_path),
+    )
     assert done.returncode == 0, done.stdout
     assert "4 passed" in done.stdout
 
@@ -112,11 +123,15 @@ def test_zeromq_carries_a_cluster_through_the_death_of_its_leader(broker, open_t
     """It starts three nodes."""
     with ExitStack() as held:
         nodes = {
-            name: held.enter_context(running(sys.executable, "-c", NODE, name, tmp_path / name, *broker)) for name in ("n1", "n2", "n3")
+            name: held.enter_context(running(sys.executable, "-c", NODE, name, tmp_path / name, *broker))
+            for name in ("n1", "n2", "n3")
         }
         cluster = held.enter_context(redpaxos.connect(transport=open_transport, cluster="demo", timeout=120))
         cluster.kv.put("colour", "blue")
-        while not ((health := Health(cluster.reports())).leader and sum(bool(report.admitted) for report in health.reports) == 3):
+        while not (
+            (health := Health(cluster.reports())).leader
+            and sum(bool(report.admitted) for report in health.reports) == 3
+        ):
             assert all(node.poll() is None for node in nodes.values())
         nodes[health.leader].kill()
         nodes[health.leader].wait()

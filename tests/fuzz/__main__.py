@@ -15,7 +15,9 @@ def shoot(seed: int, first: int, end: int) -> Ended:
     if finding is None:
         return Ended("each was taken as it should be")
     place = f"shot {finding.number} at the {finding.target} on {finding.channel}, {finding.way}"
-    return Ended(f"{place}: {finding.wrong}\npayload: {finding.payload_hex}\nshrunk: {finding.shrunk_hex}", is_wrong=True)
+    return Ended(
+        f"{place}: {finding.wrong}\npayload: {finding.payload_hex}\nshrunk: {finding.shrunk_hex}", is_wrong=True
+    )
 
 
 if __name__ == "__main__":

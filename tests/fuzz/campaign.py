@@ -1,7 +1,7 @@
 """Shoot many shots. Each is a function of the seed and its number, so it can be replayed.
 
-Shots come in blocks. A block has a target of its own, so a shot depends on those before it in its block alone, and blocks can be shot
-side by side.
+Shots come in blocks. A block has a target of its own, so a shot depends on those before it in its block alone, and
+blocks can be shot side by side.
 """
 
 from collections import Counter
@@ -17,7 +17,9 @@ BLOCK_COUNT = 250
 
 
 class Finding(Struct, frozen=True):
-    """A shot that was taken wrongly: what was wrong, the shot as it was drawn, and the least payload that shows the same."""
+    """A shot that was taken wrongly: what was wrong, the shot as it was drawn, and the least payload that shows the
+    same.
+    """
 
     number: int
     target: str
@@ -61,7 +63,9 @@ def _block(seed: int, block: int) -> tuple[str, Callable[[], Shot], Callable[[Sh
 
 
 def replay(seed: int, number: int, payload: bytes | None = None) -> tuple[Shot, str]:
-    """Shoot the shots of its block up to this one, it with another payload where one is given; what was wrong with the last."""
+    """Shoot the shots of its block up to this one, it with another payload where one is given; what was wrong with the
+    last.
+    """
     _, draw, shoot = _block(seed, number // BLOCK_COUNT)
     for _ in range(number % BLOCK_COUNT):
         shoot(draw())

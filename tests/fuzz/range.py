@@ -1,6 +1,8 @@
-"""The range: the actors of a real node, built and never started, each shot at on a stage of its own; and a client's line.
+"""The range: the actors of a real node, built and never started, each shot at on a stage of its own; and a client's
+line.
 
-Every shot is judged at once: what must be refused is counted once, as what it is, and changes, writes and sends nothing.
+Every shot is judged at once: what must be refused is counted once, as what it is, and changes, writes and sends
+nothing.
 """
 
 from collections import Counter
@@ -50,7 +52,11 @@ class Target:
     def _introduce(self, store: str) -> None:
         """n2 leads, and proposes; its acceptor says that it hears so."""
         value = encode_batch(_BALLOT, (Command("id", b"1"),))
-        messages = (Prepare(_BALLOT, 0), Accept(_BALLOT, 0, value, 0), Heartbeat(_BALLOT, 0)) if store == "log" else (Echo(_BALLOT),)
+        messages = (
+            (Prepare(_BALLOT, 0), Accept(_BALLOT, 0, value, 0), Heartbeat(_BALLOT, 0))
+            if store == "log"
+            else (Echo(_BALLOT),)
+        )
         payload, number = self.stage.store_frame("n2", store, *messages)
         self._sequences[store] = number
         self.stage.put_frame(CHANNELS.outgoing(ACCEPTORS, "n2"), payload)
@@ -101,7 +107,9 @@ class ClientTarget:
     """A client's line, which hears what it did not ask for."""
 
     def __init__(self, chance: Random) -> None:
-        self._connection = Connection(Loop(0.0), MemoryTransport(MemoryHub()), "demo", "client-1", codec=Codec("demo"), random=Random(0))
+        self._connection = Connection(
+            Loop(0.0), MemoryTransport(MemoryHub()), "demo", "client-1", codec=Codec("demo"), random=Random(0)
+        )
         self._sequences = dict.fromkeys(STORES, 1)
         self._gunner = Gunner(chance, self._sequences, takes_json=False)
         self._heard: list[object] = []
@@ -123,7 +131,12 @@ class ClientTarget:
         return "" if shot.expected == ANYTHING else _misjudged(shot, counted, 0)
 
 
-_NOT_FOR_CLIENTS = ("a client that calls itself a member", "a node with other members", "a node on another disk", "replayed")
+_NOT_FOR_CLIENTS = (
+    "a client that calls itself a member",
+    "a node with other members",
+    "a node on another disk",
+    "replayed",
+)
 
 TARGETS: dict[str, Callable[[Random], "Target | ClientTarget"]] = {
     "acceptor": lambda chance: Target(AcceptorActor, chance),
@@ -135,13 +148,21 @@ TARGETS: dict[str, Callable[[Random], "Target | ClientTarget"]] = {
 
 def _state(report: dict[str, Any]) -> dict[str, Any]:
     """What an actor reports of itself, without what it counts."""
-    return {name: value for name, value in report.items() if name not in ("refused", "other_clusters", "duplicates", "gaps", "groups")}
+    return {
+        name: value
+        for name, value in report.items()
+        if name not in ("refused", "other_clusters", "duplicates", "gaps", "groups")
+    }
 
 
 def _misjudged(shot: Shot, counted: Counter[str], repeated: int) -> str:
     """Whether the shot was counted as anything else than what it is."""
     if shot.expected == DUPLICATE:
-        return "" if not counted and repeated == 1 else f"counted as {dict(counted)} and {repeated} duplicates, not as a duplicate"
+        return (
+            ""
+            if not counted and repeated == 1
+            else f"counted as {dict(counted)} and {repeated} duplicates, not as a duplicate"
+        )
     kinds = JSON_KINDS if shot.expected == BAD_JSON else (shot.expected,)
     if sum(counted.values()) == 1 and all(kind in kinds for kind in counted) and not repeated:
         return ""

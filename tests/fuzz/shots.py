@@ -1,6 +1,7 @@
 """Shots: one payload at one actor, and what must become of it.
 
-Each way to spoil a frame is a method that says which refusal it must be counted as. A shot is a function of a seed and its number.
+Each way to spoil a frame is a method that says which refusal it must be counted as. A shot is a function of a seed and
+its number.
 """
 
 from collections.abc import Callable
@@ -25,7 +26,21 @@ ANYTHING, DUPLICATE = "anything but a crash", "duplicate"
 STORES = ("acceptor", "log")
 BAD_JSON = "bad JSON"
 
-_ILLEGAL_NUMBERS: tuple[Any, ...] = (-1, 2**62, 2**63, 2**64 - 1, -(2**63), 1.5, float("nan"), float("inf"), None, "1", b"1", [], {})
+_ILLEGAL_NUMBERS: tuple[Any, ...] = (
+    -1,
+    2**62,
+    2**63,
+    2**64 - 1,
+    -(2**63),
+    1.5,
+    float("nan"),
+    float("inf"),
+    None,
+    "1",
+    b"1",
+    [],
+    {},
+)
 _MARK = "\x01\x02mark\x03"
 _MARK_BYTES = msgspec.msgpack.encode(_MARK)
 # One MessagePack value each: what no field takes.
@@ -91,7 +106,9 @@ def _is_numbered(envelope: Envelope) -> bool:
 
 
 class Gunner:
-    """Draws shots at one actor; the peer n2 is known to it by its stores, and has sent it frames with the numbers so far."""
+    """Draws shots at one actor; the peer n2 is known to it by its stores, and has sent it frames with the numbers so
+    far.
+    """
 
     def __init__(self, chance: Random, sequences: dict[str, int], *, takes_json: bool) -> None:
         self._chance = chance
@@ -137,7 +154,7 @@ class Gunner:
         channel, envelope = self._envelope()
         return Shot(way, channel, CODEC.encode(replace(envelope, **changes)), expected)
 
-    # ---- frames ----------------------------------------------------------------------------------------------------------------
+    # ---- frames ------------------------------------------------------------------------------------------------------
 
     def _raw(self) -> Shot:
         payload = self._chance.randbytes(self._chance.choice((0, 1, 3, 4, 20, 400)))
@@ -148,7 +165,9 @@ class Gunner:
     def _other_version(self) -> Shot:
         channel, envelope = self._envelope()
         version = self._chance.choice((0, WIRE_VERSION - 1, LATEST_WIRE_VERSION + 1, 255))
-        return Shot("another wire version", channel, b"rp" + bytes((version,)) + CODEC.encode(envelope)[3:], "wire version")
+        return Shot(
+            "another wire version", channel, b"rp" + bytes((version,)) + CODEC.encode(envelope)[3:], "wire version"
+        )
 
     def _signed(self) -> Shot:
         channel, envelope = self._envelope()
@@ -162,7 +181,9 @@ class Gunner:
 
     def _extended(self) -> Shot:
         channel, envelope = self._envelope()
-        return Shot("longer than its envelope", channel, CODEC.encode(envelope) + self._chance.randbytes(3), "undecodable")
+        return Shot(
+            "longer than its envelope", channel, CODEC.encode(envelope) + self._chance.randbytes(3), "undecodable"
+        )
 
     def _too_large(self) -> Shot:
         channel, envelope = self._envelope()
@@ -189,19 +210,25 @@ class Gunner:
             return Shot(way, channel, frame, error.kind)
         return self._raw()
 
-    # ---- envelopes -------------------------------------------------------------------------------------------------------------
+    # ---- envelopes ---------------------------------------------------------------------------------------------------
 
     def _other_cluster(self) -> Shot:
-        return self._spoiled("other cluster", "another cluster", cluster=self._chance.choice(("", "Demo", "demo ", "x" * 64)))
+        return self._spoiled(
+            "other cluster", "another cluster", cluster=self._chance.choice(("", "Demo", "demo ", "x" * 64))
+        )
 
     def _other_source(self) -> Shot:
-        return self._spoiled("forged", "another source in the body", source=self._chance.choice(("n1", "n3", "", "N2", "client-1")))
+        return self._spoiled(
+            "forged", "another source in the body", source=self._chance.choice(("n1", "n3", "", "N2", "client-1"))
+        )
 
     def _client_as_member(self) -> Shot:
         return self._spoiled("forged", "a client that calls itself a member", store="", store_id="", quorum="")
 
     def _other_members(self) -> Shot:
-        return self._spoiled("other members", "a node with other members", quorum=self._chance.choice(("", "0" * 16, FINGERPRINT[:15])))
+        return self._spoiled(
+            "other members", "a node with other members", quorum=self._chance.choice(("", "0" * 16, FINGERPRINT[:15]))
+        )
 
     def _stranger(self) -> Shot:
         return self._spoiled("stranger", "a node on another disk", store_id=self._chance.choice(("another", "x" * 64)))
@@ -213,21 +240,28 @@ class Gunner:
             channel, envelope = self._envelope(store)
         number = self._sequences[store]
         life, sequence = self._chance.choice(((1, number), (1, number), (0, number + 1), (0, 2**61)))
-        return Shot("replayed", channel, CODEC.encode(replace(envelope, incarnation=life, sequence=sequence)), DUPLICATE)
+        return Shot(
+            "replayed", channel, CODEC.encode(replace(envelope, incarnation=life, sequence=sequence)), DUPLICATE
+        )
 
-    # ---- fields ----------------------------------------------------------------------------------------------------------------
+    # ---- fields ------------------------------------------------------------------------------------------------------
 
     def _out_of_bounds(self) -> Shot:
         illegal = self._chance.choice(_ILLEGAL_NUMBERS)
         return self._with_leaf("a number that is none", lambda leaf: type(leaf) is int, msgspec.msgpack.encode(illegal))
 
     def _foreign_part(self) -> Shot:
-        # Booleans and bytes take no part of these either, but empty ones of an absent field are not there to be replaced.
-        return self._with_leaf("a foreign part", lambda leaf: type(leaf) in (int, str, bytes, bool), self._chance.choice(_FOREIGN))
+        # Booleans and bytes take no part of these either, but empty ones of an absent field are not there to be
+        # replaced.
+        return self._with_leaf(
+            "a foreign part", lambda leaf: type(leaf) in (int, str, bytes, bool), self._chance.choice(_FOREIGN)
+        )
 
     def _text_too_long(self) -> Shot:
         channel, envelope = self._envelope()
-        field, length = self._chance.choice((("source", 65), ("store", 17), ("store_id", 65), ("cluster", 65), ("quorum", 17)))
+        field, length = self._chance.choice(
+            (("source", 65), ("store", 17), ("store_id", 65), ("cluster", 65), ("quorum", 17))
+        )
         frame = CODEC.encode(replace(envelope, **{field: "n" * self._chance.choice((length, length + 1, 70_000))}))
         return Shot("a text too long", channel, frame, "undecodable")
 
@@ -253,7 +287,7 @@ class Gunner:
             self._sequences[store] = envelope.sequence
         return Shot("fields at their bounds", channel, CODEC.encode(envelope), ANYTHING)
 
-    # ---- the JSON channel ------------------------------------------------------------------------------------------------------
+    # ---- the JSON channel --------------------------------------------------------------------------------------------
 
     def _on_the_json_channel(self) -> Shot:
         text = self._chance.choice(_REFUSED_JSON)

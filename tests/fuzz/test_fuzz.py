@@ -1,4 +1,6 @@
-"""Spoiled frames and proposals: no crash, no change of state, and each is counted as what it is. And the judge can fail.
+"""Spoiled frames and proposals: no crash, no change of state, and each is counted as what it is.
+
+And the judge can fail.
 
 10,000 here; `make prove` shoots ten million.
 """
@@ -38,7 +40,7 @@ def test_a_shot_can_be_replayed_and_is_the_same() -> None:
     assert replay(SEED, 777)[0] == shot
 
 
-# ---- planted bugs ----------------------------------------------------------------------------------------------------------------
+# ---- planted bugs ----------------------------------------------------------------------------------------------------
 
 
 class _LooseEnvelope(Envelope, frozen=True, array_like=True):
@@ -90,7 +92,9 @@ def _decode_signed(codec: Codec, frame: bytes, channel: str = "") -> Envelope:
 
 PLANTED: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     "the source in the body is believed": lambda: patch.object(Channels, "sender", lambda channel: _BodySource()),
-    "a bound is not checked": lambda: patch("redpaxos.paxos.messages.codec._decoder", msgspec.msgpack.Decoder(_LooseEnvelope)),
+    "a bound is not checked": lambda: patch(
+        "redpaxos.paxos.messages.codec._decoder", msgspec.msgpack.Decoder(_LooseEnvelope)
+    ),
     "a refusal is not counted": lambda: patch.object(Rejections, "refuse", _uncounted),
     "every refusal is counted as one kind": lambda: patch.object(Rejections, "refuse", _counted_as_one),
     "a replayed frame is fresh": lambda: patch.object(DuplicateFilter, "is_fresh", lambda *arguments: True),

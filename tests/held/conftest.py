@@ -14,7 +14,9 @@ from tests.integration.cluster import Cluster
 @pytest.fixture(scope="module")
 def hub():
     hub = MemoryHub()
-    node = Node(NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
+    node = Node(
+        NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1")
+    )
     node.start()
     yield hub
     node.stop()

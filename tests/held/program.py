@@ -1,4 +1,6 @@
-"""`python -m tests.held.program WAY URL`: the columns of the table that need a process. One process holds all things at once.
+"""`python -m tests.held.program WAY URL`: the columns of the table that need a process.
+
+One process holds all things at once.
 
 It reports in lines of JSON: the tokens, and then for each thing what it has found.
 """
@@ -26,7 +28,10 @@ def rows_of(way):
 
 
 def is_released(way, row):
-    """Return whether the thing is free before its ttl. A leader's work is on a daemon thread, which may run until the very end."""
+    """Return whether the thing is free before its ttl.
+
+    A leader's work is on a daemon thread, which may run until the very end.
+    """
     return way != "frozen" and (way, row) != ("interpreters_end", Row(Leader, is_async=False))
 
 
@@ -36,7 +41,8 @@ class Program:
         # A fork would share the state of epoll with its parent.
         self.loop = asyncio.SelectorEventLoop(selectors.PollSelector())
         self.things = {
-            str(row): row.make(self.client, way, ttl=LONG_SECONDS if is_released(way, row) else SHORT_SECONDS) for row in rows_of(way)
+            str(row): row.make(self.client, way, ttl=LONG_SECONDS if is_released(way, row) else SHORT_SECONDS)
+            for row in rows_of(way)
         }
         self.held = {}
 

@@ -1,4 +1,7 @@
-"""Hold all things again and again, while the collector or Ctrl-C comes at random. `--hypothesis-seed=N` repeats the draws."""
+"""Hold all things again and again, while the collector or Ctrl-C comes at random.
+
+`--hypothesis-seed=N` repeats the draws.
+"""
 
 import gc
 import signal
@@ -41,7 +44,9 @@ def draws(random, cells):
 
 
 def test_garbage_is_collected_at_random_allocations(cells, random):
-    """A paused holder is garbage while the next call runs, so its block ends in the middle of that call or on the client's thread."""
+    """A paused holder is garbage while the next call runs, so its block ends in the middle of that call or on the
+    client's thread.
+    """
     thresholds, everything = gc.get_threshold(), list(cells.values())
     gc.collect()
     gc.freeze()  # Or each full collection would take long, and Python would make few.
@@ -77,7 +82,10 @@ def test_real_signals_come_at_random_moments(cells, random):
 
 @contextmanager
 def signalling(first_seconds, interval_seconds):
-    """Let a timer's signal raise KeyboardInterrupt, the first time that it finds redpaxos running. Yield a list that gets the place."""
+    """Let a timer's signal raise KeyboardInterrupt, the first time that it finds redpaxos running.
+
+    Yield a list that gets the place.
+    """
     places = []
 
     def interrupt(number, frame):

@@ -34,7 +34,12 @@ WAYS = {
 
 @pytest.mark.parametrize(
     ("way", "row"),
-    [pytest.param(way, row, id=f"{way.__name__}-{row}") for way, applies in WAYS.items() for row in ROWS if applies(row)],
+    [
+        pytest.param(way, row, id=f"{way.__name__}-{row}")
+        for way, applies in WAYS.items()
+        for row in ROWS
+        if applies(row)
+    ],
 )
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # Ctrl-C has come between.
 def test_in_a_running_program(clients, loop, monkeypatch, way, row):
@@ -62,7 +67,13 @@ def outcome_of(cluster, observer):
         things = {row: row.kind(observer, f"{way}-{row}") for row in program.rows_of(way)}
 
         def await_ttls():
-            eventually(lambda: not any(thing.claims(observer) for row, thing in things.items() if not program.is_released(way, row)))
+            eventually(
+                lambda: (
+                    not any(
+                        thing.claims(observer) for row, thing in things.items() if not program.is_released(way, row)
+                    )
+                )
+            )
 
         command = [sys.executable, "-m", program.__name__, way, cluster.url]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as child:

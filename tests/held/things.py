@@ -1,6 +1,7 @@
 """The rows of the table: all that can be held, each for threads and for asyncio.
 
-Every row is a coroutine, so that each way is written once. For threads it never waits for a loop, and finish() runs it as a plain call.
+Every row is a coroutine, so that each way is written once. For threads it never waits for a loop, and finish() runs it
+as a plain call.
 """
 
 import asyncio
@@ -29,7 +30,9 @@ class Held(NamedTuple):
     """What a holder can ask, at any time."""
 
     token: Callable[[], object]
-    is_believed: Callable[[], bool] | None = None  # Whether it thinks that it holds the thing, without asking the cluster.
+    is_believed: Callable[[], bool] | None = (
+        None  # Whether it thinks that it holds the thing, without asking the cluster.
+    )
 
 
 class Thing:
@@ -83,9 +86,13 @@ class Thing:
 
 
 def _is_before_first_line(interrupt):
-    """Return whether a real signal was handled as the `with` called a method of its subject, where no `try` can catch it."""
+    """Return whether a real signal was handled as the `with` called a method of its subject, where no `try` can catch
+    it.
+    """
     call = interrupt.__traceback__.tb_next
-    return call.tb_lineno == call.tb_frame.f_code.co_firstlineno and call.tb_frame.f_code.co_name.endswith(("__get__", "enter_held"))
+    return call.tb_lineno == call.tb_frame.f_code.co_firstlineno and call.tb_frame.f_code.co_name.endswith(
+        ("__get__", "enter_held")
+    )
 
 
 class Lock(Thing):

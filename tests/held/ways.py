@@ -1,4 +1,7 @@
-"""The columns of the table that need no process of their own. Each holds a thing in its way, and notes the token of every caller."""
+"""The columns of the table that need no process of their own.
+
+Each holds a thing in its way, and notes the token of every caller.
+"""
 
 import asyncio
 import gc
@@ -44,7 +47,9 @@ class Cell(NamedTuple):
         return len(self.thing.claims(self.observer)) == count
 
     def check(self):
-        """Assert the three things of every cell: it is free again, the client still works, and no two callers had one token."""
+        """Assert the three things of every cell: it is free again, the client still works, and no two callers had one
+        token.
+        """
         self.await_claims(0)
         count = len(self.tokens)
         for thing in (self.thing, self.thing.rival(self.observer)):
@@ -103,7 +108,10 @@ def moved(cell):
 
 
 def shared(cell):
-    """One caller loses its claim, and another gets the thing through the same object. The first must not see or end the second's."""
+    """One caller loses its claim, and another gets the thing through the same object.
+
+    The first must not see or end the second's.
+    """
     thing, holds, may_end = cell.thing, threading.Event(), threading.Event()
 
     async def wait(event):
@@ -203,7 +211,9 @@ def _queue_up(cell):
 
 
 def interrupted(cell):
-    """Ctrl-C comes at each line of redpaxos that the caller runs, on the way in and on the way out. Each attempt tries one.
+    """Ctrl-C comes at each line of redpaxos that the caller runs, on the way in and on the way out.
+
+    Each attempt tries one.
 
     Permits and read-write locks run the lines of the lock, and try only a part of them.
     """

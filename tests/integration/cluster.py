@@ -1,4 +1,6 @@
-"""Real nodes for tests and benchmarks: processes started from the command line, with their own disks, and a real server."""
+"""Real nodes for tests and benchmarks: processes started from the command line, with their own disks, and a real
+server.
+"""
 
 import os
 import resource
@@ -78,11 +80,25 @@ class Cluster:
         self.kill(*self._processes)
 
     def start(
-        self, *nodes: str, roles: str = "acceptor,proposer,learner", options: Sequence[str] = (), release: Release | None = None
+        self,
+        *nodes: str,
+        roles: str = "acceptor,proposer,learner",
+        options: Sequence[str] = (),
+        release: Release | None = None,
     ) -> None:
         """Start these nodes, or all members, with the code of this release or of an earlier one."""
         for node in nodes or self.members:
-            command = ["node", "run", node, "--cluster", self.name, "--members", ",".join(self.members), "--redis", self.url]
+            command = [
+                "node",
+                "run",
+                node,
+                "--cluster",
+                self.name,
+                "--members",
+                ",".join(self.members),
+                "--redis",
+                self.url,
+            ]
             command += ["--roles", roles, "--data-dir", str(self.data_directory(node)), *self._options, *options]
             prefix = [*self.inside(node), *(release.prefix if release else ())]
             program = [*prefix, self.python, "-m", "redpaxos", *command]
@@ -141,7 +157,9 @@ class Cluster:
     def resident_megabytes(self, node: str, *, peak: bool = False) -> float:
         """Return the memory that a node uses, or the most that it has used."""
         status = Path(f"/proc/{self.pid(node)}/status").read_text()
-        (kilobytes,) = (line.split()[1] for line in status.splitlines() if line.startswith("VmHWM:" if peak else "VmRSS:"))
+        (kilobytes,) = (
+            line.split()[1] for line in status.splitlines() if line.startswith("VmHWM:" if peak else "VmRSS:")
+        )
         return int(kilobytes) / 1024
 
     def is_running(self, node: str) -> bool:
@@ -149,7 +167,9 @@ class Cluster:
         return self._processes[node].poll() is None
 
     def ended(self) -> dict[str, str]:
-        """Return the nodes that have ended by themselves, each with its last line, but for those whose exit code was asked for."""
+        """Return the nodes that have ended by themselves, each with its last line, but for those whose exit code was
+        asked for.
+        """
         return {node: self.last_line(node) for node in self._processes if not self.is_running(node)}
 
     def exit_code(self, node: str) -> int:

@@ -14,7 +14,8 @@ from tests.integration.cluster import DEADLINE_SECONDS
 def working(*works: Callable[[], Iterator[bool]]) -> Iterator[Callable[[int], None]]:
     """Run these generators in threads until the `with` ends. Fail if one of them raised.
 
-    A generator yields after each step whether it succeeded. The `with` gives a function that waits until each had so many more successes.
+    A generator yields after each step whether it succeeded. The `with` gives a function that waits until each had so
+    many more successes.
     """
     stops, changed = threading.Event(), threading.Condition()
     successes = [0] * len(works)

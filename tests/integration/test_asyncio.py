@@ -1,4 +1,6 @@
-"""The client for asyncio: the same answers as for threads, waiting without a thread for each task, and cancelled tasks."""
+"""The client for asyncio: the same answers as for threads, waiting without a thread for each task, and
+cancelled tasks.
+"""
 
 import asyncio
 import gc
@@ -111,7 +113,9 @@ def test_a_task_without_references_is_not_collected_while_it_waits(redpaxos_clus
     run(redpaxos_cluster, body)
 
 
-def test_the_event_loop_runs_while_a_client_waits_for_room(redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_event_loop_runs_while_a_client_waits_for_room(
+    redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("redpaxos.rpc.handles._WAITING_COUNT", 2)
 
     async def body(client: redpaxos.asyncio.Client) -> None:
@@ -197,7 +201,9 @@ def test_a_task_whose_loop_was_closed_leaves_the_queue_for_a_lock(redpaxos_clust
     assert redpaxos_cluster.lock("job").acquire(5.0)
 
 
-def test_the_event_loop_runs_while_the_server_accepts_no_data(redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_event_loop_runs_while_the_server_accepts_no_data(
+    redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     transport = thread_of(redpaxos_cluster)._transport  # noqa: SLF001 - the test slows it down.
     publish, begun, accepts = transport.publish, threading.Event(), threading.Event()
 

@@ -46,13 +46,20 @@ def sent(app: Celery) -> int:
 
 def scheduler_of(held: Lock, app: Celery, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Scheduler:
     """Return the scheduler that beat would make under `redpaxos lock run`."""
-    environment = {"LOCK": held.name, "LOCK_TOKEN": str(held.token), "CLUSTER": cluster.name, "REDIS": cluster.server.unix_url}
+    environment = {
+        "LOCK": held.name,
+        "LOCK_TOKEN": str(held.token),
+        "CLUSTER": cluster.name,
+        "REDIS": cluster.server.unix_url,
+    }
     for name, value in environment.items():
         monkeypatch.setenv(f"REDPAXOS_{name}", value)
     return Scheduler(app=app)
 
 
-def test_a_due_task_is_sent_by_one_host_only(client: Client, cluster: Cluster, shop: Celery, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_due_task_is_sent_by_one_host_only(
+    client: Client, cluster: Cluster, shop: Celery, monkeypatch: pytest.MonkeyPatch
+) -> None:
     two_hours_ago = shop.now() - timedelta(hours=2)
     client.kv.put("beat/beat/invoices", two_hours_ago.isoformat())
     first = client.lock("beat")
@@ -90,12 +97,16 @@ def test_a_new_task_is_due_in_time_though_hosts_take_over(
 def test_each_of_very_many_tasks_is_noted_when_it_is_first_seen(
     client: Client, cluster: Cluster, shop: Celery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shop.conf.beat_schedule = {f"invoice {number}": {"task": "send", "schedule": timedelta(hours=1)} for number in range(300)}
+    shop.conf.beat_schedule = {
+        f"invoice {number}": {"task": "send", "schedule": timedelta(hours=1)} for number in range(300)
+    }
     with client.lock("beat") as held:
         scheduler_of(held, shop, cluster, monkeypatch).close()
     # A client that is not recorded, since the scheduler's writes are not recorded either.
     with redpaxos.connect(cluster.server.unix_url, cluster=cluster.name) as reader:
-        assert {item.key for item in reader.kv.items("beat/beat/")} >= {f"beat/beat/invoice {number}" for number in range(300)}
+        assert {item.key for item in reader.kv.items("beat/beat/")} >= {
+            f"beat/beat/invoice {number}" for number in range(300)
+        }
 
 
 def test_a_host_that_lost_the_lock_at_its_start_writes_nothing(
@@ -134,5 +145,7 @@ before = set(sys.modules)
 redpaxos.connect({cluster.server.unix_url!r}, cluster="test").close()
 sys.exit(" ".join(set(sys.modules) - before))
 """
-    ended = subprocess.run([sys.executable, "-c", program], check=False, capture_output=True, text=True, cwd=Path(__file__).parents[2])
+    ended = subprocess.run(
+        [sys.executable, "-c", program], check=False, capture_output=True, text=True, cwd=Path(__file__).parents[2]
+    )
     assert ended.stderr.strip() == ""

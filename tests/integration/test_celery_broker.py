@@ -71,7 +71,9 @@ def test_a_task_is_sent_when_the_broker_has_room_again(beat: Scheduler, broker: 
     assert next_host_sends(beat, broker) == 1
 
 
-def test_a_task_that_the_broker_may_have_is_not_sent_again(beat: Scheduler, broker: RedisServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_task_that_the_broker_may_have_is_not_sent_again(
+    beat: Scheduler, broker: RedisServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     push = redis.Redis.lpush
 
     def push_and_break(*arguments: Any) -> None:

@@ -1,4 +1,7 @@
-"""When Celery's tasks are sent while hosts take over, clocks are wrong and schedules change. The cluster is in memory."""
+"""When Celery's tasks are sent while hosts take over, clocks are wrong and schedules change.
+
+The cluster is in memory.
+"""
 
 import signal
 from copy import copy
@@ -29,8 +32,13 @@ class Shop(Celery):
         return self.time.astimezone(self.timezone)
 
     def deploy(self, schedule: dict[Any, Any]) -> None:
-        """Schedule a task for each of these timetables. They are copied, since they keep the zone of their first application."""
-        self.conf.beat_schedule = {name: {"task": "send", "schedule": copy(each), "args": (name,)} for name, each in schedule.items()}
+        """Schedule a task for each of these timetables.
+
+        They are copied, since they keep the zone of their first application.
+        """
+        self.conf.beat_schedule = {
+            name: {"task": "send", "schedule": copy(each), "args": (name,)} for name, each in schedule.items()
+        }
 
     def beat(self, time: str, running: Scheduler | None = None) -> list[Any]:
         """Return the names of the tasks that beat sends at a local time: on the next host, or on one where it runs."""
@@ -69,7 +77,9 @@ def test_a_daily_task_is_sent_once_on_the_days_when_clocks_change(shop: Shop, da
 
 
 @pytest.mark.parametrize("ahead", ["2027-06-01 12:00", "2026-06-01 13:00"])
-def test_a_time_from_a_clock_that_was_ahead_counts_as_now(shop: Shop, ahead: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_time_from_a_clock_that_was_ahead_counts_as_now(
+    shop: Shop, ahead: str, caplog: pytest.LogCaptureFixture
+) -> None:
     shop.deploy({"pulse": 2.0})
     shop.beat("2026-06-01 11:00")
     assert shop.beat(ahead) == ["pulse"]
@@ -166,7 +176,8 @@ def test_a_task_that_comes_back_after_weeks_is_not_due_for_the_time_before(shop:
 
 
 @pytest.mark.parametrize(
-    ("former", "zone"), [(crontab(hour=13, minute=30), "UTC"), (NOON, "Asia/Tokyo"), (schedule(timedelta(days=1), relative=True), "UTC")]
+    ("former", "zone"),
+    [(crontab(hour=13, minute=30), "UTC"), (NOON, "Asia/Tokyo"), (schedule(timedelta(days=1), relative=True), "UTC")],
 )
 def test_a_task_whose_timetable_changed_is_not_due_for_the_time_before(shop: Shop, former: Any, zone: str) -> None:
     shop.conf.timezone = zone
@@ -181,11 +192,22 @@ def test_a_task_whose_timetable_changed_is_not_due_for_the_time_before(shop: Sho
 
 
 def test_nothing_is_left_out_while_old_and_new_schedules_take_turns(shop: Shop) -> None:
-    old, new = {"moved": crontab(hour=12, minute=10)}, {"moved": crontab(hour=12, minute=30), "added": crontab(hour=12, minute=40)}
+    old, new = (
+        {"moved": crontab(hour=12, minute=10)},
+        {"moved": crontab(hour=12, minute=30), "added": crontab(hour=12, minute=40)},
+    )
     sent = []
     shop.deploy(old)
     shop.beat("2026-06-01 11:00")
-    for time, tasks in (("12:00", new), ("12:11", old), ("12:20", new), ("12:29", old), ("12:31", new), ("12:39", old), ("12:41", new)):
+    for time, tasks in (
+        ("12:00", new),
+        ("12:11", old),
+        ("12:20", new),
+        ("12:29", old),
+        ("12:31", new),
+        ("12:39", old),
+        ("12:41", new),
+    ):
         shop.deploy(tasks)
         sent += [(time, name) for name in shop.beat(f"2026-06-01 {time}")]
     assert sent == [("12:11", "moved"), ("12:31", "moved"), ("12:41", "added")]

@@ -247,13 +247,17 @@ def test_the_timeout_for_a_node_that_is_behind_starts_when_it_falls_behind(monke
     def answer(message: WireMessage) -> WireMessage | None:
         if not isinstance(message, ReadLog):
             return None
-        entries = tuple(Entry(slot + 1, slot, Ballot(1, "n1"), "", b"1") for slot in range(message.first_revision - 1, ended - 1))
+        entries = tuple(
+            Entry(slot + 1, slot, Ballot(1, "n1"), "", b"1") for slot in range(message.first_revision - 1, ended - 1)
+        )
         page = LogPage(message.number, entries, ended)
         asked.set()
         return page
 
     script(monkeypatch, answer)
-    monkeypatch.setattr("redpaxos.rpc.futures.time", SimpleNamespace(monotonic=lambda: time.monotonic() + passed_seconds))
+    monkeypatch.setattr(
+        "redpaxos.rpc.futures.time", SimpleNamespace(monotonic=lambda: time.monotonic() + passed_seconds)
+    )
     with Client(MemoryTransport(MemoryHub()), "test") as client:
         entries = client.entries(1, follow=True, timeout=10.0)
         assert next(entries).revision == 1
@@ -290,7 +294,9 @@ WAITS: dict[str, Callable[[Client, Any], object]] = {
 def test_an_invalid_timeout_is_refused_before_anything_is_sent(ask: Callable[[Client, Any], object]) -> None:
     with Client(MemoryTransport(MemoryHub()), "test") as client:
         for timeout in (None, -1.0, float("nan"), "1", True):
-            with pytest.raises(RejectedError, match=f"^timeout must be a number of seconds, at least 0, found {timeout!r}$"):
+            with pytest.raises(
+                RejectedError, match=f"^timeout must be a number of seconds, at least 0, found {timeout!r}$"
+            ):
                 ask(client, timeout)
 
 

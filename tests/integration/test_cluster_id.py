@@ -43,7 +43,10 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
         nodes.directory.mkdir()
         nodes.start()
         own = id_of(nodes)
-        with ThreadPoolExecutor(8) as threads, redpaxos.connect(redis_server.unix_url, cluster=nodes.name, timeout=1.0) as old:
+        with (
+            ThreadPoolExecutor(8) as threads,
+            redpaxos.connect(redis_server.unix_url, cluster=nodes.name, timeout=1.0) as old,
+        ):
             old.propose("first", timeout=30)
             held = old.lock("job", ttl=3)
             held.acquire(timeout=30)
@@ -58,7 +61,9 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
             with nodes.client() as new:
                 assert id_of(nodes) != own == old.cluster_id
                 new.lock("job").acquire(timeout=30)
-                with pytest.raises((redpaxos.OtherClusterError, redpaxos.OutcomeUnknownError), match="only another cluster"):
+                with pytest.raises(
+                    (redpaxos.OtherClusterError, redpaxos.OutcomeUnknownError), match="only another cluster"
+                ):
                     old.kv.txn([guard], [Put("invoice", b"paid")], timeout=3)
                 followed = patiently(lambda first: old.log(first, follow=True), 2, lambda entry: entry.revision)
                 readers = [threads.submit(next, reader) for reader in (watch, log, followed)]
@@ -74,9 +79,14 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
             assert old.propose("second", timeout=30).revision == 2
 
 
-def test_founders_wait_beside_a_founded_cluster_and_for_the_one_whose_id_they_were_given(redis_server, tmp_path, cluster):
+def test_founders_wait_beside_a_founded_cluster_and_for_the_one_whose_id_they_were_given(
+    redis_server, tmp_path, cluster
+):
     """Waits until a cluster that has stopped counts as silent."""
-    with Cluster(redis_server, tmp_path, ("n1",), cluster.name) as first, Cluster(redis_server, tmp_path, ("m1",), cluster.name) as second:
+    with (
+        Cluster(redis_server, tmp_path, ("n1",), cluster.name) as first,
+        Cluster(redis_server, tmp_path, ("m1",), cluster.name) as second,
+    ):
         first.start()
         own = id_of(first)
         second.start()

@@ -36,7 +36,9 @@ def test_an_invalid_node_name_raises_an_error_of_redpaxos() -> None:
 
 
 @pytest.mark.server
-def test_a_server_that_refuses_raises_and_leaves_no_connection(server: RedisServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_server_that_refuses_raises_and_leaves_no_connection(
+    server: RedisServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(connection: Connection, *given: object, **named: object) -> None:
         raise TransportError("this user has no permissions")
 
@@ -95,11 +97,14 @@ import redpaxos
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.open import open_transport
-node = Node(NodeConfig("n1", "test", ("n1",)), open_transport({server.url!r}), lambda store: MemoryStorage(cluster="test", node="n1"))
+config = NodeConfig("n1", "test", ("n1",))
+node = Node(config, open_transport({server.url!r}), lambda store: MemoryStorage(cluster="test", node="n1"))
 node.start()
 with redpaxos.connect({server.url!r}, cluster="test") as client, client.lock("job") as lock:
     print("token", lock.token)
 node.stop()
 """
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False, cwd=Path(__file__).parents[2])
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, check=False, cwd=Path(__file__).parents[2]
+    )
     assert done.stdout == "token 1\n", done.stderr

@@ -9,7 +9,14 @@ import pytest
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.decrees import NAME_COUNT, DecreesForgotten, DecreesPage, ForgetDecrees, ListDecrees, ListedDecree
+from redpaxos.paxos.messages.decrees import (
+    NAME_COUNT,
+    DecreesForgotten,
+    DecreesPage,
+    ForgetDecrees,
+    ListDecrees,
+    ListedDecree,
+)
 from redpaxos.paxos.messages.log import LogStart, TrimLog
 from redpaxos.paxos.messages.wire import AskReport, LogPage, Outcome, OutcomeKind, Query, ReadLog, Report
 from redpaxos.paxos.values import Entry
@@ -39,7 +46,9 @@ class SlowNode:
                 return Outcome(message.id, OutcomeKind.DONE, (Entry(1, 0, BALLOT, "", b"1"),), "", "", ())
             case ListDecrees():
                 names = [name for name in self.names if name > message.after][:NAME_COUNT]
-                return DecreesPage(message.number, tuple(ListedDecree(name, BALLOT, self.digest) for name in names), 1, "")
+                return DecreesPage(
+                    message.number, tuple(ListedDecree(name, BALLOT, self.digest) for name in names), 1, ""
+                )
             case AskReport():
                 return Report(json.dumps(REPORT).encode())
             case ForgetDecrees():
@@ -51,7 +60,9 @@ class SlowNode:
 def node(monkeypatch):
     slow = SlowNode()
     script(monkeypatch, slow)
-    monkeypatch.setattr("redpaxos.rpc.futures.time", SimpleNamespace(monotonic=lambda: time.monotonic() + slow.passed_seconds))
+    monkeypatch.setattr(
+        "redpaxos.rpc.futures.time", SimpleNamespace(monotonic=lambda: time.monotonic() + slow.passed_seconds)
+    )
     return slow
 
 

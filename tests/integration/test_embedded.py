@@ -73,8 +73,14 @@ def test_nodes_go_on_when_a_waiting_node_is_admitted_and_another_replaces_a_memb
         eventually(lambda: "n4" in waiting_stores(client))
         assert not waiting.is_ready
         join(client, "n4", *waiting_stores(client)["n4"], lost="")
-        eventually(lambda: all(members_of(node) == {("n1", "n2", "n3", "n4")} for node in (first, second, third, waiting)))
-        eventually(lambda: [report.get("admitted") or report.get("has_state") for report in waiting.reports(10)] == [True, True])
+        eventually(
+            lambda: all(members_of(node) == {("n1", "n2", "n3", "n4")} for node in (first, second, third, waiting))
+        )
+        eventually(
+            lambda: (
+                [report.get("admitted") or report.get("has_state") for report in waiting.reports(10)] == [True, True]
+            )
+        )
         third.stop()
         nodes = first, second, waiting, start("n5", replaces="n3")
         eventually(lambda: all(members_of(node) == {("n1", "n2", "n4", "n5")} for node in nodes))
@@ -123,7 +129,11 @@ def test_own_machines_are_added_to_the_key_value_store(start, machines):
 
 def test_a_directory_is_private_also_if_an_operator_or_an_earlier_release_made_it(start, tmp_path):
     def open_to_others():
-        return sorted(path.name for path in (directory, *directory.iterdir()) if path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO))
+        return sorted(
+            path.name
+            for path in (directory, *directory.iterdir())
+            if path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+        )
 
     directory = tmp_path / "n1"
     directory.mkdir()
@@ -142,7 +152,10 @@ def test_a_directory_with_other_files_keeps_its_mode_and_has_private_stores(star
     for path in (directory, directory / "notes"):
         path.chmod(0o755)
     start("n1", ("n1",))
-    assert {path.name for path in (directory, *directory.iterdir()) if path.stat().st_mode & stat.S_IROTH} == {"n1", "notes"}
+    assert {path.name for path in (directory, *directory.iterdir()) if path.stat().st_mode & stat.S_IROTH} == {
+        "n1",
+        "notes",
+    }
 
 
 @pytest.mark.parametrize("was_made", [False, True])
@@ -157,7 +170,11 @@ def test_every_name_that_leads_to_the_stores_is_synced_before_the_first_vote(opt
 
 def test_a_second_node_on_a_directory_stands_by_and_takes_over_with_the_port(options, start):
     options["http"] = f"127.0.0.1:{free_port()}"
-    with redpaxos.serve("n1", **options) as first, redpaxos.serve("n1", **options) as second, second.connect() as client:
+    with (
+        redpaxos.serve("n1", **options) as first,
+        redpaxos.serve("n1", **options) as second,
+        second.connect() as client,
+    ):
         client.kv.put("key", "value")
         assert [(node.is_ready, node.is_standing_by) for node in (first, second)] == [(True, False), (False, True)]
         with pytest.raises(StoreInUseError, match=r"acceptor\.sqlite3 is held by another process"):
@@ -190,12 +207,30 @@ def test_a_node_that_fails_is_logged_and_frees_its_directory(options, monkeypatc
 def test_an_argument_goes_before_a_variable_and_that_before_the_file(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "key").write_text("secret\n")
-    lines = 'name = "n1"', 'cluster = "file"', 'members = ["n1"]', "priority = 2", 'storage = "sqlite"', 'secret-file = "key"'
+    lines = (
+        'name = "n1"',
+        'cluster = "file"',
+        'members = ["n1"]',
+        "priority = 2",
+        'storage = "sqlite"',
+        'secret-file = "key"',
+    )
     machines = 'machines = ["sum=tests.integration.test_own_machine:Sum"]'
-    (tmp_path / "file.toml").write_text("\n".join((*lines, machines, "[settings]", "kept_id_days = 5", "retry_seconds = 1")))
-    for name, value in {"CONFIG": "file.toml", "CLUSTER": "variable", "PRIORITY": "3", "WAITS": "yes", "ROLES": ""}.items():
+    (tmp_path / "file.toml").write_text(
+        "\n".join((*lines, machines, "[settings]", "kept_id_days = 5", "retry_seconds = 1"))
+    )
+    for name, value in {
+        "CONFIG": "file.toml",
+        "CLUSTER": "variable",
+        "PRIORITY": "3",
+        "WAITS": "yes",
+        "ROLES": "",
+    }.items():
         monkeypatch.setenv(f"REDPAXOS_{name}", value)
-    with redpaxos.serve(cluster="argument", redis=fakeredis.FakeRedis(), settings={"retry_seconds": 0.5}) as node, node.connect() as client:
+    with (
+        redpaxos.serve(cluster="argument", redis=fakeredis.FakeRedis(), settings={"retry_seconds": 0.5}) as node,
+        node.connect() as client,
+    ):
         assert client.machine("sum").call(b"3") == b"3"
     settings = Settings(kept_id_days=5, retry_seconds=0.5)
     assert node.config == NodeConfig(
@@ -236,7 +271,11 @@ def test_a_client_of_a_node_has_the_timeout_that_it_is_given(options):
         async with redpaxos.asyncio.serve("n1", **options) as node, node.connect(timeout=0.05) as cluster:
             await cluster.kv.get("key")
 
-    with redpaxos.serve("n1", **options) as node, node.connect(timeout=0.05) as cluster, pytest.raises(redpaxos.NotDoneError):
+    with (
+        redpaxos.serve("n1", **options) as node,
+        node.connect(timeout=0.05) as cluster,
+        pytest.raises(redpaxos.NotDoneError),
+    ):
         cluster.kv.get("key")
     with pytest.raises(redpaxos.NotDoneError):
         asyncio.run(read())
@@ -254,12 +293,18 @@ def test_a_waiting_node_takes_a_short_silence_of_the_members_for_their_restart(s
 def test_a_node_changes_no_setting_of_its_process_and_leaves_nothing_behind(options):
     def settings():
         os.umask(mask := os.umask(0o022))
-        loggers = [(logger.level, logger.handlers[:], logger.filters[:]) for logger in map(logging.getLogger, ("", "redpaxos", "pykka"))]
+        loggers = [
+            (logger.level, logger.handlers[:], logger.filters[:])
+            for logger in map(logging.getLogger, ("", "redpaxos", "pykka"))
+        ]
         signals = list(map(signal.getsignal, signal.valid_signals()))
         return gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval(), sys.path[:], mask, loggers, signals
 
     before, threads = settings(), set(threading.enumerate())
-    with redpaxos.serve("n1", **options, http=f"127.0.0.1:{free_port()}", machines={"sum": Sum}) as node, node.connect() as client:
+    with (
+        redpaxos.serve("n1", **options, http=f"127.0.0.1:{free_port()}", machines={"sum": Sum}) as node,
+        node.connect() as client,
+    ):
         client.kv.put("key", "value")
         assert settings() == before
     eventually(lambda: set(threading.enumerate()) <= threads)

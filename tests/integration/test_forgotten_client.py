@@ -20,7 +20,9 @@ NEVER_CLOSED = r"client-\w+ was never closed: close a client when done, or use i
 def hub() -> Iterator[MemoryHub]:
     """Return the transport hub of a cluster with one node."""
     made = MemoryHub()
-    node = Node(NodeConfig("n1", "test", ("n1",)), MemoryTransport(made), lambda _: MemoryStorage(cluster="test", node="n1"))
+    node = Node(
+        NodeConfig("n1", "test", ("n1",)), MemoryTransport(made), lambda _: MemoryStorage(cluster="test", node="n1")
+    )
     node.start()
     yield made
     node.stop()
@@ -60,7 +62,9 @@ KEPT: dict[str, Callable[[Client], object]] = {
 
 
 @pytest.mark.parametrize("keep", KEPT.values(), ids=KEPT)
-def test_a_client_stays_open_while_any_part_of_it_is_referenced(hub: MemoryHub, keep: Callable[[Client], object]) -> None:
+def test_a_client_stays_open_while_any_part_of_it_is_referenced(
+    hub: MemoryHub, keep: Callable[[Client], object]
+) -> None:
     client = Client(MemoryTransport(hub), "test")
     client.propose(1)
     client.lock("job").acquire()

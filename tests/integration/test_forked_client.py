@@ -13,7 +13,10 @@ from tests.integration.test_closed_client import ASK
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 
-REFUSED = "RejectedError: the client was made before this process was forked from another: connect in the process that uses it"
+REFUSED = (
+    "RejectedError: the client was made before this process was forked from another: "
+    "connect in the process that uses it"
+)
 
 
 def in_a_fork(call: Callable[[], object]) -> str:
@@ -65,6 +68,8 @@ PARTS: dict[str, Callable[[Client], object]] = {
 
 
 @pytest.mark.parametrize("part", PARTS.values(), ids=PARTS)
-def test_pickling_a_client_says_to_connect_in_the_other_process(redpaxos_cluster: Client, part: Callable[[Client], object]) -> None:
+def test_pickling_a_client_says_to_connect_in_the_other_process(
+    redpaxos_cluster: Client, part: Callable[[Client], object]
+) -> None:
     with pytest.raises(TypeError, match="cannot be pickled or copied: connect in the process that uses it"):
         pickle.dumps(part(redpaxos_cluster))

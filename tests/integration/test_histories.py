@@ -87,12 +87,21 @@ PLANTED: dict[str, tuple[tuple[str, object], str]] = {
     "two proposals at one revision": (decisions(lambda good: replace(good, revision=1)), "log"),
     "another winner": (decisions(lambda good: replace(good, json=b'"green"')), "decree"),
     "a log in another order": (
-        ("redpaxos.rpc.log_reader.LogReader.entries", lambda *given, **named: reversed(list(right_entries(*given, **named)))),
+        (
+            "redpaxos.rpc.log_reader.LogReader.entries",
+            lambda *given, **named: reversed(list(right_entries(*given, **named))),
+        ),
         "log",
     ),
-    "an old value": (results(lambda good: replace(good, items=(OLD,)) if isinstance(good, Found) and good.items else good), "key-value"),
+    "an old value": (
+        results(lambda good: replace(good, items=(OLD,)) if isinstance(good, Found) and good.items else good),
+        "key-value",
+    ),
     "a key left out": (results(lambda good: replace(good, items=()) if isinstance(good, Found) else good), "key-value"),
-    "two writes at one revision": (results(lambda good: Written(1) if isinstance(good, Written) else good), "key-value"),
+    "two writes at one revision": (
+        results(lambda good: Written(1) if isinstance(good, Written) else good),
+        "key-value",
+    ),
 }
 
 

@@ -1,4 +1,7 @@
-"""A signal handler may raise at any line of a call: Ctrl-C in a notebook, or a worker's time limit. The client survives that."""
+"""A signal handler may raise at any line of a call: Ctrl-C in a notebook, or a worker's time limit.
+
+The client survives that.
+"""
 
 import concurrent.futures
 import linecache
@@ -39,7 +42,9 @@ class Limit:
         if not frame.f_code.co_filename.endswith(_CLIENT_FILES):
             return None
         # Python handles no signal between taking a lock and entering its block, nor before the lock is released.
-        if event == "line" and not linecache.getline(frame.f_code.co_filename, frame.f_lineno).lstrip().startswith("with "):
+        if event == "line" and not linecache.getline(frame.f_code.co_filename, frame.f_lineno).lstrip().startswith(
+            "with "
+        ):
             self._left -= 1
             if self._left == 0:
                 sys.settrace(None)
@@ -108,7 +113,9 @@ def test_futures_work_with_the_functions_of_the_standard_library() -> None:
     assert vars(concurrent.futures.Future()).keys() <= vars(never).keys()
 
 
-def test_a_thread_that_times_out_as_the_result_is_set_does_not_keep_others_asleep(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_thread_that_times_out_as_the_result_is_set_does_not_keep_others_asleep(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     reply: InterruptibleFuture[int] = InterruptibleFuture()
     found: list[int] = []
     impatient, patient = (threading.Thread(target=lambda: found.append(reply.result(20.0))) for _ in range(2))

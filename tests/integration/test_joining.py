@@ -26,7 +26,9 @@ class Cluster:
 
     def status(self, timeout: float) -> list[dict[str, Any]]:
         told = msgspec.to_builtins(self.members)
-        return [{"node": name, "kind": "acceptor", "admitted": votes, "membership": told} for name, votes in self.up.items()]
+        return [
+            {"node": name, "kind": "acceptor", "admitted": votes, "membership": told} for name, votes in self.up.items()
+        ]
 
     def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
         if command is not None:
@@ -86,6 +88,7 @@ def test_without_an_answer_a_join_is_not_done() -> None:
 
 def test_a_join_without_a_quorum_says_that_a_new_cluster_may_be_needed() -> None:
     with pytest.raises(
-        NotDoneError, match=r"1 of the members n1,n2,n3 vote, but 2 have to: start the others; if .* only a new cluster helps"
+        NotDoneError,
+        match=r"1 of the members n1,n2,n3 vote, but 2 have to: start the others; if .* only a new cluster helps",
     ):
         joined(Cluster(FOUNDERS, "n3"), "n4", "n1")

@@ -102,7 +102,10 @@ def test_a_history_of_many_clients_under_kills_is_linearizable(cluster: Cluster,
     """There are two elections. `python -m tests.nemesis crowd` does the same for hours."""
     clients = [cluster.client() for _ in range(4)]
     cluster.start_and_settle(clients[0])
-    players = [lambda client=client, name=f"p{number}": play(client, name, cluster.members) for number, client in enumerate(clients)]
+    players = [
+        lambda client=client, name=f"p{number}": play(client, name, cluster.members)
+        for number, client in enumerate(clients)
+    ]
     with working(*players) as await_more:
         for _ in range(2):
             await_more(50)

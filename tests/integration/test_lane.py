@@ -1,4 +1,7 @@
-"""On real servers a lone put takes the lanes and goes to a quorum alone. Where either cannot be used, a put works without."""
+"""On real servers a lone put takes the lanes and goes to a quorum alone.
+
+Where either cannot be used, a put works without.
+"""
 
 import signal
 import time
@@ -25,7 +28,12 @@ from tests.servers import RedisServer
 pytestmark = pytest.mark.server
 
 # So the leader stays and its timers are rare, however busy the machine is. The last two shorten the start.
-CALM = {"heartbeat_seconds": 5.0, "election_timeout_seconds": 10.0, "election_jitter_seconds": 0.01, "ask_seconds": 0.01}
+CALM = {
+    "heartbeat_seconds": 5.0,
+    "election_timeout_seconds": 10.0,
+    "election_jitter_seconds": 0.01,
+    "ask_seconds": 0.01,
+}
 NO_PATTERNS = ("--rename-command", "PSUBSCRIBE", "")
 
 
@@ -87,7 +95,12 @@ class Nodes:
         monkeypatch.setattr(owner, method, counted)
 
     def start(self, name, members, settings=(), **options):
-        usual = {"cluster": self.name, "members": members, "data_dir": self._directory / name, "priority": int(name == "n1")}
+        usual = {
+            "cluster": self.name,
+            "members": members,
+            "data_dir": self._directory / name,
+            "priority": int(name == "n1"),
+        }
         node = redpaxos.serve(name, settings=CALM | dict(settings), **usual | options)
         self._stack.callback(node.stop)
         return node
@@ -215,8 +228,13 @@ def test_no_frame_is_on_a_partners_channel_before_the_turn_or_with_the_setting_o
 @pytest.mark.processes
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
 def test_a_silent_partner_causes_no_election_and_no_put_waits_for_the_retry_timer(cluster, how):
-    """The puts go on for longer than the election time-out. One that waited for the retry timer would exceed its time limit."""
-    cluster.configure(retry_seconds=600, heartbeat_seconds=0.2, election_timeout_seconds=1.0, election_jitter_seconds=0.01)
+    """The puts go on for longer than the election time-out.
+
+    One that waited for the retry timer would exceed its time limit.
+    """
+    cluster.configure(
+        retry_seconds=600, heartbeat_seconds=0.2, election_timeout_seconds=1.0, election_jitter_seconds=0.01
+    )
     # No message of the start may be lost, because none would be repeated.
     cluster.start("n2", "n3", options=("--priority", "0"))
     with cluster.client() as client, closing(open_transport(cluster.url)) as transport:

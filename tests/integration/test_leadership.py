@@ -1,4 +1,7 @@
-"""Leadership passes to another node on request, on SIGTERM and when a disk is full. Every acknowledged write is executed once."""
+"""Leadership passes to another node on request, on SIGTERM and when a disk is full.
+
+Every acknowledged write is executed once.
+"""
 
 import pytest
 

@@ -153,7 +153,9 @@ class TimeLimitError(Exception):
 
 
 @pytest.mark.parametrize("post_count", [1, 2, 3], ids=["acquire", "holds", "release"])
-def test_a_signal_at_any_moment_leaves_the_lock_free(clients: Clients, monkeypatch: pytest.MonkeyPatch, post_count: int) -> None:
+def test_a_signal_at_any_moment_leaves_the_lock_free(
+    clients: Clients, monkeypatch: pytest.MonkeyPatch, post_count: int
+) -> None:
     one, other = clients
     post, posts = thread_of(one).post, count(1)
 
@@ -168,7 +170,9 @@ def test_a_signal_at_any_moment_leaves_the_lock_free(clients: Clients, monkeypat
     eventually(lambda: not other.lock("job").claims())
 
 
-def test_a_timeout_holds_after_very_many_operations_were_given_up(clients: Clients, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_timeout_holds_after_very_many_operations_were_given_up(
+    clients: Clients, monkeypatch: pytest.MonkeyPatch
+) -> None:
     one, _ = clients
     # No renewal gets through below, so the lock has to outlast the test also on a busy machine.
     held, wanted = one.lock("held", ttl=3600), one.lock("wanted", ttl=3600)

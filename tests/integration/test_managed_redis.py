@@ -44,7 +44,10 @@ def test_a_node_holds_four_connections_also_while_it_asks_the_others(server, tmp
 @pytest.mark.prove
 @pytest.mark.parametrize("round_trip_seconds", [0.002, 0.02, 0.08])
 def test_a_cluster_keeps_its_leader_over_a_distant_server(server, tmp_path, chronicle, round_trip_seconds):
-    with Proxy(server) as proxy, Cluster(server, tmp_path / "cluster", url=proxy.url, connect=chronicle.connect) as cluster:
+    with (
+        Proxy(server) as proxy,
+        Cluster(server, tmp_path / "cluster", url=proxy.url, connect=chronicle.connect) as cluster,
+    ):
         proxy.slow_down(round_trip_seconds / 2, round_trip_seconds / 2)
         with cluster.client() as client:
             leader = cluster.start_and_settle(client)

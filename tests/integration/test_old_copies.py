@@ -62,7 +62,9 @@ def test_a_copy_that_is_older_than_the_last_replacement_comes_back_with_rejoins(
             cluster.start("n2", options=["--rejoins"])
             seated = ("n2", True, number)
             eventually(
-                lambda seated=seated: seated in [(one.node, one.admitted, one.membership.number) for one in read_reports(client.status())]
+                lambda seated=seated: (
+                    seated in [(one.node, one.admitted, one.membership.number) for one in read_reports(client.status())]
+                )
             )
             cluster.kill("n2")
             assert (cluster.directory / "n2" / "set-aside-1" / "acceptor.sqlite3").exists()
@@ -97,7 +99,9 @@ def test_a_start_completes_the_setting_aside_that_a_crash_interrupted_and_founds
         (directory / "log.sqlite3").rename(directory / "set-aside-moving" / "log.sqlite3")
         alone.start(options=["--rejoins"])
         eventually(lambda: "node n1 waits" in alone.log("n1").read_text())
-        assert {"log.sqlite3", "log.sqlite3-guard", "acceptor.sqlite3"} <= {path.name for path in (directory / "set-aside-1").iterdir()}
+        assert {"log.sqlite3", "log.sqlite3-guard", "acceptor.sqlite3"} <= {
+            path.name for path in (directory / "set-aside-1").iterdir()
+        }
         assert not (directory / "log.sqlite3").exists()
 
 

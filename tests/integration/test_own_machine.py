@@ -62,7 +62,8 @@ def client() -> Iterator[Client]:
     hub = MemoryHub()
     machines = (*STANDARD_MACHINES, ("sum", Sum))
     nodes = [
-        Node(NodeConfig(name, "test", MEMBERS), MemoryTransport(hub), partial(make_storage, name), machines=machines) for name in MEMBERS
+        Node(NodeConfig(name, "test", MEMBERS), MemoryTransport(hub), partial(make_storage, name), machines=machines)
+        for name in MEMBERS
     ]
     for node in nodes:
         node.start()
@@ -92,7 +93,10 @@ def test_an_unknown_consistency_is_refused(client: Client) -> None:
 
 
 def call_until_certain(machine: MachineClient) -> None:
-    """Call until the outcome is certain. After a pause of this computer a call may be sent twice, and end as unknown."""
+    """Call until the outcome is certain.
+
+    After a pause of this computer a call may be sent twice, and end as unknown.
+    """
     while True:
         with suppress(OutcomeUnknownError):
             machine.call(b"x", timeout=2.0)
@@ -180,7 +184,9 @@ class MendedAverages(Averages):
             self.total, self.count = map(int, part.split())
 
 
-def test_the_log_is_kept_whole_until_a_machine_can_be_restored_from_its_snapshot(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_log_is_kept_whole_until_a_machine_can_be_restored_from_its_snapshot(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     settings = Settings(snapshot_bytes=20_000, kept_log_bytes=20_000)
 
     def start(machine: Callable[[], Averages]) -> tuple[list[Node], MemoryHub]:
@@ -188,7 +194,14 @@ def test_the_log_is_kept_whole_until_a_machine_can_be_restored_from_its_snapshot
         nodes = []
         for name in MEMBERS:
             config = NodeConfig(name, "test", MEMBERS, settings=settings)
-            nodes.append(Node(config, MemoryTransport(hub), disk_stores(tmp_path / name, config), machines=(("averages", machine),)))
+            nodes.append(
+                Node(
+                    config,
+                    MemoryTransport(hub),
+                    disk_stores(tmp_path / name, config),
+                    machines=(("averages", machine),),
+                )
+            )
             nodes[-1].start()
         return nodes, hub
 

@@ -1,4 +1,6 @@
-"""A pause is no failure: every kind of first call succeeds after a freeze, whatever has become of the connection meanwhile."""
+"""A pause is no failure: every kind of first call succeeds after a freeze, whatever has become of the connection
+meanwhile.
+"""
 
 import json
 import os
@@ -16,7 +18,8 @@ from tests.proxy import Proxy
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
-# Each kind of call has a client of its own for each proxy, so that it is the first. Sessions with a ttl end during the freeze.
+# Each kind of call has a client of its own for each proxy, so that it is the first. Sessions with a ttl end during the
+# freeze.
 PROGRAM = """
 import json, os, signal, sys
 from concurrent.futures import ThreadPoolExecutor
@@ -34,7 +37,8 @@ CALLS = {
     "decide": lambda client, name: client.decide(name, 1).mine,
     "learned": lambda client, name: client.learned(name) is None,
     "log": lambda client, name: list(client.log()),
-    "status": lambda client, name: len(client.status(timeout=10)) == 2,  # On a busy machine, 30 clients need over a second to connect.
+    # On a busy machine, 30 clients need over a second to connect.
+    "status": lambda client, name: len(client.status(timeout=10)) == 2,
     "lock": lock,
     "queue": lambda client, name: client.queue(name, ttl=1.5).put("x") or True,
 }
@@ -46,14 +50,16 @@ def call(case):
     except redpaxos.RedpaxosError as error:
         return repr(error)
 
-clients = {(way, kind): redpaxos.connect(url, cluster="test") for way, url in json.loads(sys.argv[1]).items() for kind in CALLS}
+urls = json.loads(sys.argv[1])
+clients = {(way, kind): redpaxos.connect(url, cluster="test") for way, url in urls.items() for kind in CALLS}
 stage = "before"
 list(map(call, clients.items()))
 os.kill(os.getpid(), signal.SIGSTOP)
 stage = "after"
 with ThreadPoolExecutor(len(clients)) as pool:
     results = list(pool.map(call, clients.items()))
-print(json.dumps({"count": len(results), "failed": [[case, result] for case, result in zip(clients, results) if result is not True]}))
+failed = [[case, result] for case, result in zip(clients, results) if result is not True]
+print(json.dumps({"count": len(results), "failed": failed}))
 os._exit(0)
 """
 
@@ -65,7 +71,9 @@ def test_every_first_call_succeeds_after_a_freeze_in_which_the_connection_was_ke
         cluster.start_and_settle(stack.enter_context(cluster.client()))
         closing, losing = (stack.enter_context(Proxy(server)) for _ in range(2))
         urls = json.dumps({"kept": server.url, "closed": closing.url, "lost": losing.url})
-        program = stack.enter_context(subprocess.Popen([sys.executable, "-u", "-c", PROGRAM, urls], stdout=subprocess.PIPE))
+        program = stack.enter_context(
+            subprocess.Popen([sys.executable, "-u", "-c", PROGRAM, urls], stdout=subprocess.PIPE)
+        )
         stack.callback(program.kill)
         assert os.WIFSTOPPED(os.waitpid(program.pid, os.WUNTRACED)[1])
         threading.Event().wait(PAUSE_SECONDS + BEAT_SECONDS)  # The length of the freeze is what is tested.

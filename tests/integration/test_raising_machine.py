@@ -36,7 +36,12 @@ TOLD = "the command ran and may have changed state, but the state machine raised
 def await_turn(client):
     """Wait until all members have executed the turn."""
     eventually(lambda: client.propose("a cluster with an empty log does not turn", id="first"))
-    eventually(lambda: [one["cluster_release"] >= RAISED_RELEASE for one in client.status() if "leader" in one] == [True] * len(MEMBERS))
+    eventually(
+        lambda: (
+            [one["cluster_release"] >= RAISED_RELEASE for one in client.status() if "leader" in one]
+            == [True] * len(MEMBERS)
+        )
+    )
 
 
 class Broken(Sum):
@@ -79,7 +84,9 @@ def cluster(redis_server, tmp_path, monkeypatch):
 
 
 async def call_together(cluster, commands):
-    async with redpaxos.asyncio.connect(cluster.server.unix_url, cluster=cluster.name, timeout=DEADLINE_SECONDS) as client:
+    async with redpaxos.asyncio.connect(
+        cluster.server.unix_url, cluster=cluster.name, timeout=DEADLINE_SECONDS
+    ) as client:
         return await asyncio.gather(*map(client.machine("votes").call, commands), return_exceptions=True)
 
 

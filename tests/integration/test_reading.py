@@ -37,11 +37,15 @@ def settings() -> Settings:
 
 @pytest.fixture
 def hub(monkeypatch: pytest.MonkeyPatch, settings: Settings) -> Iterator[MemoryHub]:
-    """Return the hub of three nodes whose leader sends its decisions only with the next heartbeat. Clients soon ask again."""
+    """Return the hub of three nodes whose leader sends its decisions only with the next heartbeat.
+
+    Clients soon ask again.
+    """
     monkeypatch.setattr("redpaxos.rpc.log_reader.PAGE_SECONDS", 0.1)
     made = MemoryHub()
     nodes = [
-        Node(NodeConfig(name, "test", MEMBERS, settings=settings), MemoryTransport(made), partial(make_storage, name)) for name in MEMBERS
+        Node(NodeConfig(name, "test", MEMBERS, settings=settings), MemoryTransport(made), partial(make_storage, name))
+        for name in MEMBERS
     ]
     for node in nodes:
         node.start()
@@ -63,7 +67,9 @@ def read(client: Client, consistency: Consistency, node: str = "") -> bytes:
     return item.value if item is not None else b""
 
 
-@pytest.mark.parametrize("settings", [Settings(tell_seconds=600.0, heartbeat_seconds=600.0, election_timeout_seconds=1200.0)])
+@pytest.mark.parametrize(
+    "settings", [Settings(tell_seconds=600.0, heartbeat_seconds=600.0, election_timeout_seconds=1200.0)]
+)
 def test_a_reader_at_a_follower_does_not_wait_for_the_next_heartbeat(hub: MemoryHub) -> None:
     with Client(MemoryTransport(hub), "test") as client:
         for node in MEMBERS:
@@ -93,7 +99,9 @@ def test_the_error_names_a_node_that_does_not_catch_up(hub: MemoryHub, chronicle
             list(client.entries(timeout=0.5))
 
 
-def test_a_client_stops_reading_from_a_node_that_is_stuck(hub: MemoryHub, chronicle: Chronicle, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_stops_reading_from_a_node_that_is_stuck(
+    hub: MemoryHub, chronicle: Chronicle, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The first node that is asked always answers that nothing is executed yet."""
     asked: list[LogPageHandler] = []
     handle = LogPageHandler.handle
@@ -123,7 +131,11 @@ def test_slots_include_operations_of_the_key_value_store(hub: MemoryHub, chronic
         client.propose("last")
         kinds: list[type] = []
         while LoggedCommand not in kinds:
-            kinds += [type(action) for action in next(followed).actions if not isinstance(action, DigestRequest | MajorityDigest)]
+            kinds += [
+                type(action)
+                for action in next(followed).actions
+                if not isinstance(action, DigestRequest | MajorityDigest)
+            ]
         assert kinds == [OpenSession, Operations, LoggedCommand]
         assert client.end_slot() > first.slot
         with pytest.raises(RejectedError, match="slots go from 0"):
@@ -164,7 +176,10 @@ def test_the_error_says_that_one_node_answers_but_no_quorum() -> None:
     node = Node(NodeConfig("n1", "test", MEMBERS), MemoryTransport(hub), partial(make_storage, "n1"))
     node.start()
     try:
-        with Client(MemoryTransport(hub), "test") as client, pytest.raises(NotDoneError, match=r"no quorum answered .* though node n1"):
+        with (
+            Client(MemoryTransport(hub), "test") as client,
+            pytest.raises(NotDoneError, match=r"no quorum answered .* though node n1"),
+        ):
             client.kv.get("colour", timeout=0.5)
     finally:
         node.stop()

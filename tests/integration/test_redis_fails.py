@@ -57,7 +57,9 @@ def cut_slow_subscribers(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("hurt", [restart, cut_subscribers, cut_publishers, empty, freeze, cut_slow_subscribers])
-def test_the_cluster_goes_on_and_nothing_is_lost(running: tuple[Cluster, Client], hurt: Callable[[Cluster], None]) -> None:
+def test_the_cluster_goes_on_and_nothing_is_lost(
+    running: tuple[Cluster, Client], hurt: Callable[[Cluster], None]
+) -> None:
     """A frozen Redis is noticed after a second or two."""
     cluster, client = running
     before = [client.propose(number) for number in range(5)]
@@ -73,7 +75,15 @@ def test_the_cluster_goes_on_and_nothing_is_lost(running: tuple[Cluster, Client]
 
 def garbage(version: int = WIRE_VERSION, cluster: bytes = b"test") -> list[bytes]:
     frame = bytes((ord("r"), ord("p"), version, 0))
-    return [b"", b"\x00" * 40, b"rp", frame, frame + b"\x96\xc1", frame + b"\x97\xa4" + cluster + b"\xa2n1", json.dumps({"a": 1}).encode()]
+    return [
+        b"",
+        b"\x00" * 40,
+        b"rp",
+        frame,
+        frame + b"\x96\xc1",
+        frame + b"\x97\xa4" + cluster + b"\xa2n1",
+        json.dumps({"a": 1}).encode(),
+    ]
 
 
 def test_invalid_frames_are_counted_and_ignored(running: tuple[Cluster, Client]) -> None:

@@ -41,7 +41,12 @@ class Notes:
 
     def fail(self, name: str) -> None:
         self.lines.append(name)
-        errors = {"full": FullError(limit=3), "own": self.OwnError(), "denied": PermissionError("no"), "exit": SystemExit()}
+        errors = {
+            "full": FullError(limit=3),
+            "own": self.OwnError(),
+            "denied": PermissionError("no"),
+            "exit": SystemExit(),
+        }
         raise (errors | {"not done": NotDoneError(), "foreign": pickle.PickleError()})[name]
 
     @read
@@ -61,7 +66,9 @@ def start(tmp_path):
 
         def start(name, **machines):
             hub, config = MemoryHub(), NodeConfig("n1", name, ("n1",))
-            node = Node(config, MemoryTransport(hub), disk_stores(tmp_path / name, config), machines=tuple(machines.items()))
+            node = Node(
+                config, MemoryTransport(hub), disk_stores(tmp_path / name, config), machines=tuple(machines.items())
+            )
             node.start()
             stack.callback(node.stop)
             client = stack.enter_context(Client(MemoryTransport(hub), name, timeout=DEADLINE_SECONDS))
@@ -133,7 +140,12 @@ def test_a_proxy_sends_no_command_to_a_cluster_that_has_not_turned(start, monkey
 
 
 def test_the_simulator_takes_a_class():
-    summary = Simulate()(Notes, [lambda notes: notes.add("a"), lambda notes: notes.fail("full")], [lambda notes: notes.line(3)], seeds=[1])
+    summary = Simulate()(
+        Notes,
+        [lambda notes: notes.add("a"), lambda notes: notes.fail("full")],
+        [lambda notes: notes.line(3)],
+        seeds=[1],
+    )
     assert summary.outcomes["DONE"] > 0
     with pytest.raises(ValueError, match="belongs in questions"):
         Simulate()(Notes, [lambda notes: notes.line(0)])
@@ -147,7 +159,11 @@ def test_backups_carry_machines_of_both_kinds(start, tmp_path):
     old.machine("total").call(b"42")
     take_backup(old, "old", running := io.BytesIO())
     backup = BackupFile(running)
-    assert (backup.header.format, backup.header.machines, backup.header.machines_left_out) == (2, ("notes", "total"), ())
+    assert (backup.header.format, backup.header.machines, backup.header.machines_left_out) == (
+        2,
+        ("notes", "total"),
+        (),
+    )
     with pytest.raises(RejectedError, match=r"other data \(state machines\)"):
         restore_backup(old, backup)
 

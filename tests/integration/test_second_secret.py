@@ -45,7 +45,9 @@ def test_clients_of_two_rounds_write_after_each_restart(serve, redis_server, tmp
             nodes[name].stop()
             nodes[name] = serve(name, secret=after[0], second_secret=after[1])
             for first, second in (before, after):
-                with redpaxos.connect(redis_server.url, cluster=tmp_path.name, secret=first, second_secret=second, timeout=60) as client:
+                with redpaxos.connect(
+                    redis_server.url, cluster=tmp_path.name, secret=first, second_secret=second, timeout=60
+                ) as client:
                     client.kv.put("last", name)
                     assert client.kv.get("last").value == name.encode()
     with redpaxos.connect(redis_server.url, cluster=tmp_path.name, secret=OLD, second_secret=NEW) as late:

@@ -35,7 +35,9 @@ def test_threads_share_one_session_and_each_gets_its_own_result(group: Group) ->
     with ThreadPoolExecutor(20) as pool:
         revisions = list(pool.map(lambda number: group.kv.put(f"key-{number}", str(number)).revision, range(200)))
     assert sorted(revisions) == list(range(1, 201))
-    assert [item.value for item in group.kv.items("key-")] == [str(number).encode() for number in sorted(range(200), key=str)]
+    assert [item.value for item in group.kv.items("key-")] == [
+        str(number).encode() for number in sorted(range(200), key=str)
+    ]
 
 
 def test_a_thousand_operations_may_be_under_way_from_one_thread(group: Group) -> None:
@@ -151,7 +153,9 @@ def test_without_a_majority_a_write_is_unknown_or_not_done(group: Group) -> None
         group.kv.put("a", b"2", timeout=0.5)
 
 
-def test_a_caller_that_submits_too_much_waits_and_then_gets_an_error(stopped_group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_caller_that_submits_too_much_waits_and_then_gets_an_error(
+    stopped_group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("redpaxos.rpc.handles._WAITING_COUNT", 2)
     futures = [stopped_group.kv.submit(Put("a", b""), timeout=20.0) for _ in range(2)]
     with pytest.raises(NotDoneError, match="too many operations wait"):

@@ -39,7 +39,14 @@ def test_writes_and_a_lock_outlast_either_server(cluster, client, server, second
     """Three nodes start, and connect again to a server that was away."""
     cluster.start_and_settle(client)
     with client.lock("job") as lock:
-        for fault in (server.freeze, server.thaw, server.kill, server.start, lambda: eventually(lambda: reach_all(client)), second.close):
+        for fault in (
+            server.freeze,
+            server.thaw,
+            server.kill,
+            server.start,
+            lambda: eventually(lambda: reach_all(client)),
+            second.close,
+        ):
             fault()
             for number in range(5):
                 client.kv.put("key", str(number), timeout=20)
@@ -71,7 +78,8 @@ def test_nodes_that_share_no_server_agree_through_one_that_has_both(cluster, cli
         cluster.start(node)
 
     def lead_by_way_of_n3(node):
-        # Only n3 can hand over to both. A node that has just started may depose it once more, and then both steps are repeated.
+        # Only n3 can hand over to both. A node that has just started may depose it once more, and then both steps are
+        # repeated.
         for leader in ("n3", node):
             client.transfer_lead(leader)
             client.kv.put("leader", leader, timeout=20)

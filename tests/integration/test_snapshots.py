@@ -21,7 +21,9 @@ def fill(cluster: Cluster, client: Client) -> list[Change]:
 
 def snapshot_of(client: Client, node: str) -> object:
     """Return the slot of the snapshot that a node started from; 0 if it had none."""
-    (slot,) = (report["snapshot"] for report in client.status() if report["node"] == node and report["kind"] == "proposer")
+    (slot,) = (
+        report["snapshot"] for report in client.status() if report["node"] == node and report["kind"] == "proposer"
+    )
     return slot
 
 

@@ -1,4 +1,6 @@
-"""A client that may only ask a node that does not lead: it is redirected again and again, and must not flood that node."""
+"""A client that may only ask a node that does not lead: it is redirected again and again, and must not
+flood that node.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -34,7 +36,9 @@ def make_storage(node: str, store: str) -> MemoryStorage:
 def hub() -> Iterator[MemoryHub]:
     """Return the hub of three nodes."""
     made = MemoryHub()
-    nodes = [Node(NodeConfig(name, "test", MEMBERS), MemoryTransport(made), partial(make_storage, name)) for name in MEMBERS]
+    nodes = [
+        Node(NodeConfig(name, "test", MEMBERS), MemoryTransport(made), partial(make_storage, name)) for name in MEMBERS
+    ]
     for node in nodes:
         node.start()
     yield made

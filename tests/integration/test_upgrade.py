@@ -1,4 +1,6 @@
-"""A cluster of each earlier release is upgraded while it works, and clients of all earlier releases work on through the turn."""
+"""A cluster of each earlier release is upgraded while it works, and clients of all earlier releases work on through the
+turn.
+"""
 
 from contextlib import ExitStack
 from functools import partial
@@ -57,9 +59,14 @@ def use(old):
         yield True
 
 
-@pytest.fixture(scope="module", params=[*(pytest.param(number, marks=pytest.mark.prove) for number in EARLIER[:-1]), EARLIER[-1]])
+@pytest.fixture(
+    scope="module", params=[*(pytest.param(number, marks=pytest.mark.prove) for number in EARLIER[:-1]), EARLIER[-1]]
+)
 def upgraded(request, redis_server, tmp_path_factory, releases):
-    """Replace each node under load, and set one back in between. Eight programs of earlier releases start, which takes seconds."""
+    """Replace each node under load, and set one back in between.
+
+    Eight programs of earlier releases start, which takes seconds.
+    """
     former = releases[request.param]
 
     def restart(node, release=None):
@@ -69,7 +76,9 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
         await_more(3)
 
     with ExitStack() as stack:
-        cluster = stack.enter_context(Cluster(redis_server, tmp_path_factory.mktemp("nodes"), name=f"upgraded-{former.number}"))
+        cluster = stack.enter_context(
+            Cluster(redis_server, tmp_path_factory.mktemp("nodes"), name=f"upgraded-{former.number}")
+        )
         client = stack.enter_context(cluster.client())
         cluster.start(release=former)
         old_clients = {number: stack.enter_context(release.client(cluster)) for number, release in releases.items()}
@@ -150,7 +159,10 @@ def test_the_log_is_trimmed_and_decrees_are_forgotten_also_for_clients_of_releas
         client.trim(999_999)
     assert [run(cluster, line)[0] for line in ("log show", "log show --from 2")] == [0, 3]
     old = old_clients[1]
-    assert old("client.propose('first', id='first', timeout=20).revision, len(list(client.slots(timeout=20))) > 0") == (1, True)
+    assert old("client.propose('first', id='first', timeout=20).revision, len(list(client.slots(timeout=20))) > 0") == (
+        1,
+        True,
+    )
     with pytest.raises(OldClientError, match=r"^RejectedError"):
         old("client.decide('job/1', 2, timeout=20)")
     with pytest.raises(OldClientError, match=r"^NotDoneError"):

@@ -11,7 +11,12 @@ from tests.integration.cluster import eventually
 
 def test_nodes_that_wait_name_their_stores_and_no_request_for_reports_gets_their_answers():
     hub = MemoryHub()
-    stores = (("n4", "first", b"secret"), ("n4", "second", b"secret"), ("n5", "third", b"secret"), ("n6", "fourth", b"another"))
+    stores = (
+        ("n4", "first", b"secret"),
+        ("n4", "second", b"secret"),
+        ("n5", "third", b"secret"),
+        ("n6", "fourth", b"another"),
+    )
     transports = [MemoryTransport(hub) for _ in stores]
     nodes = [
         WaitingNode(each, StoreIdentity("demo", name, store, 1), secret)

@@ -1,4 +1,6 @@
-"""Waiting for a lock, on nodes in one process: many callers at once, an interrupted one, and one whose messages are lost."""
+"""Waiting for a lock, on nodes in one process: many callers at once, an interrupted one, and one whose messages are
+lost.
+"""
 
 import asyncio
 import math
@@ -33,7 +35,9 @@ def test_many_callers_may_wait_for_one_lock(group: Group, monkeypatch: pytest.Mo
     assert group.client.lock("seat").claims() == []
 
 
-def test_a_caller_interrupted_while_its_claim_is_sent_leaves_none(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_caller_interrupted_while_its_claim_is_sent_leaves_none(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
     lock = group.client.lock("job")
     lock.acquire()
     lock.release()
@@ -79,14 +83,18 @@ def test_a_waiting_caller_replaces_a_lost_claim(group: Group, monkeypatch: pytes
         assert not thread.is_alive()
 
 
-def test_a_waiting_caller_survives_a_temporary_loss_of_the_cluster(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_waiting_caller_survives_a_temporary_loss_of_the_cluster(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The loss outlasts the caller's timeout, which has to be enough for its claim on a busy machine."""
     monkeypatch.setattr("redpaxos.locks.claims._CHECK_SECONDS", 0.1)
     held = group.client.lock("job", holder="a")
     held.acquire()
     with group.connect() as waiting:
         acquired: list[bool] = []
-        thread = threading.Thread(target=lambda: acquired.append(waiting.lock("job", holder="b").acquire(math.inf, timeout=2.0)))
+        thread = threading.Thread(
+            target=lambda: acquired.append(waiting.lock("job", holder="b").acquire(math.inf, timeout=2.0))
+        )
         thread.start()
         eventually(lambda: _require(len(held.claims()) == 2))
         looked = threading.Semaphore(0)

@@ -17,7 +17,9 @@ from tests.servers import RedisServer
 def hub():
     """Run one node in memory for all tests of a module, because its election takes longer than most tests."""
     hub = MemoryHub()
-    node = Node(NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
+    node = Node(
+        NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1")
+    )
     node.start()
     yield hub
     node.stop()
@@ -34,7 +36,11 @@ def client(hub):
 @pytest.fixture
 def fleet(tmp_path, seed):
     """Return a fleet without hosts, on three real nodes of its own. The test has the parameter `seed`."""
-    with RedisServer() as server, Cluster(server, tmp_path) as cluster, closing(Fleet(cluster, tmp_path, seed)) as fleet:
+    with (
+        RedisServer() as server,
+        Cluster(server, tmp_path) as cluster,
+        closing(Fleet(cluster, tmp_path, seed)) as fleet,
+    ):
         with cluster.client() as client:
             cluster.start_and_settle(client)
         yield fleet

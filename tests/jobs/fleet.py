@@ -9,8 +9,9 @@
         fleet.end()
         assert no_two_are_equal(fleet.ledger.entries("ran"))
 
-A host calls `record("ready")` of shop/ledger.py when it is up, and records its runs there. The fleet records each fault under its name,
-before the signal, and "thawed" and "gone" after theirs. A test waits only for entries, so a slow machine changes no verdict.
+A host calls `record("ready")` of shop/ledger.py when it is up, and records its runs there. The fleet records each fault
+under its name, before the signal, and "thawed" and "gone" after theirs. A test waits only for entries, so a slow
+machine changes no verdict.
 """
 
 import os
@@ -32,7 +33,9 @@ FAULTS = ("deploy", "end", "kill", "freeze")
 
 
 def rounds(short, long):
-    """Run a test with `short` faults in `make test`, and with `long` ones for each of three other seeds in `make prove`."""
+    """Run a test with `short` faults in `make test`, and with `long` ones for each of three other seeds in `make
+    prove`.
+    """
     longer = [pytest.param(seed, long, marks=pytest.mark.prove) for seed in (2, 3, 4)]
     return pytest.mark.parametrize(("seed", "fault_count"), [(1, short), *longer])
 

@@ -1,6 +1,7 @@
 """Real beats are deployed, told to end, killed and frozen while they send, and while the schedule is edited.
 
-No task reaches the broker twice. A beat that is killed or frozen loses at most the one task that it has noted, and any other loses none.
+No task reaches the broker twice. A beat that is killed or frozen loses at most the one task that it has noted, and any
+other loses none.
 """
 
 import json
@@ -25,13 +26,26 @@ class Beats:
     """Two hosts that run beat under one lock. A host that ends by itself is started again, as by systemd."""
 
     def __init__(self, fleet, broker, directory, scheduler, seed):
-        self.fleet, self.ledger, self.broker, self.directory, self.scheduler = fleet, fleet.ledger, broker, directory, scheduler
+        self.fleet, self.ledger, self.broker, self.directory, self.scheduler = (
+            fleet,
+            fleet.ledger,
+            broker,
+            directory,
+            scheduler,
+        )
         self.database = directory / "shop.sqlite3"
         self.troubles = {}  # For each host that got a fault, the fault and the entry in which the host asked for it.
         fleet.environment.pop("DJANGO_SETTINGS_MODULE", None)
-        fleet.environment |= {"SHOP_BROKER": broker.url, "SHOP_SEED": str(seed), "SHOP_WAITING_SHARE": "1" if seed == 1 else "0.6"}
+        fleet.environment |= {
+            "SHOP_BROKER": broker.url,
+            "SHOP_SEED": str(seed),
+            "SHOP_WAITING_SHARE": "1" if seed == 1 else "0.6",
+        }
         if scheduler == "DatabaseScheduler":
-            fleet.environment |= {"DJANGO_SETTINGS_MODULE": "tests.jobs.shop.settings", "SHOP_DATABASE": str(self.database)}
+            fleet.environment |= {
+                "DJANGO_SETTINGS_MODULE": "tests.jobs.shop.settings",
+                "SHOP_DATABASE": str(self.database),
+            }
             fleet.start("-m", "tests.jobs.shop.admin", awaits_ready=False)
             fleet.await_entries("migrated")
 
@@ -43,7 +57,8 @@ class Beats:
     def until(self, is_reached):
         def supervise():
             for host in [host for host in self.fleet.hosts if host.process.poll() is not None]:
-                # Either beat or `lock run` is the first to find the lock lost. Before beat has begun, that gives other exit codes.
+                # Either beat or `lock run` is the first to find the lock lost. Before beat has begun, that gives other
+                # exit codes.
                 assert host.process.returncode in (0, LOCK_LOST) or not self.ledger.entries("began", host=host.number)
                 self.ledger.record("gone", host=host.number, exit_code=LOCK_LOST)
                 self.fleet.hosts.remove(host)
@@ -65,7 +80,9 @@ class Beats:
         with ExitStack() as stack:
             with closing(sqlite3.connect(self.database, timeout=PATIENCE_SECONDS)) as database:
                 if fault == "freeze":
-                    database.execute("BEGIN IMMEDIATE")  # A beat that is frozen inside a write would keep SQLite locked.
+                    database.execute(
+                        "BEGIN IMMEDIATE"
+                    )  # A beat that is frozen inside a write would keep SQLite locked.
                 stack.enter_context(self.fleet.trouble(fault, host, awaits_ready=False))
             self.until(self.untroubled)
 
@@ -80,7 +97,9 @@ class Beats:
         # Release 3 also loses the task that it has noted when it is told to end.
         old = {entry.host for entry in self.ledger.entries("began", is_old=True)}
         hit = [entry for host, (fault, entry) in self.troubles.items() if fault in ("kill", "freeze") or host in old]
-        due = {name for entry in self.ledger.entries("ready") if entry.host not in stalled for name in batch_of(entry.host)}
+        due = {
+            name for entry in self.ledger.entries("ready") if entry.host not in stalled for name in batch_of(entry.host)
+        }
         lost = due - self.received().keys() - {entry.task for entry in hit if entry.waits}
         return lost if len(lost) > len(stalled) + sum(not entry.waits for entry in hit) else set()
 
@@ -92,7 +111,10 @@ class Beats:
         received = self.received()
         assert set(received.values()) == {1}
         assert not received.keys() & {"never", "disabled"}
-        print(f"{len(due)} due, {len(due - received.keys())} lost, {Counter(fault for fault, _ in self.troubles.values())}")  # noqa: T201
+        print(  # noqa: T201
+            f"{len(due)} due, {len(due - received.keys())} lost, "
+            f"{Counter(fault for fault, _ in self.troubles.values())}"
+        )
 
 
 @pytest.fixture

@@ -41,7 +41,9 @@ class Shop(Celery):
         self.at(time)
         sent = []
         scheduler = running or DatabaseScheduler(self)
-        scheduler.send_task = lambda task, *arguments, **options: send() or sent.append(options["headers"]["periodic_task_name"])
+        scheduler.send_task = lambda task, *arguments, **options: (
+            send() or sent.append(options["headers"]["periodic_task_name"])
+        )
         while scheduler.tick() == 0:
             assert len(sent) < 1000
         return sorted(sent)
@@ -51,7 +53,9 @@ class Shop(Celery):
 def models():
     """Set Django up, with a database in memory."""
     database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
-    settings.configure(INSTALLED_APPS=["django_celery_beat"], DATABASES={"default": database}, USE_TZ=True, TIME_ZONE="UTC")
+    settings.configure(
+        INSTALLED_APPS=["django_celery_beat"], DATABASES={"default": database}, USE_TZ=True, TIME_ZONE="UTC"
+    )
     django.setup()
     found = list(apps.get_app_config("django_celery_beat").get_models())
     with connection.schema_editor() as editor:
@@ -73,10 +77,16 @@ def shop(client, models, monkeypatch):
     app.lock = lock
 
     def now():
-        return app.now().astimezone(UTC) if settings.USE_TZ else app.now().astimezone(ZoneInfo(settings.TIME_ZONE)).replace(tzinfo=None)
+        return (
+            app.now().astimezone(UTC)
+            if settings.USE_TZ
+            else app.now().astimezone(ZoneInfo(settings.TIME_ZONE)).replace(tzinfo=None)
+        )
 
     monkeypatch.setattr("django.utils.timezone.now", now)
-    monkeypatch.setattr("django_celery_beat.tzcrontab.TzAwareCrontab.nowfunc", lambda self: app.now().astimezone(self.tz))
+    monkeypatch.setattr(
+        "django_celery_beat.tzcrontab.TzAwareCrontab.nowfunc", lambda self: app.now().astimezone(self.tz)
+    )
     models.PeriodicTask.objects.all().delete()
     return app
 
@@ -121,7 +131,12 @@ def crash():
 
 
 def test_each_kind_of_row_is_sent_when_it_is_due(beat, add):
-    rows = [add("interval", minutes=40), add("crontab", hour=12), add("clocked", at="11:50"), add("one-off", minutes=30, one_off=True)]
+    rows = [
+        add("interval", minutes=40),
+        add("crontab", hour=12),
+        add("clocked", at="11:50"),
+        add("one-off", minutes=30, one_off=True),
+    ]
     add("disabled", minutes=1, enabled=False)
     assert beat("11:29") == []
     assert beat("11:31") == ["one-off"]
@@ -139,7 +154,9 @@ def test_each_kind_of_row_is_sent_when_it_is_due(beat, add):
 def test_a_row_is_sent_with_its_present_arguments_and_options(shop, add):
     row = add("mail", minutes=1, args="[1]", queue="slow", headers='{"shop": 7}', expire_seconds=30)
     running, sent = DatabaseScheduler(shop), []
-    running.send_task = lambda *arguments, **options: sent.append((*arguments, options["queue"], options["expires"], options["headers"]))
+    running.send_task = lambda *arguments, **options: sent.append(
+        (*arguments, options["queue"], options["expires"], options["headers"])
+    )
     edit(row, args="[2]", kwargs='{"to": "ann"}')
     shop.at("11:02")
     running.tick()
@@ -228,7 +245,9 @@ def test_a_one_off_row_is_sent_again_when_it_is_enabled_again(beat, add):
     assert beat("11:33") == []
 
 
-@pytest.mark.parametrize("timetable", [{"hour": 12}, {"minutes": 50}, {"at": "12:00"}, {"minutes": 1, "one_off": True}], ids=str)
+@pytest.mark.parametrize(
+    "timetable", [{"hour": 12}, {"minutes": 50}, {"at": "12:00"}, {"minutes": 1, "one_off": True}], ids=str
+)
 def test_a_run_is_not_sent_again_though_beat_died_before_it_updated_the_row(shop, add, timetable):
     row = add("task", **timetable)
     with pytest.raises(Crash):
@@ -312,7 +331,10 @@ def test_a_row_that_cannot_be_loaded_computed_or_sent_is_logged_once_and_stops_n
     rows = {name: add(name, hour="*") for name in ("february", "first", "zone", "headers", "last")}
     models.CrontabSchedule.objects.filter(pk=rows["february"].crontab_id).update(day_of_month=30, month_of_year=2)
     with connection.cursor() as cursor:
-        cursor.execute("UPDATE django_celery_beat_crontabschedule SET timezone = 'Mars/Base' WHERE id = %s", [rows["zone"].crontab_id])
+        cursor.execute(
+            "UPDATE django_celery_beat_crontabschedule SET timezone = 'Mars/Base' WHERE id = %s",
+            [rows["zone"].crontab_id],
+        )
     edit(rows["headers"], headers="[]")
     add("endless", minutes=2_000_000_000, start_time=utc("10:00"))
     add("arguments", hour="*", args="5")
@@ -376,7 +398,9 @@ def test_a_row_counts_from_its_own_edit_though_others_are_edited_later(shop, bea
 
 
 @pytest.mark.parametrize("how", ["form", "action"])
-@pytest.mark.parametrize("timetable", [{"minutes": 50}, {"hour": "*"}, {"minutes": 50, "start_time": utc("11:30")}], ids=str)
+@pytest.mark.parametrize(
+    "timetable", [{"minutes": 50}, {"hour": "*"}, {"minutes": 50, "start_time": utc("11:30")}], ids=str
+)
 def test_a_one_off_row_that_is_enabled_again_counts_from_that_edit(shop, beat, add, timetable, how):
     row = add("reminder", one_off=True, **timetable)
     assert beat("12:00") == ["reminder"]
@@ -417,7 +441,10 @@ def test_beat_goes_on_where_the_scheduler_of_django_celery_beat_ended(shop, add)
 
 def test_tasks_of_the_settings_get_rows_and_keep_their_time_in_a_takeover(shop, models):
     shop.conf.result_expires = 60
-    shop.conf.beat_schedule = {"noon": {"task": "send", "schedule": crontab(hour=12, minute=0)}, "wrong": {"task": "send"}}
+    shop.conf.beat_schedule = {
+        "noon": {"task": "send", "schedule": crontab(hour=12, minute=0)},
+        "wrong": {"task": "send"},
+    }
     assert shop.beat("11:59:55") == []
     assert shop.beat("12:00:05") == ["noon"]
     assert shop.beat("12:00:15") == []

@@ -64,7 +64,9 @@ def start(client):
     def start(*, paused=True, name="default", executor=None):
         store = JobStore(client, name=name)
         schedulers.append(
-            BackgroundScheduler(jobstores={"default": store}, timezone=UTC, job_defaults={"misfire_grace_time": None, "coalesce": False})
+            BackgroundScheduler(
+                jobstores={"default": store}, timezone=UTC, job_defaults={"misfire_grace_time": None, "coalesce": False}
+            )
         )
         schedulers[-1].add_executor(executor or ThreadPoolExecutor())
         schedulers[-1].start(paused)
@@ -185,12 +187,16 @@ def test_jobs_whose_ids_cannot_be_reserved_run(start, now):
 
 
 @pytest.mark.parametrize("is_submitted", [True, False])
-def test_a_scheduler_that_is_shut_down_in_a_look_raises_nothing_and_each_run_starts_once(start, client, now, monkeypatch, is_submitted):
+def test_a_scheduler_that_is_shut_down_in_a_look_raises_nothing_and_each_run_starts_once(
+    start, client, now, monkeypatch, is_submitted
+):
     web, other = start()
     for name in "ab":
         web.add_job(RUN, run_date=now, args=[name], id=name)
     executor = DebugExecutor()
-    scheduler = BlockingScheduler(jobstores={"default": JobStore(client)}, executors={"default": executor}, timezone=UTC)
+    scheduler = BlockingScheduler(
+        jobstores={"default": JobStore(client)}, executors={"default": executor}, timezone=UTC
+    )
     # As a signal handler would, just after or just before the scheduler submits the last run of a job.
     if is_submitted:
         scheduler.add_listener(lambda _: scheduler.shutdown(), EVENT_JOB_EXECUTED)
@@ -215,7 +221,9 @@ def test_a_slow_scheduler_undoes_no_change_of_others(start, now):
     assert [(job.id, job.next_run_time) for job in other.get_jobs()] == [("last", now + 60 * SECOND), ("edited", None)]
 
 
-@pytest.mark.parametrize("trigger", [{"trigger": "cron", "second": "*"}, {"trigger": "interval", "seconds": 1}], ids=str)
+@pytest.mark.parametrize(
+    "trigger", [{"trigger": "cron", "second": "*"}, {"trigger": "interval", "seconds": 1}], ids=str
+)
 @pytest.mark.parametrize("is_removed_first", [False, True])
 def test_a_host_that_adds_its_jobs_again_brings_no_run_back(start, now, trigger, is_removed_first):
     scheduler, store = start()
@@ -279,7 +287,10 @@ def test_running_schedulers_run_each_job_of_a_paused_one_once(start, now):
         web.add_job(RUN, args=[number])
     past = {"start_date": now - 9 * SECOND, "end_date": now - 5 * SECOND, "next_run_time": now - 9 * SECOND}
     web.add_job(RUN, "interval", seconds=1, **past, coalesce=False, args=["missed"])
-    assert Counter(RUNS.get(timeout=DEADLINE_SECONDS) for _ in range(25)) == {**dict.fromkeys(range(20), 1), "missed": 5}
+    assert Counter(RUNS.get(timeout=DEADLINE_SECONDS) for _ in range(25)) == {
+        **dict.fromkeys(range(20), 1),
+        "missed": 5,
+    }
     for scheduler in running:
         scheduler.shutdown()
     assert web.get_jobs() == []
@@ -317,7 +328,10 @@ def test_a_run_that_is_given_back_repeats_no_later_one(start, now):
     scheduler, store = start(executor=executor)
     scheduler.add_job(RUN, "interval", days=1, next_run_time=now, id="job")
     look(store, executor)
-    assert [*taken, reserved(other, tomorrow)] == [{"job": [tomorrow]}, {f"job@{now.isoformat(timespec='microseconds')}": [now]}]
+    assert [*taken, reserved(other, tomorrow)] == [
+        {"job": [tomorrow]},
+        {f"job@{now.isoformat(timespec='microseconds')}": [now]},
+    ]
 
 
 def test_an_edit_keeps_a_run_that_was_given_back_meanwhile(start, now):
@@ -401,14 +415,17 @@ def test_jobs_that_are_too_large_for_one_batch_all_run(start, now):
 
 
 @pytest.mark.parametrize(
-    ("waited", "runs"), [("for the store", True), ("for another host", True), ("for a host", False), ("to be added", False)]
+    ("waited", "runs"),
+    [("for the store", True), ("for another host", True), ("for a host", False), ("to be added", False)],
 )
 def test_only_the_time_of_the_store_is_added_to_the_grace_time(start, now, clock, waited, runs):
     (scheduler, store), (_, newcomer) = start(), start()
     due = now - 20 * SECOND
     clock.seconds = due.timestamp()
     scheduler.add_job(RUN, run_date=due - SECOND, id="earlier")
-    scheduler.add_job(RUN, run_date=due - (5 * SECOND if waited == "to be added" else timedelta()), misfire_grace_time=1, id="job")
+    scheduler.add_job(
+        RUN, run_date=due - (5 * SECOND if waited == "to be added" else timedelta()), misfire_grace_time=1, id="job"
+    )
     while clock.seconds < now.timestamp():
         clock.seconds += 1
         if waited != "for a host":

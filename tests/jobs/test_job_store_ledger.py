@@ -46,7 +46,10 @@ def test_no_run_is_doubled_and_only_a_killed_host_loses_some(fleet, seed, fault_
         fleet.end()
         for name in REGULAR:
             due |= {
-                (name, time) for time in range(milliseconds(first), milliseconds(planner.get_job(name).next_run_time), STEP_MILLISECONDS)
+                (name, time)
+                for time in range(
+                    milliseconds(first), milliseconds(planner.get_job(name).next_run_time), STEP_MILLISECONDS
+                )
             }
         planner.shutdown()
 
@@ -55,8 +58,15 @@ def test_no_run_is_doubled_and_only_a_killed_host_loses_some(fleet, seed, fault_
     lost = due - ran.keys()
     for kill in ledger.entries("kill"):
         failed = {entry.token for entry in ledger.entries("too late", host=kill.host)}
-        spans = [span for entry in ledger.entries("reserves", host=kill.host) if entry.token not in failed for span in entry.spans]
-        its_own = {(job, time) for job, time in lost for name, begin, end in spans if job == name and begin <= time <= end}
+        spans = [
+            span
+            for entry in ledger.entries("reserves", host=kill.host)
+            if entry.token not in failed
+            for span in entry.spans
+        ]
+        its_own = {
+            (job, time) for job, time in lost for name, begin, end in spans if job == name and begin <= time <= end
+        }
         assert len({job for job, _ in its_own}) <= MOST_LOST_JOBS
         lost -= its_own
     assert lost == set()

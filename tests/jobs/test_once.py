@@ -255,7 +255,9 @@ def test_a_job_runs_again_when_its_result_is_no_longer_kept(job, client):
 
 
 @pytest.mark.parametrize("if_died", ["repeat", "raise"])
-def test_without_keeping_callers_share_the_run_that_they_wait_for_and_a_later_one_runs_again(job, client, if_died, caplog):
+def test_without_keeping_callers_share_the_run_that_they_wait_for_and_a_later_one_runs_again(
+    job, client, if_died, caplog
+):
     runs = []
 
     @job(keep=0, if_died=if_died)

@@ -55,7 +55,9 @@ def test_each_job_has_one_result_and_is_repeated_only_after_its_worker_is_gone(f
 
     for job in due:
         judge(ledger, job)
-    assert len(ledger.entries("began")) > len({entry.job for entry in ledger.entries("began")}), "the faults made jobs repeat"
+    assert len(ledger.entries("began")) > len({entry.job for entry in ledger.entries("began")}), (
+        "the faults made jobs repeat"
+    )
 
 
 def judge(ledger, job):
@@ -71,4 +73,6 @@ def judge(ledger, job):
         return
     assert outcomes == {runs[-1].token}, f"{job} has not the one result of its last run"
     for run in runs[:-1]:
-        assert run.host in killed or ledger.entries("dropped", job=job, host=run.host), f"{job} was repeated beside a worker that counts"
+        assert run.host in killed or ledger.entries("dropped", job=job, host=run.host), (
+            f"{job} was repeated beside a worker that counts"
+        )

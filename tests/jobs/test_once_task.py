@@ -22,7 +22,9 @@ from redpaxos.once import ResultNotStoredError, WorkerDiedError, current_token
 def task(client):
     """Return a decorator that makes a OnceTask."""
     app = Celery("shop", broker="memory://", backend="cache+memory://")
-    return lambda **options: app.task(base=OnceTask, shared=False, lazy=False, **{"once_cluster": lambda: client, **options})
+    return lambda **options: app.task(
+        base=OnceTask, shared=False, lazy=False, **{"once_cluster": lambda: client, **options}
+    )
 
 
 @pytest.fixture(autouse=True)
@@ -90,7 +92,13 @@ def test_messages_and_calls_with_one_key_are_one_job(task, client, key):
         runs.append(number)
         return len(runs)
 
-    assert [deliver(pay, "a", 7)[1], deliver(pay, "b", 7)[1], pay(number=7), pay.apply([7]).get(), pay(8)] == [1, 1, 1, 1, 2]
+    assert [deliver(pay, "a", 7)[1], deliver(pay, "b", 7)[1], pay(number=7), pay.apply([7]).get(), pay(8)] == [
+        1,
+        1,
+        1,
+        1,
+        2,
+    ]
     assert client.kv.get("once/invoice/7")
 
 
@@ -146,7 +154,9 @@ def test_a_worker_that_was_replaced_reports_no_failure(task, client, ending):
     assert deliver(pay, "a", True) == ("SUCCESS", False)
 
 
-@pytest.mark.parametrize("options", [{"once_key": "{nubmer}"}, {"once_if_died": "retry"}, {"once_cluster": "redis://"}], ids=str)
+@pytest.mark.parametrize(
+    "options", [{"once_key": "{nubmer}"}, {"once_if_died": "retry"}, {"once_cluster": "redis://"}], ids=str
+)
 def test_a_wrong_option_is_refused_when_the_task_is_made(task, options):
     def pay(number):
         pytest.fail("it ran")
@@ -200,7 +210,9 @@ def test_no_error_callback_runs_for_a_job_that_is_done_without_a_stored_result(t
 
 @pytest.fixture
 def export(task):
-    """Return a task whose message "lost" is done without a stored result, by a worker that has not given Celery the result."""
+    """Return a task whose message "lost" is done without a stored result, by a worker that has not given Celery the
+    result.
+    """
     export = task(once_ttl=2)(returning("x" * 1_500_000))
     export.backend.forget("lost")
     deliver(export, "lost", ignore_result=True)
@@ -222,7 +234,9 @@ def test_another_delivery_goes_back_into_the_queue_while_celerys_backend_is_away
     assert deliver(export, "lost")[0] == "REJECTED"
 
 
-@pytest.mark.parametrize("result", [Receipt(1), {1, 2}, {(1, 2): 3}, object()], ids=lambda result: type(result).__name__)
+@pytest.mark.parametrize(
+    "result", [Receipt(1), {1, 2}, {(1, 2): 3}, object()], ids=lambda result: type(result).__name__
+)
 def test_a_task_whose_result_celery_cannot_store_succeeds_without_it(task, result):
     pay, refunds = task()(returning(result)), []
     pay.backend.forget("a")
@@ -252,7 +266,9 @@ def test_no_error_callback_runs_if_celerys_backend_fails_after_the_work(task, mo
     assert refunds == []
 
 
-@pytest.mark.parametrize("result", [{"average": math.nan}, [math.inf, b"\xff"], "caf\udce9.txt", {1: (2, 3)}], ids=ascii)
+@pytest.mark.parametrize(
+    "result", [{"average": math.nan}, [math.inf, b"\xff"], "caf\udce9.txt", {1: (2, 3)}], ids=ascii
+)
 def test_each_delivery_gets_a_result_that_strict_json_lacks(task, result):
     report = task()(returning(result))
     assert deliver(report, "a", ignore_result=True)[1] is result
@@ -281,7 +297,10 @@ def test_a_task_may_name_any_result_that_celery_ignores_or_can_write(task):
         def __json__(self):
             return "order"
 
-    assert deliver(task(name="ignored", ignore_result=True)(returning(SimpleNamespace(), SimpleNamespace)), "a")[0] == "SUCCESS"
+    assert (
+        deliver(task(name="ignored", ignore_result=True)(returning(SimpleNamespace(), SimpleNamespace)), "a")[0]
+        == "SUCCESS"
+    )
     assert deliver(task(name="written")(returning(Order(), Order | AsyncResult)), "b")[0] == "SUCCESS"
     dumped = task(name="dumped", pydantic=True, autoretry_for=[OSError])(returning(Invoice(cents=1), Invoice))
     assert deliver(dumped, "c") == ("SUCCESS", {"cents": 1})

@@ -104,13 +104,18 @@ def returning(client, result, annotation=Any):
     return once(client, key="job")(work)
 
 
-@pytest.mark.parametrize("key", ["pay/{order}", "pay/{order!r}", lambda order: f"pay/{order}"], ids=["text", "repr", "function"])
+@pytest.mark.parametrize(
+    "key", ["pay/{order}", "pay/{order!r}", lambda order: f"pay/{order}"], ids=["text", "repr", "function"]
+)
 def test_a_key_that_other_calls_may_get_is_refused_before_any_work(client, key):
     pay = once(client, key=key)(lambda order: pytest.fail("it ran"))
     addresses = [Order(), [{"a": Box(Order())}], {Order()}, lambda: 1, Order().__eq__, iter([]), Mock()]
     addresses += [Shown(lambda self: f"Order {id(self):#x}"), Shown(lambda _: repr(Order()))]
     flaws = [(order, "a memory address") for order in addresses]
-    flaws += [(Shown(lambda _: "Order object (None)"), "a model that is not saved"), (Shown(lambda _: "[0 1 ... 9]"), "a collection")]
+    flaws += [
+        (Shown(lambda _: "Order object (None)"), "a model that is not saved"),
+        (Shown(lambda _: "[0 1 ... 9]"), "a collection"),
+    ]
     for order, flaw in flaws:
         with pytest.raises(RejectedError, match=f"has {flaw}.*name a field"):
             pay(order)
@@ -119,8 +124,30 @@ def test_a_key_that_other_calls_may_get_is_refused_before_any_work(client, key):
 
 def test_ordinary_arguments_have_the_key_that_python_formats(client):
     looks_vague = "<Order object at 0x7f0123456789> object (None) ... "
-    values = [7, 0.1, math.inf, None, "ü", b"\xff", [1, (2,)], {"a": 2, "b": 1}, {1, 2, 3}, date(2026, 6, 1), Decimal("9.9"), UUID(int=1)]
-    values += [State.PAID, Box([1]), Path("/a"), Receipt(amount=1), looks_vague, Box(looks_vague), {looks_vague: 1}, "x" * 991]
+    values = [
+        7,
+        0.1,
+        math.inf,
+        None,
+        "ü",
+        b"\xff",
+        [1, (2,)],
+        {"a": 2, "b": 1},
+        {1, 2, 3},
+        date(2026, 6, 1),
+        Decimal("9.9"),
+        UUID(int=1),
+    ]
+    values += [
+        State.PAID,
+        Box([1]),
+        Path("/a"),
+        Receipt(amount=1),
+        looks_vague,
+        Box(looks_vague),
+        {looks_vague: 1},
+        "x" * 991,
+    ]
     assert keys_of(client, "pay/{order}", *values) == sorted(f"once/pay/{value}" for value in values)
 
 
@@ -140,8 +167,20 @@ def test_a_set_has_one_key_in_any_order(client, key):
 def test_equal_arguments_are_one_job_however_they_print(client, key):
     circle = []
     circle.append(circle)
-    jobs = [(7.0, 7, Decimal("7.00")), (0, -0.0), (Decimal("9.90"), Decimal("9.9")), (7.5,), (Decimal("1E+999999999"),), (circle, circle)]
-    jobs += [({"b": [1.0], "a": {8, 0}}, {"a": {0.0, 8}, "b": [1]}), (["7.0", 7.0], ["7.0", 7]), (["7", 7],), (70.0, Decimal(70))]
+    jobs = [
+        (7.0, 7, Decimal("7.00")),
+        (0, -0.0),
+        (Decimal("9.90"), Decimal("9.9")),
+        (7.5,),
+        (Decimal("1E+999999999"),),
+        (circle, circle),
+    ]
+    jobs += [
+        ({"b": [1.0], "a": {8, 0}}, {"a": {0.0, 8}, "b": [1]}),
+        (["7.0", 7.0], ["7.0", 7]),
+        (["7", 7],),
+        (70.0, Decimal(70)),
+    ]
     numbers = count()
     pay = once(client, key=key)(lambda order: next(numbers))
     assert [{pay(order) for order in equal} for equal in jobs] == [{number} for number in range(len(jobs))]
@@ -157,7 +196,9 @@ def test_a_call_waits_for_release_3_under_its_key_and_finds_that_it_died(client)
     with client.lock("once/pay/7.0"), pytest.raises(NotDoneError, match="another caller still runs"):
         pay(7.0)
     eventually(lambda: not list(client.kv.items("lock/")))
-    with pytest.raises(WorkerDiedError, match=r"'once/pay/7' and left no result: delete that key and 'once/pay/7\.0' to"):
+    with pytest.raises(
+        WorkerDiedError, match=r"'once/pay/7' and left no result: delete that key and 'once/pay/7\.0' to"
+    ):
         pay(7.0)
     client.kv.delete("once/pay/7.0")
     assert pay(7.0) == pay(7.0) == pay(7) == "x" * 600_000
@@ -267,7 +308,9 @@ def test_an_annotation_that_cannot_be_stored_is_refused_before_any_work(client, 
     assert list(client.kv.items("")) == []
 
 
-@pytest.mark.parametrize("name", ["this:s", "builtins:eval", "subprocess:Popen", f"{__name__}:Order", f"{__name__}:Box"])
+@pytest.mark.parametrize(
+    "name", ["this:s", "builtins:eval", "subprocess:Popen", f"{__name__}:Order", f"{__name__}:Box"]
+)
 def test_a_note_makes_a_reader_build_nothing_but_data(client, name):
     client.kv.put("once/job", msgspec.json.encode({"state": "done", "token": 1, "exact": f'["{name}", "1"]'}))
     with pytest.raises(ResultNotStoredError, match="stored as another type"):
@@ -283,17 +326,24 @@ def test_hosts_of_release_3_and_of_this_one_take_turns(redis_server, tmp_path, r
     with Cluster(redis_server, tmp_path, ["n1"], "once-turns") as cluster, cluster.client() as client:
         cluster.start_and_settle(client)
         with releases[3].client(cluster) as old:
-            old("from redpaxos.once import once; pay = once(client, key='pay/{order}')(lambda order, result='old': result)")
+            old(
+                "from redpaxos.once import once; pay = once(client, "
+                "key='pay/{order}')(lambda order, result='old': result)"
+            )
             for order in (7, 8.0, 0.5, "a/#ü", [1, None], {"b": 1, "a": 2}, {1, 2}, {8, 1}, "x" * 991):
                 assert old("pay(order)", order=order) == new(order) == "old"
             for order in (9.0, {"d": 1, "c": 2}, {16, 1}):
                 assert new(order) == old("pay(order)", order=order) == "new"
-            for order, (result, as_before) in enumerate([("new", "new"), ((1, b"a"), [1, "YQ=="]), (math.nan, None)], 100):
+            for order, (result, as_before) in enumerate(
+                [("new", "new"), ((1, b"a"), [1, "YQ=="]), (math.nan, None)], 100
+            ):
                 new(order, result)
                 assert old("pay(order)", order=order) == as_before
             new("odd", "caf\udce9")
             with pytest.raises(OldClientError, match=r"^ResultNotStoredError"):
                 old("pay('odd')")
             old("bool(pay('object', object()))")
-            with pytest.raises(ResultNotStoredError, match=r"could not be stored: JSON cannot hold it, or it is too large$"):
+            with pytest.raises(
+                ResultNotStoredError, match=r"could not be stored: JSON cannot hold it, or it is too large$"
+            ):
                 new("object")

@@ -43,7 +43,9 @@ class Hosts:
         self.processes = []
 
     def start(self, *arguments):
-        self.processes.append(start_child([sys.executable, *arguments], sys.stderr.fileno(), environment=self.environment))
+        self.processes.append(
+            start_child([sys.executable, *arguments], sys.stderr.fileno(), environment=self.environment)
+        )
         return self.processes[-1]
 
     def end(self):
@@ -117,11 +119,17 @@ def test_a_result_is_stored_though_all_nodes_were_killed_during_the_work(hosts, 
 
 
 @rounds(1, 10)
-def test_tasks_that_are_delivered_twice_run_once_though_workers_are_killed_and_frozen(hosts, cluster, client, round_count):
+def test_tasks_that_are_delivered_twice_run_once_though_workers_are_killed_and_frozen(
+    hosts, cluster, client, round_count
+):
     """Four tasks at once: each kind of task with each fault."""
     hosts.start(*WORKER, "8")
     for number in range(round_count):
-        jobs = {f"{number}-{task}-{fault.name}": (task, fault) for task in ("repeat", "raise") for fault in (SIGKILL, SIGSTOP)}
+        jobs = {
+            f"{number}-{task}-{fault.name}": (task, fault)
+            for task in ("repeat", "raise")
+            for fault in (SIGKILL, SIGSTOP)
+        }
         for key, (task, _) in jobs.items():
             hosts.deliver(task, key, 2)
         first = {key: hosts.hear(f"started/{key}") for key in jobs}

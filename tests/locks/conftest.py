@@ -25,7 +25,9 @@ class Cable(MemoryTransport):
 @pytest.fixture(scope="module")
 def hub():
     hub = MemoryHub()
-    node = Node(NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
+    node = Node(
+        NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1")
+    )
     node.start()
     yield hub
     node.stop()
@@ -54,7 +56,10 @@ def loop(request):
 
 @pytest.fixture
 def connect(hub, loop, threads):
-    """Return a function that makes a client. The clients are closed before the threads are joined, which ends every wait."""
+    """Return a function that makes a client.
+
+    The clients are closed before the threads are joined, which ends every wait.
+    """
     clients = []
 
     def connect(transport=None, **options):

@@ -126,7 +126,10 @@ def test_a_task_that_lost_its_lock_acquires_it_again_through_another_task(run):
 
 def test_async_with_goes_through_acquire(run):
     async def body(cluster):
-        with mock.patch.object(redpaxos.asyncio.Lock, "acquire", side_effect=NotDoneError("away")), pytest.raises(NotDoneError):
+        with (
+            mock.patch.object(redpaxos.asyncio.Lock, "acquire", side_effect=NotDoneError("away")),
+            pytest.raises(NotDoneError),
+        ):
             async with cluster.lock("job"):
                 pytest.fail("entered")
 
@@ -256,7 +259,9 @@ def test_a_task_whose_loop_is_always_late_gets_a_free_lock(run, monkeypatch):
 def test_a_child_of_multiprocessing_keeps_a_lock_for_its_thread_that_still_works():
     def work():
         hub = MemoryHub()
-        Node(NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1")).start()
+        Node(
+            NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1")
+        ).start()
         lock = Client(MemoryTransport(hub), "test").lock("job")
         lock.acquire()
 

@@ -37,7 +37,11 @@ OURS = pytest.mark.parametrize("package", [redpaxos.redis], ids=["ours"])
 @pytest.fixture(scope="module")
 def direct(redis_server):
     """Return a client of the cluster `drop`, which REDPAXOS_CLUSTER names."""
-    node = Node(NodeConfig("n1", "drop", ("n1",)), open_transport(redis_server.url), lambda _: MemoryStorage(cluster="drop", node="n1"))
+    node = Node(
+        NodeConfig("n1", "drop", ("n1",)),
+        open_transport(redis_server.url),
+        lambda _: MemoryStorage(cluster="drop", node="n1"),
+    )
     node.start()
     with pytest.MonkeyPatch.context() as patch, redpaxos.connect(redis_server.url, cluster="drop") as client:
         patch.setenv("REDPAXOS_CLUSTER", "drop")
@@ -204,7 +208,9 @@ def test_a_cluster_that_is_away_raises_the_errors_of_a_redis_that_is_away(make, 
         lock = make(cluster=client)
         eventually(lambda: client.kv.put("ready", ""))
         for _ in range(20):
-            with suppress(redis.TimeoutError, redis.ConnectionError):  # A busy machine may be slower than this client waits.
+            with suppress(
+                redis.TimeoutError, redis.ConnectionError
+            ):  # A busy machine may be slower than this client waits.
                 assert lock.acquire()
                 break
         cable.is_cut = True
@@ -257,7 +263,7 @@ def test_a_cancelled_task_leaves_the_queue(direct, name):
         eventually(lambda: len(held.claims()) == 1)
 
 
-# ---- one object for several callers ----------------------------------------------------------------------------------------------
+# ---- one object for several callers ----------------------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -345,12 +351,15 @@ def test_tasks_that_never_release_leave_nothing_behind(direct, name):
         for number in range(40):
             await asyncio.create_task(throttle(number))
         gc.collect()
-        return sum(isinstance(each, Acquisition) and each.client is direct and name in each.queue.name for each in gc.get_objects())
+        return sum(
+            isinstance(each, Acquisition) and each.client is direct and name in each.queue.name
+            for each in gc.get_objects()
+        )
 
     assert asyncio.run(main()) <= 3
 
 
-# ---- the ways in which programs go -----------------------------------------------------------------------------------------------
+# ---- the ways in which programs go -----------------------------------------------------------------------------------
 
 
 @OURS
@@ -403,7 +412,10 @@ def test_a_waiter_whose_loop_stands_keeps_no_other_caller_out(direct, name):
 
 
 def run(redis_server, program):
-    head = f"import atexit, os, sys, redis\nfrom redpaxos.redis.lock import Lock\nserver = redis.Redis.from_url({redis_server.url!r})\n"
+    head = (
+        "import atexit, os, sys, redis\nfrom redpaxos.redis.lock import Lock\n"
+        f"server = redis.Redis.from_url({redis_server.url!r})\n"
+    )
     # Since 3.12, Python warns of each fork in a process that has threads.
     command = [sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", head + program]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
@@ -440,12 +452,14 @@ def test_a_lock_with_a_timeout_is_released_after_its_session_has_ended(hub, cabl
         assert not other.lock(name).locked()
 
 
-# ---- logins and libraries --------------------------------------------------------------------------------------------------------
+# ---- logins and libraries --------------------------------------------------------------------------------------------
 
 
 def test_a_lock_uses_the_login_of_its_client_and_former_logins_do_not_pile_up(redis_server, direct, name):
     def lock_as(password, name):
-        return redpaxos.redis.lock.Lock(redis.Redis.from_url(redis_server.url, username="shop", password=password), name)
+        return redpaxos.redis.lock.Lock(
+            redis.Redis.from_url(redis_server.url, username="shop", password=password), name
+        )
 
     def client_count():
         gc.collect()

@@ -18,11 +18,16 @@ from tests.integration.cluster import eventually
 
 @pytest.fixture
 def environment(monkeypatch, tmp_path):
-    """Return a function that sets variables. Their paths are relative to a folder with a configuration file and a secret."""
+    """Return a function that sets variables.
+
+    Their paths are relative to a folder with a configuration file and a secret.
+    """
     monkeypatch.chdir(tmp_path)
     (tmp_path / "secret").write_bytes(b"key\n")
     (tmp_path / "empty").write_bytes(b"")
-    (tmp_path / "config").write_text('cluster = "file"\nredis = ["redis://a", "redis://b"]\nsecret-file = "secret"\ntimeout = 3\n')
+    (tmp_path / "config").write_text(
+        'cluster = "file"\nredis = ["redis://a", "redis://b"]\nsecret-file = "secret"\ntimeout = 3\n'
+    )
 
     def set_variables(**variables):
         for name, value in variables.items():
@@ -65,9 +70,17 @@ def test_a_mistake_in_the_environment_is_named(environment, variables, reason):
 @pytest.mark.server
 def test_only_a_program_that_leaves_something_out_reads_the_environment(environment, redis_server, loop):
     def connect(*arguments, **options):
-        return redpaxos.connect(*arguments, **options) if loop is None else loop.call(redpaxos.asyncio.connect, *arguments, **options)
+        return (
+            redpaxos.connect(*arguments, **options)
+            if loop is None
+            else loop.call(redpaxos.asyncio.connect, *arguments, **options)
+        )
 
-    node = Node(NodeConfig("n1", "env", ("n1",)), open_transport(redis_server.url), lambda _: MemoryStorage(cluster="env", node="n1"))
+    node = Node(
+        NodeConfig("n1", "env", ("n1",)),
+        open_transport(redis_server.url),
+        lambda _: MemoryStorage(cluster="env", node="n1"),
+    )
     node.start()
     try:
         environment(cluster="env", redis=redis_server.url)

@@ -34,7 +34,9 @@ def test_a_holder_that_is_cut_off_is_told_before_the_next_one_has_the_lock(clust
 
 
 @pytest.mark.parametrize(("is_noticed", "error"), [(True, LockLostError), (False, OutcomeUnknownError)])
-def test_a_release_whose_session_ends_under_it_is_a_loss_if_the_holder_knew_of_one(cluster, monkeypatch, is_noticed, error):
+def test_a_release_whose_session_ends_under_it_is_a_loss_if_the_holder_knew_of_one(
+    cluster, monkeypatch, is_noticed, error
+):
     """After a pause, the answer to a keep-alive may end the session while the release is under way."""
 
     async def end_session(claim, command, deadline):
@@ -82,7 +84,9 @@ def test_closing_the_client_loses_its_locks(cluster, threads):
 
 def test_each_level_of_a_reentrant_lock_is_told_once(cluster):
     told = SimpleQueue()
-    outer, inner = (cluster.lock("job", reentrant=True, on_lost=lambda name=name: told.put(name)) for name in ("outer", "inner"))
+    outer, inner = (
+        cluster.lock("job", reentrant=True, on_lost=lambda name=name: told.put(name)) for name in ("outer", "inner")
+    )
     with suppress(LockLostError), outer, inner:
         cluster.kv.delete_prefix("lock/job/")
         assert not inner.holds()

@@ -99,7 +99,10 @@ def test_a_program_that_ends_without_closing_its_client_has_released_the_lock():
         assert other.lock("job").locked()
         cable.is_cut = False
     """
-    assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True).stdout == "False\n"
+    assert (
+        subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True).stdout
+        == "False\n"
+    )
 
 
 def test_a_holder_whose_time_ran_out_still_gets_the_error(cluster, cable, connect):

@@ -9,7 +9,9 @@ from redpaxos import LockLostError, LockTimeoutError, NotDoneError, OutcomeUnkno
 from tests.integration.cluster import eventually
 
 
-@pytest.mark.parametrize("options", [{"wait": 0.05}, {"wait": 0}, {"blocking_timeout": 0.05}, {"blocking": False}], ids=str)
+@pytest.mark.parametrize(
+    "options", [{"wait": 0.05}, {"wait": 0}, {"blocking_timeout": 0.05}, {"blocking": False}], ids=str
+)
 def test_a_with_holds_the_lock_or_raises(cluster, options):
     with cluster.lock("job", **options) as held:
         with pytest.raises(LockTimeoutError, match="lock 'job' was not free") as raised, cluster.lock("job", **options):
@@ -159,7 +161,11 @@ def test_a_wait_ends_a_round_trip_after_its_limit_if_the_cluster_goes_away(conne
     for module in ("locks.holding", "recipes.keys"):
         monkeypatch.setattr(f"redpaxos.{module}.ROUND_TRIP_SECONDS", 0.1)
     cluster = connect(cable, timeout=60)
-    waits = {"barrier": cluster.barrier("b", 2).wait, "queue": cluster.queue("q").get, "lock": cluster.lock("job", wait=0.1).acquire}
+    waits = {
+        "barrier": cluster.barrier("b", 2).wait,
+        "queue": cluster.queue("q").get,
+        "lock": cluster.lock("job", wait=0.1).acquire,
+    }
     cable.is_cut, started = True, time.monotonic()
     with pytest.raises((NotDoneError, OutcomeUnknownError)):
         waits[recipe](timeout=60 if recipe == "lock" else 0.1)

@@ -25,7 +25,8 @@ from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpResponse
 from django.urls import path
-settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"], DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3"}})
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"],
+                   DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3"}})
 urlpatterns = [path("docs", lambda request: HttpResponse())]
 application = get_wsgi_application()
 """
@@ -33,7 +34,11 @@ application = get_wsgi_application()
 
 @pytest.fixture
 def client(redis_server):
-    node = Node(NodeConfig("n1", "web", ("n1",)), open_transport(redis_server.url), lambda _: MemoryStorage(cluster="web", node="n1"))
+    node = Node(
+        NodeConfig("n1", "web", ("n1",)),
+        open_transport(redis_server.url),
+        lambda _: MemoryStorage(cluster="web", node="n1"),
+    )
     node.start()
     with redpaxos.connect(redis_server.url, cluster="web") as client:
         yield client
@@ -45,7 +50,13 @@ def client(redis_server):
     [
         pytest.param("fastapi", "api.py", "api:app -k uvicorn.workers.UvicornWorker --preload", id="FastAPI"),
         pytest.param("django", "gunicorn.conf.py", "shop --preload", id="Django"),
-        pytest.param("fastapi", "api.py", "api:app -k uvicorn.workers.UvicornWorker", id="FastAPI unloaded", marks=pytest.mark.prove),
+        pytest.param(
+            "fastapi",
+            "api.py",
+            "api:app -k uvicorn.workers.UvicornWorker",
+            id="FastAPI unloaded",
+            marks=pytest.mark.prove,
+        ),
         pytest.param("django", "gunicorn.conf.py", "shop", id="Django unloaded", marks=pytest.mark.prove),
     ],
 )
@@ -55,18 +66,32 @@ def test_one_worker_of_several_leads(client, redis_server, tmp_path, *, framewor
     (tmp_path / file).write_text(recipe.replace("ttl=10", "ttl=2"))
     (tmp_path / "shop.py").write_text(SHOP)
     port, lock, output = free_port(), client.lock("indexer"), tmp_path / "output"
-    command = [sys.executable, "-m", "gunicorn", *arguments.split(), f"--workers={WORKER_COUNT}", f"--bind=127.0.0.1:{port}"]
+    command = [
+        sys.executable,
+        "-m",
+        "gunicorn",
+        *arguments.split(),
+        f"--workers={WORKER_COUNT}",
+        f"--bind=127.0.0.1:{port}",
+    ]
     environment = os.environ | {"REDPAXOS_CLUSTER": "web", "REDPAXOS_REDIS": redis_server.url, "HOME": str(tmp_path)}
 
     def terms():
-        return [(int(token), int(worker)) for worker, token in re.findall(r"worker (\d+) indexes with token (\d+)", output.read_text())]
+        return [
+            (int(token), int(worker))
+            for worker, token in re.findall(r"worker (\d+) indexes with token (\d+)", output.read_text())
+        ]
 
     def leader():
         """Wait until all workers campaign and the first one works, and return its process."""
 
         def has_settled():
             claims[:] = lock.claims()
-            return len(claims) == WORKER_COUNT and claims[0].token in dict(terms()) and dict(terms())[claims[0].token] not in gone
+            return (
+                len(claims) == WORKER_COUNT
+                and claims[0].token in dict(terms())
+                and dict(terms())[claims[0].token] not in gone
+            )
 
         claims = []
         eventually(has_settled, 120)
@@ -74,7 +99,10 @@ def test_one_worker_of_several_leads(client, redis_server, tmp_path, *, framewor
         return dict(terms())[claims[0].token]
 
     gone = []
-    with output.open("w") as printed, subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=printed) as server:
+    with (
+        output.open("w") as printed,
+        subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=printed) as server,
+    ):
         try:
             for ending in (signal.SIGTERM, signal.SIGKILL):
                 gone.append(leader())

@@ -7,13 +7,17 @@ from redpaxos import RejectedError
 from redpaxos.kv import Condition, Delete, Expiring, Put, Subject
 
 
-@pytest.mark.parametrize(("method", "advice"), [("set", r"put\(key, value\)"), ("setnx", "revision=0"), ("expire", "ttl=SECONDS")])
+@pytest.mark.parametrize(
+    ("method", "advice"), [("set", r"put\(key, value\)"), ("setnx", "revision=0"), ("expire", "ttl=SECONDS")]
+)
 def test_a_method_of_redis_says_what_to_write(cluster, method, advice):
     with pytest.raises(AttributeError, match=advice):
         getattr(cluster.kv, method)
 
 
-@pytest.mark.parametrize(("argument", "advice"), [("ex", "ttl=SECONDS"), ("px", "ttl=0.5"), ("nx", "revision=0"), ("expire", "ttl=")])
+@pytest.mark.parametrize(
+    ("argument", "advice"), [("ex", "ttl=SECONDS"), ("px", "ttl=0.5"), ("nx", "revision=0"), ("expire", "ttl=")]
+)
 def test_an_argument_of_redis_says_what_to_write(cluster, argument, advice):
     with pytest.raises(TypeError, match=advice):
         cluster.kv.put("a", "b", **{argument: 1})

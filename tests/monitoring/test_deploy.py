@@ -30,7 +30,10 @@ esac
 
 
 def options_of(arguments, environment, monkeypatch):
-    """Return what `redpaxos node run` makes of a command line. Fails for an option or a variable that it does not know."""
+    """Return what `redpaxos node run` makes of a command line.
+
+    Fails for an option or a variable that it does not know.
+    """
     assert arguments[:2] == ["node", "run"]
     run = cli.commands["node"].commands["run"]
     assert set(environment) <= {parameter.envvar for parameter in run.params}
@@ -40,8 +43,12 @@ def options_of(arguments, environment, monkeypatch):
 
 def test_the_pods_are_the_members_and_keep_their_data_on_the_claim(monkeypatch):
     stateful_set, (container,) = KINDS["StatefulSet"], POD["spec"]["containers"]
-    options = options_of(container["args"], {each["name"]: each.get("value", "given") for each in container["env"]}, monkeypatch)
-    assert options["members"] == tuple(f"{stateful_set['metadata']['name']}-{number}" for number in range(stateful_set["spec"]["replicas"]))
+    options = options_of(
+        container["args"], {each["name"]: each.get("value", "given") for each in container["env"]}, monkeypatch
+    )
+    assert options["members"] == tuple(
+        f"{stateful_set['metadata']['name']}-{number}" for number in range(stateful_set["spec"]["replicas"])
+    )
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     assert options["data_dir"] == mounts[stateful_set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"]]
     assert options["rejoins"]
@@ -86,8 +93,15 @@ def test_the_panels_of_the_dashboard_do_not_cover_each_other():
 
 @pytest.mark.needs("promtool")
 def test_prometheus_takes_the_alerts_and_the_queries_of_the_dashboard(tmp_path):
-    queries = [target["expr"] for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"] for target in panel["targets"]]
-    rules = [{"record": f"panel{number}", "expr": query.replace("$__rate_interval", "1m")} for number, query in enumerate(queries)]
+    queries = [
+        target["expr"]
+        for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"]
+        for target in panel["targets"]
+    ]
+    rules = [
+        {"record": f"panel{number}", "expr": query.replace("$__rate_interval", "1m")}
+        for number, query in enumerate(queries)
+    ]
     (tmp_path / "panels.yml").write_text(json.dumps({"groups": [{"name": "panels", "rules": rules}]}))
     subprocess.run(["promtool", "check", "rules", DEPLOY / "alerts.yml", tmp_path / "panels.yml"], check=True)
 
@@ -138,8 +152,15 @@ def test_make_up_says_what_it_needs_before_it_builds(tmp_path, variables, need):
 
 def test_make_up_passes_mirror_and_authority_as_one_secret_and_leaves_no_copy(tmp_path):
     (tmp_path / "our ca.pem").write_text("-----BEGIN CERTIFICATE-----\n")
-    (tmp_path / "pip.conf").write_text(f"[global]\r\ncert = {tmp_path}/our ca.pem\r\nindex-url = https://mirror.example")
-    result = make_up(tmp_path, PIP_CONF=str(tmp_path / "pip.conf"), COMPOSE="5.0.0", BUILDX="github.com/docker/buildx v0.30.1 9e66234")
+    (tmp_path / "pip.conf").write_text(
+        f"[global]\r\ncert = {tmp_path}/our ca.pem\r\nindex-url = https://mirror.example"
+    )
+    result = make_up(
+        tmp_path,
+        PIP_CONF=str(tmp_path / "pip.conf"),
+        COMPOSE="5.0.0",
+        BUILDX="github.com/docker/buildx v0.30.1 9e66234",
+    )
     assert result.returncode == 0
     assert "index-url = https://mirror.example\n-----BEGIN CERTIFICATE-----\n" in result.stdout
     assert not Path(result.stdout.split()[1]).exists()

@@ -29,8 +29,13 @@ NEAR_FOLLOWER = node("n2", server(0.2))
 
 
 def test_the_nearest_follower_that_may_lead_is_advised():
-    health = Health(FAR_LEADER + node("n2", server(0.5)) + node("n3", server(0.2)) + node("n4", server(0.1), priority=0))
-    assert priority_advice(health) == "n3 is nearer to Redis than the leader n1 (0.20 ms against 2.00 ms): give n3 the highest --priority"
+    health = Health(
+        FAR_LEADER + node("n2", server(0.5)) + node("n3", server(0.2)) + node("n4", server(0.1), priority=0)
+    )
+    assert (
+        priority_advice(health)
+        == "n3 is nearer to Redis than the leader n1 (0.20 ms against 2.00 ms): give n3 the highest --priority"
+    )
 
 
 SILENT = {
@@ -73,7 +78,10 @@ def test_a_node_that_tells_no_round_trip_is_left_out():
 def test_each_of_several_servers_has_a_line_of_the_nodes_that_reach_it():
     first = node("n1", server(1), server(2, address="b"))
     second = node("n2", server(3), server(4, address="b", problem="cannot connect"))
-    assert round_trip_lines(Health(first + second).reports) == ["round trip to a: n1 1.00 ms, n2 3.00 ms", "round trip to b: n1 2.00 ms"]
+    assert round_trip_lines(Health(first + second).reports) == [
+        "round trip to a: n1 1.00 ms, n2 3.00 ms",
+        "round trip to b: n1 2.00 ms",
+    ]
 
 
 @pytest.mark.server
@@ -84,7 +92,11 @@ def test_status_advises_the_near_node_until_it_leads(redis_server, tmp_path):
     def status(*words):
         return CliRunner().invoke(cli, ["status", "--cluster", "distance", "--redis", redis_server.url, *words]).stdout
 
-    with Proxy(redis_server) as proxy, Cluster(redis_server, tmp_path, name="distance") as cluster, cluster.client() as client:
+    with (
+        Proxy(redis_server) as proxy,
+        Cluster(redis_server, tmp_path, name="distance") as cluster,
+        cluster.client() as client,
+    ):
         proxy.slow_down(0.01, 0.01)
         cluster.start("n2")
         cluster.url = proxy.url

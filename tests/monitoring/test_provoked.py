@@ -62,7 +62,9 @@ def status_warnings(cluster):
     return [(warning["node"], warning["kind"]) for warning in json.loads(result.stdout)["warnings"]]
 
 
-@pytest.mark.parametrize(("node", "kind"), [("n1", "disk_low"), ("n2", "sync_slow"), ("n3", "clock_apart"), ("n3", "redis_lost")])
+@pytest.mark.parametrize(
+    ("node", "kind"), [("n1", "disk_low"), ("n2", "sync_slow"), ("n3", "clock_apart"), ("n3", "redis_lost")]
+)
 def test_a_trouble_is_in_the_log_the_metrics_and_status(troubled, node, kind):
     cluster = troubled
     eventually(lambda: kind in {line["event"] for line in logged(cluster, node)}, DEADLINE_SECONDS)

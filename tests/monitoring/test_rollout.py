@@ -23,7 +23,8 @@ HTTP = ("--http", "127.0.0.1:0")
 STALLING = """
 import os, pathlib, time
 def sync(descriptor, sync=os.fdatasync):
-    while pathlib.Path(__file__).with_name("stalled").exists() and "acceptor" in os.readlink(f"/proc/self/fd/{descriptor}"):
+    stalled = pathlib.Path(__file__).with_name("stalled")
+    while stalled.exists() and "acceptor" in os.readlink(f"/proc/self/fd/{descriptor}"):
         time.sleep(0.01)
     sync(descriptor)
 os.fdatasync = sync

@@ -23,7 +23,12 @@ MANUAL = (ROOT / "docs/monitoring.md").read_text()
 
 def metrics(cluster, node):
     families = text_string_to_metric_families(ask(cluster, node, "/metrics")[1])
-    return {sample.name: sample.value for family in families for sample in family.samples if sample.labels.get("actor") != "proposer"}
+    return {
+        sample.name: sample.value
+        for family in families
+        for sample in family.samples
+        if sample.labels.get("actor") != "proposer"
+    }
 
 
 @pytest.fixture(scope="module")
@@ -63,7 +68,9 @@ def test_the_manual_has_each_metric_and_event_and_alerts_and_dashboard_use_only_
     assert {"starting", "elected", "following"} <= events
     assert [name for name in names | events if f"`{name}`" not in MANUAL] == []
     for file in ("alerts.yml", "grafana.json"):
-        assert set(re.findall(r"redpaxos_(\w+)", (ROOT / "docs/deploy" / file).read_text())) <= names | {"sync_seconds_bucket"}
+        assert set(re.findall(r"redpaxos_(\w+)", (ROOT / "docs/deploy" / file).read_text())) <= names | {
+            "sync_seconds_bucket"
+        }
 
 
 def test_the_probes_of_kubernetes_and_compose_hold_for_a_node_that_works(served):
@@ -78,7 +85,13 @@ def test_the_probes_of_kubernetes_and_compose_hold_for_a_node_that_works(served)
 
 @pytest.mark.parametrize(
     ("method", "path", "status"),
-    [("GET", "/", 200), ("HEAD", "/page.js", 200), ("GET", "/live?x", 200), ("GET", "/../server.py", 404), ("POST", "/", 501)],
+    [
+        ("GET", "/", 200),
+        ("HEAD", "/page.js", 200),
+        ("GET", "/live?x", 200),
+        ("GET", "/../server.py", 404),
+        ("POST", "/", 501),
+    ],
 )
 def test_only_known_paths_are_read(served, method, path, status):
     assert ask(served[0], "n1", path, method)[0] == status
@@ -91,7 +104,11 @@ def test_page_and_terminal_show_a_lock_by_its_very_name(served):
     command = [sys.executable, "-m", "redpaxos", "status", "--watch", "--cluster", cluster.name, "--redis", cluster.url]
     with client.lock(name), subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch:
         try:
-            eventually(lambda: [row[0] for row in json.loads(ask(cluster, "n2", "/overview")[1])["tables"][-1]["rows"]] == [name])
+            eventually(
+                lambda: (
+                    [row[0] for row in json.loads(ask(cluster, "n2", "/overview")[1])["tables"][-1]["rows"]] == [name]
+                )
+            )
             assert any(line.startswith(name) for line in watch.stdout)
         finally:
             watch.kill()

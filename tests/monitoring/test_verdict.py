@@ -12,7 +12,12 @@ LEADERLESS = {"leader": "", "phase": "idle"}
 
 
 def test_a_report_of_another_release_reads_with_keys_unknown_or_missing():
-    later = {"novelty": [1], "syncs": {"p99": 2}, "servers": [{"address": "a", "zone": "b"}], "membership": {"number": 2, "era": 1}}
+    later = {
+        "novelty": [1],
+        "syncs": {"p99": 2},
+        "servers": [{"address": "a", "zone": "b"}],
+        "membership": {"number": 2, "era": 1},
+    }
     old, new = read_reports([{"node": "n1", "kind": "acceptor"}, answer("n2", "archivist", release=9, **later)])
     assert (old.release, old.slots, old.awaits_admission, old.lacks_state) == (1, None, False, False)
     assert (new.release, new.membership.number, new.as_json()["actors"]["archivist"]["novelty"]) == (9, 2, [1])
@@ -38,14 +43,30 @@ def test_a_whole_cluster_is_well_without_remarks():
     [
         (LEADERLESS, ""),
         (LEADERLESS | {"refused_members": {"n2": "the tag is wrong"}}, ""),
-        ({"refused_members": {"n2": "the tag is wrong"}, "refused_leader": "n2: the tag is wrong", "up_seconds": 0.1}, ""),
+        (
+            {
+                "refused_members": {"n2": "the tag is wrong"},
+                "refused_leader": "n2: the tag is wrong",
+                "up_seconds": 0.1,
+            },
+            "",
+        ),
         (LEADERLESS | {"up_seconds": 0.1}, "it has just started"),
         (LEADERLESS | {"refused_leader": "n1: \x1b[2J"}, r"it refuses the messages of the leader n1: \x1b[2J"),
         (LEADERLESS | {"refused_members": {"n1": "tag", "n2": "tag"}}, "it has no quorum, because it refuses n1, n2"),
         ({"is_mute": True}, "it hears others, but its own messages do not arrive"),
         ({"known_end": 5010}, "it is 5000 slots behind"),
     ],
-    ids=["alone", "alone beside a bad node", "following beside a bad node", "new", "secret", "no quorum", "ACL", "behind"],
+    ids=[
+        "alone",
+        "alone beside a bad node",
+        "following beside a bad node",
+        "new",
+        "secret",
+        "no quorum",
+        "ACL",
+        "behind",
+    ],
 )
 def test_a_node_is_ready_by_its_own_report_unless_a_cluster_works_without_it(state, why):
     found = Health(answers("n3", **state)).why_not_ready("n3")
@@ -62,7 +83,11 @@ def test_a_member_with_one_silent_actor_is_named(silent, named):
 
 def test_the_verdict_says_when_one_more_loss_would_stop_the_cluster():
     assert Health(ALL[:4]).line.endswith("; one more loss would stop the cluster")
-    assert Health([*answers("n1"), answer("n2"), answer("n3")]).last_reserve().startswith("the loss of n1 would stop the cluster")
+    assert (
+        Health([*answers("n1"), answer("n2"), answer("n3")])
+        .last_reserve()
+        .startswith("the loss of n1 would stop the cluster")
+    )
 
 
 def test_the_foremost_replica_tells_whether_a_restore_is_finished():
@@ -71,7 +96,10 @@ def test_the_foremost_replica_tells_whether_a_restore_is_finished():
 
 
 def test_a_first_start_names_the_member_that_is_no_acceptor():
-    waiting = [answer(node, admitted=False, acquainted=[other], acquaintances_needed=2) for node, other in (("n1", "n2"), ("n2", "n1"))]
+    waiting = [
+        answer(node, admitted=False, acquainted=[other], acquaintances_needed=2)
+        for node, other in (("n1", "n2"), ("n2", "n1"))
+    ]
     health = Health([*waiting, answer("n3", "proposer")])
     for line in (health.line, health.why_unhealthy("n1")):
         assert "for n3; --members may name only acceptors, but there is none on n3" in line

@@ -67,7 +67,9 @@ def test_a_node_is_ready_unless_it_has_to_catch_up(report, is_ready):
     assert (monitor.why_not_ready(monitor.health()) == "") == is_ready
 
 
-@pytest.mark.parametrize("lack", [{"has_state": False}, {"known_end": 5000}, {"admitted": False, "membership": {"number": 1}}])
+@pytest.mark.parametrize(
+    "lack", [{"has_state": False}, {"known_end": 5000}, {"admitted": False, "membership": {"number": 1}}]
+)
 def test_a_node_that_has_to_catch_up_does_not_hold_up_the_start_of_the_others(lack):
     alone, following = (Health(answers("n2", leader=leader, **lack)) for leader in ("", "n1"))
     assert alone.why_not_ready("n2") == ""
@@ -100,7 +102,11 @@ def test_a_burst_is_its_first_line_and_one_with_the_count():
         handler.handle(logging.LogRecord("redpaxos", logging.WARNING, "", 0, text, (), None))
     handler.end_bursts()
     lines = [json.loads(line) for line in stream.getvalue().splitlines()]
-    assert [(line["message"], line["count"]) for line in lines] == [("same\nagain", 1), ("other", 1), ("same\nagain", 999)]
+    assert [(line["message"], line["count"]) for line in lines] == [
+        ("same\nagain", 1),
+        ("other", 1),
+        ("same\nagain", 999),
+    ]
 
 
 def test_the_same_trouble_with_many_clients_is_one_burst():

@@ -28,12 +28,16 @@ def play(engine: str, number: int, seed: int, count: int) -> Ended:
 def main() -> int:
     """Play rounds until the count is reached, and return 1 if any found something."""
     units = "\n".join(f"{name:>15}  {engine.unit}" for name, engine in ENGINES.items())
-    parser = ArgumentParser("python -m tests.nemesis", None, __doc__, f"COUNT is:\n{units}", formatter_class=RawDescriptionHelpFormatter)
+    parser = ArgumentParser(
+        "python -m tests.nemesis", None, __doc__, f"COUNT is:\n{units}", formatter_class=RawDescriptionHelpFormatter
+    )
     parser.add_argument("engine", choices=ENGINES)
     given = parse_arguments(parser, 20)
     name, seed = given.engine, given.seed
     parts = {
-        f"{name} {first + 1:,} to {end:,}, seed {seed + number}": partial(play, name, number, seed + number, end - first)
+        f"{name} {first + 1:,} to {end:,}, seed {seed + number}": partial(
+            play, name, number, seed + number, end - first
+        )
         for number, (first, end) in enumerate(spans(given.count, ENGINES[name].round_size))
     }
     return int(work_off(parts, given.kept, in_turn=True) > 0)

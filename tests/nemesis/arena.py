@@ -1,4 +1,6 @@
-"""Where the nemesis plays: a server, nodes and clients, all of them processes, on hosts of their own where the network matters."""
+"""Where the nemesis plays: a server, nodes and clients, all of them processes, on hosts of their own where the network
+matters.
+"""
 
 import json
 import signal
@@ -63,7 +65,16 @@ class Round(Struct):
 class Arena:
     """A running cluster with clients; use it in a `with` statement, hurt it, and have it judged."""
 
-    def __init__(self, engine: str, seed: int, directory: Path, *, node_count: int = 3, client_count: int = 2, apart: bool = False) -> None:
+    def __init__(
+        self,
+        engine: str,
+        seed: int,
+        directory: Path,
+        *,
+        node_count: int = 3,
+        client_count: int = 2,
+        apart: bool = False,
+    ) -> None:
         self.round = Round(engine, seed, node_count)
         self.members = tuple(f"n{number}" for number in range(1, node_count + 1))
         self.clients = tuple(f"c{number}" for number in range(1, client_count + 1))
@@ -88,8 +99,12 @@ class Arena:
                 self.server = parts.enter_context(RedisServer("--protected-mode", "no", **place))  # type: ignore[arg-type]
             else:
                 self.server = parts.enter_context(RedisServer())
-            self.cluster = parts.enter_context(Cluster(self.server, self._directory, self.members, url=self.url, inside=self._inside))
-            self.company = parts.enter_context(Company(self.cluster.name, self.members, self.round.seed, self._directory))
+            self.cluster = parts.enter_context(
+                Cluster(self.server, self._directory, self.members, url=self.url, inside=self._inside)
+            )
+            self.company = parts.enter_context(
+                Company(self.cluster.name, self.members, self.round.seed, self._directory)
+            )
             self.client: Client = parts.enter_context(self.cluster.client())
             self.cluster.start()
             for client in self.clients:
@@ -118,7 +133,9 @@ class Arena:
         found: list[str] = []
 
         def find() -> None:
-            found.append(next((report["node"] for report in self.client.reports() if report.get("phase") == "leading"), ""))
+            found.append(
+                next((report["node"] for report in self.client.reports() if report.get("phase") == "leading"), "")
+            )
             assert found[-1], "nobody leads"
 
         eventually(find)
@@ -173,7 +190,9 @@ class Arena:
         self._changes += changes_since(self.client, end_of(self._changes, self.first_revision))
 
     def judge(self, others: Iterable[Operation] = ()) -> Round:
-        """All faults are over: read everything again, and hold the clients' histories against it, and what others were told."""
+        """All faults are over: read everything again, and hold the clients' histories against it, and what others were
+        told.
+        """
         history = [*self.company.finish(), *others]
         evidence = gather(self.cluster, self.client, history, self.first_revision, self._changes)
         found = complaints(evidence)
@@ -183,7 +202,9 @@ class Arena:
         self.round.seconds = round(time.monotonic() - self._began, 1)
         if found:
             kept = keep(evidence, self._directory)
-            raise AssertionError(f"seed {self.round.seed}: " + "; ".join(found[:20]) + f" (see {json.dumps([str(one) for one in kept])})")
+            raise AssertionError(
+                f"seed {self.round.seed}: " + "; ".join(found[:20]) + f" (see {json.dumps([str(one) for one in kept])})"
+            )
         return self.round
 
     def _inside(self, name: str) -> tuple[str, ...]:

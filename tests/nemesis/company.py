@@ -32,7 +32,11 @@ class Chronicle:
         """Note what an operation is so far."""
         with self._changed:
             self._operations[client, number] = operation
-            if operation.outcome is RecordedOutcome.DONE and operation.input[0] in _WRITES and operation.responded is not None:
+            if (
+                operation.outcome is RecordedOutcome.DONE
+                and operation.input[0] in _WRITES
+                and operation.responded is not None
+            ):
                 self._done.append((operation.invoked, operation.responded))
                 self._changed.notify_all()
 
@@ -52,7 +56,9 @@ class Chronicle:
         with self._changed:
             wanted = len(self._done) + count
             came = self._changed.wait_for(lambda: len(self._done) >= wanted, PATIENCE * timeout_seconds)
-            assert came, f"{len(self._done) + count - wanted} of {count} writes were done within {PATIENCE * timeout_seconds} s"
+            assert came, (
+                f"{len(self._done) + count - wanted} of {count} writes were done within {PATIENCE * timeout_seconds} s"
+            )
 
     def await_progress(self, since_nanoseconds: int, timeout_seconds: float) -> float:
         """Until a write that was invoked after this moment is done; the seconds from that moment to its answer."""
@@ -66,7 +72,9 @@ class Chronicle:
             return bool(first)
 
         with self._changed:
-            assert self._changed.wait_for(is_there, PATIENCE * timeout_seconds), f"no write was done within {PATIENCE * timeout_seconds} s"
+            assert self._changed.wait_for(is_there, PATIENCE * timeout_seconds), (
+                f"no write was done within {PATIENCE * timeout_seconds} s"
+            )
         return (min(first) - since_nanoseconds) / 1e9
 
 
@@ -96,7 +104,9 @@ class Company:
         arguments = [url, self._cluster, self._members, name, str(self._seed)]
         command = [*inside, sys.executable, "-m", "tests.nemesis.player", *arguments]
         with self._complaints(name).open("ab") as complaints:
-            process = subprocess.Popen(command, cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=complaints)
+            process = subprocess.Popen(
+                command, cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=complaints
+            )
         self._processes[name] = process
         assert process.stdout is not None
         thread = threading.Thread(target=self._listen, args=(name, process.stdout))

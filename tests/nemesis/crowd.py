@@ -1,8 +1,10 @@
-"""A crowd: a client process that keeps very many writes of a few keys under way at once, while threads of its own read them.
+"""A crowd: a client process that keeps very many writes of a few keys under way at once, while threads of its own read
+them.
 
     python -m tests.nemesis.crowd URL CLUSTER NAME SEED WRITES FILE
 
-What it was told is written to FILE when it has ended, as a history in JSON lines. The end of standard input ends the process at once.
+What it was told is written to FILE when it has ended, as a history in JSON lines. The end of standard input ends the
+process at once.
 """
 
 import os
@@ -21,7 +23,14 @@ import msgspec
 import redpaxos
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import CompareAndSet, Delete, Deleted, KeyValueStore, Put, Written
-from redpaxos.simulation.linearizability.history import Input, Operation, Output, RecordedOutcome, read_history, write_history
+from redpaxos.simulation.linearizability.history import (
+    Input,
+    Operation,
+    Output,
+    RecordedOutcome,
+    read_history,
+    write_history,
+)
 from tests.histories import KV
 from tests.nemesis.hosts import REPOSITORY
 
@@ -51,7 +60,9 @@ class Crowd:
 
     def run(self, write_count: int) -> None:
         """So many writes, and as many reads as there is time for; raises what should not have been raised."""
-        readers = [threading.Thread(target=self._read, args=(f"{self._name}.{number}",)) for number in range(_READER_COUNT)]
+        readers = [
+            threading.Thread(target=self._read, args=(f"{self._name}.{number}",)) for number in range(_READER_COUNT)
+        ]
         for reader in readers:
             reader.start()
         chance = Random(self._seed)
@@ -75,7 +86,9 @@ class Crowd:
             command, asked = CompareAndSet(key, expected, value.encode()), ("compare_and_set_revision", expected, value)
         else:
             command, asked = Delete(key), ("delete",)
-        begun = Operation(self._name, f"{KV}/{key}", asked, invoked=time.monotonic_ns(), outcome=RecordedOutcome.UNKNOWN)
+        begun = Operation(
+            self._name, f"{KV}/{key}", asked, invoked=time.monotonic_ns(), outcome=RecordedOutcome.UNKNOWN
+        )
         self._store.submit(command, timeout=_PATIENCE_SECONDS).add_done_callback(partial(self._written, key, begun))
 
     def _written(self, key: str, begun: Operation, ended: Ended) -> None:
@@ -98,7 +111,9 @@ class Crowd:
         chance = Random(f"{self._seed}/{reader}")
         while not self._has_written.is_set():
             key = f"crowd/{chance.randrange(KEY_COUNT)}"
-            begun = Operation(reader, f"{KV}/{key}", ("get",), invoked=time.monotonic_ns(), outcome=RecordedOutcome.UNKNOWN)
+            begun = Operation(
+                reader, f"{KV}/{key}", ("get",), invoked=time.monotonic_ns(), outcome=RecordedOutcome.UNKNOWN
+            )
             self._end(begun, partial(self._get, key))
 
     def _get(self, key: str) -> Output:
@@ -117,7 +132,9 @@ class Crowd:
         except BaseException as error:
             self._failures.append(error)
             return
-        self.history.append(msgspec.structs.replace(begun, outcome=outcome, output=output, responded=time.monotonic_ns()))
+        self.history.append(
+            msgspec.structs.replace(begun, outcome=outcome, output=output, responded=time.monotonic_ns())
+        )
 
 
 class Crowds:
@@ -138,7 +155,16 @@ class Crowds:
 
     def start(self, name: str, seed: int, write_count: int) -> None:
         """Begin to write."""
-        command = [sys.executable, "-m", "tests.nemesis.crowd", *self._place, name, str(seed), str(write_count), str(self._file(name))]
+        command = [
+            sys.executable,
+            "-m",
+            "tests.nemesis.crowd",
+            *self._place,
+            name,
+            str(seed),
+            str(write_count),
+            str(self._file(name)),
+        ]
         self._processes[name] = subprocess.Popen(command, cwd=REPOSITORY, stdin=subprocess.PIPE)
 
     @property
@@ -150,7 +176,11 @@ class Crowds:
         """Wait for the end, and return what they were told."""
         for name, process in self._processes.items():
             assert process.wait(_END_SECONDS) == 0, f"{name} was told what it should not have been"
-        return [operation for name in self._processes for operation in read_history(self._file(name).read_bytes().splitlines())]
+        return [
+            operation
+            for name in self._processes
+            for operation in read_history(self._file(name).read_bytes().splitlines())
+        ]
 
     def _file(self, name: str) -> Path:
         return self._directory / f"{name}.jsonl"

@@ -1,6 +1,7 @@
 """A disk that fails at one system call of a node's life: at each position there is, with each error there is.
 
-The node stops and says why. What it said before, promises, votes and what was chosen, its stores still know when the disk is mended.
+The node stops and says why. What it said before, promises, votes and what was chosen, its stores still know when the
+disk is mended.
 """
 
 import json
@@ -21,7 +22,19 @@ from redpaxos.paxos.ballot import Ballot
 from tests.nemesis.hosts import REPOSITORY
 from tests.nemesis.life import CLUSTER, NODE, tell_of_life
 
-CALLS = ("write", "pwrite64", "writev", "pwritev", "pwritev2", "fsync", "fdatasync", "sync_file_range", "ftruncate", "fallocate", "rename")
+CALLS = (
+    "write",
+    "pwrite64",
+    "writev",
+    "pwritev",
+    "pwritev2",
+    "fsync",
+    "fdatasync",
+    "sync_file_range",
+    "ftruncate",
+    "fallocate",
+    "rename",
+)
 """Every way of changing what is on a disk that a store may use, but for making and removing files."""
 FAILURES = ("EIO", "ENOSPC")
 ERRORS = (*FAILURES, "KILL")
@@ -35,8 +48,8 @@ _PAGE_BYTES = 2**30
 
 Said = list[dict[str, Any]]
 
-# Lives may be struck by several threads. A child that one of them makes has, until it is another program, every file that is open
-# here, and so the lock of a store that was closed meanwhile.
+# Lives may be struck by several threads. A child that one of them makes has, until it is another program, every file
+# that is open here, and so the lock of a store that was closed meanwhile.
 _no_store_is_open = threading.Lock()
 
 
@@ -83,21 +96,34 @@ def choose(every: list[Position], count: int, seed: int) -> list[Position]:
     drawn = Random(seed).sample(every, len(every))
     parts = []
     for number, call in enumerate(CALLS):
-        by_error = [[position for position in drawn if (position.call, position.error) == (call, error)] for error in ERRORS]
-        parts.append([position for some in zip(*by_error[number % 3 :], *by_error[: number % 3], strict=True) for position in some])
+        by_error = [
+            [position for position in drawn if (position.call, position.error) == (call, error)] for error in ERRORS
+        ]
+        parts.append(
+            [
+                position
+                for some in zip(*by_error[number % 3 :], *by_error[: number % 3], strict=True)
+                for position in some
+            ]
+        )
     turns = [part[turn] for turn in range(len(every)) for part in parts if turn < len(part)]
     return turns[:count]
 
 
 def syncs_of_directory(storage: str, directory: Path) -> list[Position]:
-    """Return a failure for each sync of the node's directory, in their order. Some builds of SQLite use fsync, and others fdatasync."""
+    """Return a failure for each sync of the node's directory, in their order.
+
+    Some builds of SQLite use fsync, and others fdatasync.
+    """
     _, trace = _live(storage, directory, "trace=fsync,fdatasync", file=".")
     calls = re.findall(r"\b(fsync|fdatasync)\(", trace)
     return [Position(call, calls[: index + 1].count(call), "EIO") for index, call in enumerate(calls)]
 
 
 def strike(position: Position, storage: str, directory: Path, file: str = "") -> str:
-    """Live with this fault; what the node said when it stopped. AssertionError if it did, said or forgot what it may not.
+    """Live with this fault; what the node said when it stopped.
+
+    AssertionError if it did, said or forgot what it may not.
 
     If a file is named, only calls that concern it are counted.
     """
@@ -119,16 +145,19 @@ def strike(position: Position, storage: str, directory: Path, file: str = "") ->
 
 
 def _may_go_on(trace: str, directory: Path) -> bool:
-    """Whether a snapshot was given up, without which the log is executed again, or a sync of the directory was made up for.
+    """Whether a snapshot was given up, without which the log is executed again, or a sync of the directory was made up
+    for.
 
-    SQLite keeps such a failure to itself; then a later sync has to succeed, or the store's own has, between the making of SQLite's log
-    and its first sync.
+    SQLite keeps such a failure to itself; then a later sync has to succeed, or the store's own has, between the making
+    of SQLite's log and its first sync.
     """
     saved = re.findall(r'rename\(.*-snapshot"\) += 0', trace)
     this = re.escape(f"<{directory}>")
     synced = re.search(rf"sync\(\d+{this}\) += -1 .*\(INJECTED\)(?s:.*)\bfsync\(\d+{this}\) += 0", trace)
     before = re.search(
-        rf"\bfsync\(\d+{this}\) += 0\n\d+ +fdatasync\(\d+<[^>]*-wal>\) += 0\n\d+ +fdatasync\(\d+{this}\) += -1 .*\(INJECTED\)", trace
+        rf"\bfsync\(\d+{this}\) += 0\n\d+ +fdatasync\(\d+<[^>]*-wal>\) += 0\n"
+        rf"\d+ +fdatasync\(\d+{this}\) += -1 .*\(INJECTED\)",
+        trace,
     )
     return len(saved) < _SNAPSHOT_COUNT or synced is not None or before is not None
 
@@ -142,10 +171,21 @@ def _live(storage: str, directory: Path, *orders: str, file: str = "") -> tuple[
         # The quick way of tracing does not deliver signals.
         quick = [] if any("signal" in order for order in orders) else ["--seccomp-bpf"]
         only = ["-P", str(directory / NODE / file)] if file else []
-        strace = ["strace", "-f", "-y", *quick, *only, "-o", str(trace), *(word for order in orders for word in ("-e", order))]
+        strace = [
+            "strace",
+            "-f",
+            "-y",
+            *quick,
+            *only,
+            "-o",
+            str(trace),
+            *(word for order in orders for word in ("-e", order)),
+        ]
         life = [sys.executable, "-B", "-m", "tests.nemesis.life", str(directory / NODE), storage, str(mouth.fileno())]
         with _no_store_is_open:
-            process = subprocess.Popen([*strace, *life], cwd=REPOSITORY, pass_fds=[mouth.fileno()], stderr=subprocess.PIPE, text=True)
+            process = subprocess.Popen(
+                [*strace, *life], cwd=REPOSITORY, pass_fds=[mouth.fileno()], stderr=subprocess.PIPE, text=True
+            )
         with process:
             mouth.close()
             lines = ear.makefile().read().splitlines()
@@ -164,7 +204,10 @@ def forgotten(said: Said, storage: str, directory: Path) -> Iterator[str]:
             yield f"forgotten: {one}"
         elif one.get("said") == "vote":
             votes = {vote.slot: vote.ballot for vote in acceptor.votes(one["group"], 0, _END_SLOT, _PAGE_BYTES)}
-            if any(votes.get(slot, Ballot(0, "")) < Ballot(*one["ballot"]) for slot in range(one["slots"][0], one["slots"][1] + 1)):
+            if any(
+                votes.get(slot, Ballot(0, "")) < Ballot(*one["ballot"])
+                for slot in range(one["slots"][0], one["slots"][1] + 1)
+            ):
                 yield f"forgotten: {one}"
     acceptor.close()
     again: Said = []
@@ -172,7 +215,9 @@ def forgotten(said: Said, storage: str, directory: Path) -> Iterator[str]:
     if again[-1] != {"ended": "well"}:
         yield f"it does not come back: {again[-1]}"
     known = [_bare(one) for one in again if one.get("said") == "chosen"]
-    yield from (f"chosen and forgotten: {one}" for one in said if one.get("said") == "chosen" and _bare(one) not in known)
+    yield from (
+        f"chosen and forgotten: {one}" for one in said if one.get("said") == "chosen" and _bare(one) not in known
+    )
 
 
 def _bare(chosen: dict[str, Any]) -> dict[str, Any]:

@@ -24,7 +24,10 @@ _POSITIONS_A_ROUND = 20
 _CALLS_A_ROUND = 5
 
 Play = Callable[[int, int, Path, int], Round]
-"""Play the round with this number and seed in this directory, up to this count. Raise AssertionError if something is wrong."""
+"""Play the round with this number and seed in this directory, up to this count.
+
+Raise AssertionError if something is wrong.
+"""
 
 
 class Engine(NamedTuple):
@@ -48,7 +51,10 @@ def positions_round(number: int, seed: int, directory: Path, count: int) -> Roun
 
 
 def each_position_round(number: int, seed: int, directory: Path, count: int) -> Round:
-    """Let the next calls of a life fail, once with each error and on each kind of store. After the last call, a round has no faults."""
+    """Let the next calls of a life fail, once with each error and on each kind of store.
+
+    After the last call, a round has no faults.
+    """
     began = monotonic()
     places = slice(number * _CALLS_A_ROUND, number * _CALLS_A_ROUND + count)
     faults: list[Fault] = []
@@ -82,10 +88,16 @@ ENGINES = {
     "crowd": Engine(_on_cluster(crowd_round), 60_000, "writes, hundreds at a time, while nodes are killed"),
     "redis": Engine(_on_cluster(redis_round), 5, "times each fault of the server"),
     "network": Engine(_on_cluster(network_round), 5, "times each fault of a host's network"),
-    "positions": Engine(positions_round, _POSITIONS_A_ROUND, "system calls, drawn, at which a disk fails or the node is killed"),
-    "each-position": Engine(each_position_round, _CALLS_A_ROUND, "system calls, in their order, that fail with EIO and with ENOSPC"),
+    "positions": Engine(
+        positions_round, _POSITIONS_A_ROUND, "system calls, drawn, at which a disk fails or the node is killed"
+    ),
+    "each-position": Engine(
+        each_position_round, _CALLS_A_ROUND, "system calls, in their order, that fail with EIO and with ENOSPC"
+    ),
     "disks": Engine(_on_cluster(failing_disk_round), 6, "nodes whose disk fails"),
-    "full-disks": Engine(_on_cluster(lambda seed, _, *place: full_disk_round(seed, *place)), 1, "nodes whose disk fills up"),
+    "full-disks": Engine(
+        _on_cluster(lambda seed, _, *place: full_disk_round(seed, *place)), 1, "nodes whose disk fills up"
+    ),
     "volumes": Engine(_on_cluster(volumes_round), 1, "times each that volumes are reverted, cloned, moved and emptied"),
     "soak": Engine(_soak, 120, "minutes of five nodes under all faults but those of disks"),
 }

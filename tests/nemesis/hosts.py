@@ -1,8 +1,8 @@
 """Several hosts on one machine: network namespaces, each with an address of its own, joined by the wire.
 
-A host is a process that does nothing but hold its namespace, so nothing is left behind whoever dies. Cuts are made by iptables in the
-host that they concern, and drop silently: whoever waits for the other side learns nothing. Delay, jitter, loss and repetition are the
-wire's; a narrow way out is made by tc.
+A host is a process that does nothing but hold its namespace, so nothing is left behind whoever dies. Cuts are made by
+iptables in the host that they concern, and drop silently: whoever waits for the other side learns nothing. Delay,
+jitter, loss and repetition are the wire's; a narrow way out is made by tc.
 """
 
 import json
@@ -57,7 +57,7 @@ class Hosts:
         """What to put before a command so that it runs on a host."""
         return ("nsenter", "--target", str(self._holders[name].pid), "--net", "--")
 
-    # ---- faults ------------------------------------------------------------------------------------------------------------------
+    # ---- faults ------------------------------------------------------------------------------------------------------
 
     def cut(self, name: str, *ways: str, share: float = 1.0) -> None:
         """Drop what a host hears or speaks, or a share of it."""
@@ -80,7 +80,12 @@ class Hosts:
         self.run(name, "tc", "qdisc", "delete", "dev", self._device(name), "root")
 
     def weather(
-        self, *names: str, delay_seconds: float = 0.0, jitter_seconds: float = 0.0, loss: float = 0.0, repetition: float = 0.0
+        self,
+        *names: str,
+        delay_seconds: float = 0.0,
+        jitter_seconds: float = 0.0,
+        loss: float = 0.0,
+        repetition: float = 0.0,
     ) -> None:
         """What befalls packets to and from these hosts, or all packets; calm everywhere else."""
         numbers = [self._numbers[name] for name in names] or [0]
@@ -96,14 +101,16 @@ class Hosts:
         done = subprocess.run([*self.inside(name), *command], capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{' '.join(command)} on {name}: {done.stderr}"
 
-    # ---- on the way --------------------------------------------------------------------------------------------------------------
+    # ---- on the way --------------------------------------------------------------------------------------------------
 
     def _start(self) -> None:
         for name in self.names:
             # It says so when it is inside its namespace.
             reading, writing = os.pipe()
             with open(reading, "rb") as said, open(writing, "wb") as saying:
-                holder = start_child(["unshare", "--net", "sh", "-c", "echo held; exec sleep infinity"], saying.fileno())
+                holder = start_child(
+                    ["unshare", "--net", "sh", "-c", "echo held; exec sleep infinity"], saying.fileno()
+                )
                 self._holders[name] = holder
                 assert said.readline() == b"held\n", "no network namespace can be made here"
         ends = [f"{self._holders[name].pid}:{self.address(name)}" for name in self.names]

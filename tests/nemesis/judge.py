@@ -1,8 +1,9 @@
-"""What is held against a run: every acknowledged write is read again, all nodes tell the same, and every history is linearizable.
+"""What is held against a run: every acknowledged write is read again, all nodes tell the same, and every history is
+linearizable.
 No healthy node may ever stop.
 
-Of a soak, what was written while the store was filled is judged by its histories, and by what the keys and decrees are at the end: the
-store does not keep so many changes.
+Of a soak, what was written while the store was filled is judged by its histories, and by what the keys and decrees are
+at the end: the store does not keep so many changes.
 
 The evidence is gathered when all faults are over; judging it is a function of it, so that a test can doctor it.
 """
@@ -46,17 +47,26 @@ class Evidence(Struct):
     @property
     def acknowledged(self) -> list[Operation]:
         """Every write that somebody was told is done, and that can be read again."""
-        done = [operation for operation in self.history if operation.outcome is RecordedOutcome.DONE and _is_write(operation)]
+        done = [
+            operation
+            for operation in self.history
+            if operation.outcome is RecordedOutcome.DONE and _is_write(operation)
+        ]
         return [one for one in done if not (one.key.startswith(f"{KV}/") and 0 < _revision(one) < self.first_revision)]
 
 
 def require_healthy(cluster: Cluster) -> None:
-    """Require that no node has stopped by itself. A fault that has to stop a node takes its exit code, and so accounts for it."""
+    """Require that no node has stopped by itself.
+
+    A fault that has to stop a node takes its exit code, and so accounts for it.
+    """
     ended = cluster.ended()
     assert not ended, "; ".join(f"{node} was healthy, and has stopped: {line}" for node, line in ended.items())
 
 
-def gather(cluster: Cluster, client: Client, history: list[Operation], first_revision: int = 1, changes: Sequence[Change] = ()) -> Evidence:
+def gather(
+    cluster: Cluster, client: Client, history: list[Operation], first_revision: int = 1, changes: Sequence[Change] = ()
+) -> Evidence:
     """Read everything again, but for the changes from `first_revision` on that were read already."""
     require_healthy(cluster)
     logs = dict(zip(cluster.members, cluster.logs(client), strict=True))
@@ -65,7 +75,10 @@ def gather(cluster: Cluster, client: Client, history: list[Operation], first_rev
         logs={node: [(one.revision, one.id, str(one.value)) for one in log] for node, log in logs.items()},
         changes=[*changes, *changes_since(client, end_of(changes, first_revision))],
         # Claims to locks may go at any moment, with the client that made them.
-        items={node: [one for one in client.kv.items(node=node, timeout=_READ_SECONDS) if not is_claim(one)] for node in cluster.members},
+        items={
+            node: [one for one in client.kv.items(node=node, timeout=_READ_SECONDS) if not is_claim(one)]
+            for node in cluster.members
+        },
         decrees=dict(_decrees(client, history)),
         first_revision=first_revision,
     )
@@ -88,7 +101,9 @@ def _decrees(client: Client, history: list[Operation]) -> Iterator[tuple[str, st
 
 
 def changes_since(client: Client, first_revision: int) -> Iterator[Change]:
-    """Every change to the key-value store from this revision up to now; only claims to locks may go several at a revision."""
+    """Every change to the key-value store from this revision up to now; only claims to locks may go several at a
+    revision.
+    """
     end = client.kv.ls(limit=0, timeout=_READ_SECONDS).revision
     if end >= first_revision:
         for change in client.kv.watch("", first_revision, timeout=_PAGE_SECONDS):
@@ -99,17 +114,24 @@ def changes_since(client: Client, first_revision: int) -> Iterator[Change]:
 
 def _decided(history: Iterable[Operation]) -> list[str]:
     told = {
-        one.key for one in history if one.key.startswith(f"{DECREE}/") and one.outcome is RecordedOutcome.DONE and one.output is not None
+        one.key
+        for one in history
+        if one.key.startswith(f"{DECREE}/") and one.outcome is RecordedOutcome.DONE and one.output is not None
     }
     return sorted(key.partition("/")[2] for key in told)
 
 
-# ---- judging ---------------------------------------------------------------------------------------------------------------------
+# ---- judging ---------------------------------------------------------------------------------------------------------
 
 
 def complaints(evidence: Evidence) -> list[str]:
     """Everything that is wrong; empty if nothing is."""
-    return [*_on_logs(evidence), *_on_decrees(evidence), *_on_keys(evidence), *contradictions([*evidence.history, *_last_words(evidence)])]
+    return [
+        *_on_logs(evidence),
+        *_on_decrees(evidence),
+        *_on_keys(evidence),
+        *contradictions([*evidence.history, *_last_words(evidence)]),
+    ]
 
 
 def _on_logs(evidence: Evidence) -> Iterator[str]:
@@ -117,7 +139,11 @@ def _on_logs(evidence: Evidence) -> Iterator[str]:
     yield from (f"the logs of {node} and {other} differ" for other, entries in evidence.logs.items() if entries != log)
     if [revision for revision, _, _ in log] != list(range(1, len(log) + 1)):
         yield "the revisions of the log have gaps"
-    yield from (f"{value!r} is in the log {count} times" for value, count in Counter(value for _, _, value in log).items() if count > 1)
+    yield from (
+        f"{value!r} is in the log {count} times"
+        for value, count in Counter(value for _, _, value in log).items()
+        if count > 1
+    )
     places = {value: revision for revision, _, value in log}
     for operation in evidence.acknowledged:
         if operation.input[0] == "propose" and places.get(str(operation.input[1])) != operation.output:
@@ -127,7 +153,11 @@ def _on_logs(evidence: Evidence) -> Iterator[str]:
 def _on_decrees(evidence: Evidence) -> Iterator[str]:
     for operation in evidence.history:
         area, _, name = operation.key.partition("/")
-        if area == DECREE and operation.outcome is RecordedOutcome.DONE and operation.output not in (None, evidence.decrees.get(name)):
+        if (
+            area == DECREE
+            and operation.outcome is RecordedOutcome.DONE
+            and operation.output not in (None, evidence.decrees.get(name))
+        ):
             yield f"{operation.text()} was told of decree {name}, which is {evidence.decrees.get(name)!r}"
 
 
@@ -149,7 +179,10 @@ def _on_keys(evidence: Evidence) -> Iterator[str]:
         yield "the keys are not what the changes make of them"
     for operation in evidence.acknowledged:
         if operation.key.startswith(f"{KV}/") and changes.get(_revision(operation)) != _written(operation):
-            yield f"{operation.text()} on {operation.key} was acknowledged, and revision {operation.output} is another change"
+            yield (
+                f"{operation.text()} on {operation.key} was acknowledged, "
+                f"and revision {operation.output} is another change"
+            )
 
 
 def _last_words(evidence: Evidence) -> Iterator[Operation]:
@@ -159,7 +192,9 @@ def _last_words(evidence: Evidence) -> Iterator[Operation]:
     log = next(iter(evidence.logs.values()))
     if log:
         yield Operation("judge", LOG, ("read", 1, len(log)), tuple(value for _, _, value in log), end, end)
-    yield from (Operation("judge", f"{DECREE}/{name}", ("query",), value, end, end) for name, value in evidence.decrees.items())
+    yield from (
+        Operation("judge", f"{DECREE}/{name}", ("query",), value, end, end) for name, value in evidence.decrees.items()
+    )
     items = {item.key: (item.value.decode(), item.revision) for item in next(iter(evidence.items.values()))}
     keys = {operation.key for operation in evidence.history if operation.key.startswith(f"{KV}/")}
     for key in sorted(keys):
@@ -188,7 +223,7 @@ def _written(operation: Operation) -> tuple[str, bytes | None]:
     return operation.key.partition("/")[2], value
 
 
-# ---- for people ------------------------------------------------------------------------------------------------------------------
+# ---- for people ------------------------------------------------------------------------------------------------------
 
 
 def keep(evidence: Evidence, directory: Path) -> Sequence[Path]:

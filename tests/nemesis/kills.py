@@ -1,4 +1,6 @@
-"""Nodes are killed, frozen, and started again: leaders, followers, two at once, all; and now and then a client is killed."""
+"""Nodes are killed, frozen, and started again: leaders, followers, two at once, all; and now and then a client is
+killed.
+"""
 
 from pathlib import Path
 from random import Random

@@ -1,10 +1,11 @@
-"""One life of a node that is its cluster's only member: the production actors on real stores, to be struck at each system call.
+"""One life of a node that is its cluster's only member: the production actors on real stores, to be struck at each
+system call.
 
     python -m tests.nemesis.life DIRECTORY STORAGE DESCRIPTOR
 
-It opens its stores, has values and decrees chosen, and closes them. It tells of everything that it says to others in lines of JSON on a
-socket, and at the end how it ended. On one thread and a clock of its own every life makes the same system calls, and nobody but the
-stores writes.
+It opens its stores, has values and decrees chosen, and closes them. It tells of everything that it says to others in
+lines of JSON on a socket, and at the end how it ended. On one thread and a clock of its own every life makes the same
+system calls, and nobody but the stores writes.
 """
 
 import heapq
@@ -37,7 +38,8 @@ from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
 CLUSTER, NODE = "life", "n1"
 CHANNELS = Channels(CLUSTER)
-# Values that are chosen one by one, then values and decrees that are chosen together; before the stores are closed, and afterwards.
+# Values that are chosen one by one, then values and decrees that are chosen together; before the stores are closed, and
+# afterwards.
 _FIRST = (range(5), range(5, 12), range(3))
 _SECOND = (range(12, 16), range(16, 20), range(3, 5))
 _VALUE_BYTES = 600
@@ -111,7 +113,9 @@ class Life:
     def _start(self, kind: type[RoleActor], storage: Storage) -> RoleActor:
         mailbox = Mailbox()
         wiring = Wiring(
-            context=NodeContext(NODE, majority(self._config.members), self._config.settings, storage.identity.incarnation),
+            context=NodeContext(
+                NODE, majority(self._config.members), self._config.settings, storage.identity.incarnation
+            ),
             channels=CHANNELS,
             codec=self._codec,
             storage=storage,
@@ -146,7 +150,7 @@ class Life:
                 actor.on_failure(type(error), error, error.__traceback__)
                 raise
 
-    # ---- what is said ------------------------------------------------------------------------------------------------------------
+    # ---- what is said ------------------------------------------------------------------------------------------------
 
     _wanted: frozenset[str] = frozenset()
 
@@ -162,7 +166,14 @@ class Life:
                 case Promise(ballot):
                     self._say({"said": "promise", "group": letter.group, "ballot": list(ballot)})
                 case Accepted(ballot, first_slot, last_slot):
-                    self._say({"said": "vote", "group": letter.group, "ballot": list(ballot), "slots": [first_slot, last_slot]})
+                    self._say(
+                        {
+                            "said": "vote",
+                            "group": letter.group,
+                            "ballot": list(ballot),
+                            "slots": [first_slot, last_slot],
+                        }
+                    )
 
     def _announced(self, payload: bytes) -> None:
         """Whoever hears it takes it for chosen."""

@@ -39,7 +39,9 @@ def lose(arena: Arena, victims: Sequence[str], chance: Random) -> None:
 
 def delay(arena: Arena, victims: Sequence[str], chance: Random) -> None:
     """Every packet takes a while, and none as long as the other, so that they overtake each other; some come twice."""
-    arena.hosts.weather(*victims, delay_seconds=chance.uniform(0.005, 0.03), jitter_seconds=0.01, loss=0.005, repetition=0.02)
+    arena.hosts.weather(
+        *victims, delay_seconds=chance.uniform(0.005, 0.03), jitter_seconds=0.01, loss=0.005, repetition=0.02
+    )
 
 
 def narrow(arena: Arena, victims: Sequence[str], chance: Random) -> None:

@@ -1,4 +1,6 @@
-"""Whole clusters in which a node's disk fails or fills up under load: that node stops and says why, the others go on, it comes back."""
+"""Whole clusters in which a node's disk fails or fills up under load: that node stops and says why, the others go on,
+it comes back.
+"""
 
 import os
 import subprocess
@@ -21,7 +23,9 @@ _FILLING_BYTES, _FILLING_COUNT = 60_000, 2_000
 
 
 def failing_disk_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
-    """So many times, a node starts with a disk that will fail at a drawn call, and starts again with one that does not."""
+    """So many times, a node starts with a disk that will fail at a drawn call, and starts again with one
+    that does not.
+    """
     chance = Random(seed)
     with Arena("disk", seed, directory, node_count=node_count) as arena:
         for number in range(count):
@@ -83,7 +87,13 @@ def _fill(arena: Arena, victim: str) -> None:
         invoked = time.monotonic_ns()
         done = arena.client.kv.put(f"own/filling-{number}", value, timeout=_BACK_SECONDS)
         filled = Operation(
-            "filling", f"kv/own/filling-{number}", ("put", value), done.revision, invoked, time.monotonic_ns(), RecordedOutcome.DONE
+            "filling",
+            f"kv/own/filling-{number}",
+            ("put", value),
+            done.revision,
+            invoked,
+            time.monotonic_ns(),
+            RecordedOutcome.DONE,
         )
         arena.chronicle.hear("filling", number, filled)
     raise AssertionError(f"{_FILLING_COUNT} values did not fill the disk of {victim}")

@@ -2,8 +2,8 @@
 
     python -m tests.nemesis.player URL CLUSTER MEMBERS NAME SEED
 
-Every operation is two lines of JSON on standard output, [number, operation]: one when it is invoked, as unknown, and one when it has
-ended. The end of standard input ends the process.
+Every operation is two lines of JSON on standard output, [number, operation]: one when it is invoked, as unknown, and
+one when it has ended. The end of standard input ends the process.
 """
 
 import itertools
@@ -42,7 +42,10 @@ class Voice:
 
     def begin(self, client: str, key: str, input: Input) -> tuple[int, Operation]:
         """Call it unknown until it has ended."""
-        begun = next(self._numbers), Operation(client, key, input, invoked=time.monotonic_ns(), outcome=RecordedOutcome.UNKNOWN)
+        begun = (
+            next(self._numbers),
+            Operation(client, key, input, invoked=time.monotonic_ns(), outcome=RecordedOutcome.UNKNOWN),
+        )
         self._say(*begun)
         return begun
 
@@ -50,7 +53,10 @@ class Voice:
         """Tell how it ended; what is still unknown stays as it is."""
         number, operation = begun
         if outcome is not RecordedOutcome.UNKNOWN:
-            self._say(number, msgspec.structs.replace(operation, outcome=outcome, output=output, responded=time.monotonic_ns()))
+            self._say(
+                number,
+                msgspec.structs.replace(operation, outcome=outcome, output=output, responded=time.monotonic_ns()),
+            )
 
     def _say(self, number: int, operation: Operation) -> None:
         """One write for each line, so that no two are mixed, and what was said is out whoever kills this process."""
@@ -117,7 +123,12 @@ class LogPlayer(Player):
 
     def turn(self, value: str) -> None:
         if self.random.random() < 0.7:
-            self.ask(LOG, ("propose", value), lambda timeout: self.client.propose(value, id=value, timeout=timeout).revision, again=True)
+            self.ask(
+                LOG,
+                ("propose", value),
+                lambda timeout: self.client.propose(value, id=value, timeout=timeout).revision,
+                again=True,
+            )
             return
         node = self.random.choice(self.members)
         try:
@@ -130,7 +141,8 @@ class LogPlayer(Player):
         entries = itertools.islice(self.client.log(first, node=node, timeout=timeout), _LOG_PAGE)
         values = tuple(entry.value for entry in entries)
         if len(values) < _LOG_PAGE:
-            # A replica may be behind and says so: a shorter page is a reading of less, of which another page would tell more.
+            # A replica may be behind and says so: a shorter page is a reading of less, of which another page would tell
+            # more.
             raise NotDoneError("the page is not full")
         return values
 
@@ -166,7 +178,11 @@ class KeyValuePlayer(Player):
         store, key = self.client.kv, f"hot/{self.random.randrange(_HOT_KEYS)}"
         match self.random.choice(("own", "get", "get", "get", "put", "put", "cas", "delete")):
             case "own":
-                self.ask(f"{KV}/own/{value}", ("put", value), lambda timeout: store.put(f"own/{value}", value, timeout=timeout).revision)
+                self.ask(
+                    f"{KV}/own/{value}",
+                    ("put", value),
+                    lambda timeout: store.put(f"own/{value}", value, timeout=timeout).revision,
+                )
             case "get":
                 node = self.anybody()
                 self.ask(f"{KV}/{key}", ("get",), lambda timeout: self._get(key, node, timeout))

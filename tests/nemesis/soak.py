@@ -1,8 +1,10 @@
-"""The soak: for an hour at a time everything befalls five nodes, their server and their hosts, in drawn order, and their memory stays
+"""The soak: for an hour at a time everything befalls five nodes, their server and their hosts, in drawn order, and
+their memory stays
 what it was.
 
-Two of the nodes are never killed, so that what they hold in memory is as old as the soak. What nodes keep up to a bound, the latest
-changes and decrees above all, is filled before the soak begins: otherwise it would grow for hours, and hide what has no bound.
+Two of the nodes are never killed, so that what they hold in memory is as old as the soak. What nodes keep up to a
+bound, the latest changes and decrees above all, is filled before the soak begins: otherwise it would grow for hours,
+and hide what has no bound.
 """
 
 import math
@@ -36,8 +38,8 @@ _FILL_SECONDS = 60.0
 _TIMED_WRITES = 1000
 _STRIKES_BETWEEN_READINGS = 100
 _STRIKES_BETWEEN_WORDS = 10
-# What nodes may take in the last eighth of the time, over the fourth eighth; the first three are for what a process takes until it is
-# warm.
+# What nodes may take in the last eighth of the time, over the fourth eighth; the first three are for what a process
+# takes until it is warm.
 MOST_GROWTH = 1.25
 _EIGHTHS = 8
 
@@ -59,7 +61,9 @@ class Memory(Struct):
 
     @property
     def growth(self) -> float:
-        """The most that any of them took at the end, over what it took once it was warm; infinite where there is too little to tell."""
+        """The most that any of them took at the end, over what it took once it was warm; infinite where there is too
+        little to tell.
+        """
         eighths = self.eighths
         if len(eighths) < _EIGHTHS:
             return math.inf
@@ -67,7 +71,9 @@ class Memory(Struct):
 
 
 def fill(client: Client, change_count: int, decree_count: int) -> None:
-    """Have so many changes made and decrees decided, of few keys and many names; `check_filled` looks whether they are there."""
+    """Have so many changes made and decrees decided, of few keys and many names; `check_filled` looks whether they are
+    there.
+    """
     store, room = client.kv, Semaphore(_OUTSTANDING)
     failures: list[BaseException] = []
 
@@ -87,7 +93,9 @@ def fill(client: Client, change_count: int, decree_count: int) -> None:
         room.acquire()
     assert not failures, failures[0]
     with ThreadPoolExecutor(16) as pool:
-        for decided in pool.map(lambda number: client.decide(f"filled-{number}", number, timeout=_FILL_SECONDS), range(decree_count)):
+        for decided in pool.map(
+            lambda number: client.decide(f"filled-{number}", number, timeout=_FILL_SECONDS), range(decree_count)
+        ):
             assert decided.mine
 
 
@@ -116,7 +124,9 @@ def soak_round(
     decree_count: int = DECREE_COUNT,
     tell: Callable[[str], None] = lambda said: None,
 ) -> Round:
-    """Kills, frozen nodes, troubles of the server and of hosts, in drawn order, for so long; `tell` is told now and then how far it is."""
+    """Kills, frozen nodes, troubles of the server and of hosts, in drawn order, for so long; `tell` is told now and
+    then how far it is.
+    """
     chance = Random(seed)
     memory = Memory()
     with Arena("soak", seed, directory, node_count=NODE_COUNT, apart=True) as arena:
@@ -127,7 +137,9 @@ def soak_round(
         while (elapsed := time.monotonic() - began) < 60 * minutes:
             arena.chronicle.await_more(_WRITES_BETWEEN_STRIKES, BACK_SECONDS)
             chance.choice(STRIKES)(arena, chance)
-            memory.samples.append((round(elapsed, 1), [arena.cluster.resident_megabytes(node) for node in _spared(arena)]))
+            memory.samples.append(
+                (round(elapsed, 1), [arena.cluster.resident_megabytes(node) for node in _spared(arena)])
+            )
             if len(memory.samples) % _STRIKES_BETWEEN_WORDS == 0:
                 tell(f"soak: {elapsed / 60:.0f} of {minutes:.0f} minutes, {len(memory.samples)} strikes")
             if len(memory.samples) % _STRIKES_BETWEEN_READINGS == 0:
@@ -142,7 +154,9 @@ def soak_round(
 def check_memory(done: Round) -> None:
     """AssertionError if nodes took more and more, or if the soak was too short to tell."""
     memory = Memory(done.memory)
-    assert memory.growth <= MOST_GROWTH, f"seed {done.seed}: memory grew to {memory.growth:.2f} times of what it was: {memory.eighths}"
+    assert memory.growth <= MOST_GROWTH, (
+        f"seed {done.seed}: memory grew to {memory.growth:.2f} times of what it was: {memory.eighths}"
+    )
 
 
 def _seconds_for_writes(arena: Arena) -> float:

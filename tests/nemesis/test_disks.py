@@ -1,4 +1,6 @@
-"""Disks that fail at each system call of a node's life, and under running clusters; and that the check of it can fail."""
+"""Disks that fail at each system call of a node's life, and under running clusters; and that the check of
+it can fail.
+"""
 
 from pathlib import Path
 
@@ -32,14 +34,23 @@ def test_each_position_is_struck_in_its_turn_with_each_error(tmp_path: Path, mon
     monkeypatch.setattr("tests.nemesis.engines._CALLS_A_ROUND", 1)
     rounds = [each_position_round(number, seed=0, directory=tmp_path / str(number), count=1) for number in range(2)]
     struck = [(fault.target, fault.kind) for done in rounds for fault in done.faults]
-    wanted = [(storage, f"{error} at {call} {number}") for storage in STORAGES for call, number in lives[storage][:2] for error in FAILURES]
+    wanted = [
+        (storage, f"{error} at {call} {number}")
+        for storage in STORAGES
+        for call, number in lives[storage][:2]
+        for error in FAILURES
+    ]
     assert sorted(struck) == sorted(wanted)
 
 
 @pytest.mark.parametrize("error", ["EIO", "ENOSPC"])
 def test_a_store_whose_making_was_cut_short_by_its_disk_is_made_again(tmp_path: Path, error: str) -> None:
-    """The third write to the new file is SQLite's, of what its log holds; where that fails while it closes, it says nothing."""
-    assert "acceptor.sqlite3 " in strike(Position("pwrite64", 3, error), "journal", tmp_path, file="acceptor.sqlite3-new")
+    """The third write to the new file is SQLite's, of what its log holds; where that fails while it closes, it says
+    nothing.
+    """
+    assert "acceptor.sqlite3 " in strike(
+        Position("pwrite64", 3, error), "journal", tmp_path, file="acceptor.sqlite3-new"
+    )
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +59,9 @@ def failing_syncs(tmp_path_factory: pytest.TempPathFactory) -> list[Position]:
 
 
 @pytest.mark.parametrize("number", [1, 5, 9])
-def test_a_directory_that_cannot_be_synced_stops_the_node(tmp_path: Path, failing_syncs: list[Position], number: int) -> None:
+def test_a_directory_that_cannot_be_synced_stops_the_node(
+    tmp_path: Path, failing_syncs: list[Position], number: int
+) -> None:
     """SQLite syncs it too where it makes its log, and says nothing where that fails, so the store does it again."""
     assert "n1" in strike(failing_syncs[number - 1], "journal", tmp_path, file=".")
 

@@ -10,7 +10,8 @@ from tests.nemesis.hosts import HEAR, NEEDS, SPEAK, Hosts
 
 pytestmark = [pytest.mark.processes, pytest.mark.prove, pytest.mark.needs(*NEEDS)]
 
-# Sends so many numbered datagrams to an address that sends each back, and prints those that came back before none came for the time.
+# Sends so many numbered datagrams to an address that sends each back, and prints those that came back before none came
+# for the time.
 _ECHO = """
 import socket, sys
 with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as echo:

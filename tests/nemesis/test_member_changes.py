@@ -1,4 +1,7 @@
-"""Members change while clients write and nodes are killed with SIGKILL at any moment of a change. Nothing acknowledged is lost."""
+"""Members change while clients write and nodes are killed with SIGKILL at any moment of a change.
+
+Nothing acknowledged is lost.
+"""
 
 import os
 import shutil

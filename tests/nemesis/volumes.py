@@ -1,6 +1,7 @@
 """What operators do to volumes: they revert them to snapshots, clone them, empty them all, and move them.
 
-A node on an old copy and a clone have to stop, and to say why. No other node may stop, and no acknowledged write may be lost.
+A node on an old copy and a clone have to stop, and to say why. No other node may stop, and no acknowledged write may be
+lost.
 """
 
 import shutil
@@ -46,7 +47,8 @@ class Volumes:
             snapshot = self._copy(victim)
             arena.start(victim)
         self.await_recorded()
-        # In a cluster of three, only the victim and one other node then have the latest writes, and that other one is down.
+        # In a cluster of three, only the victim and one other node then have the latest writes, and that other one is
+        # down.
         others = self._chance.sample([node for node in arena.members if node != victim], len(arena.members) - 1)
         lagging, knowing = others[: len(others) // 2], others[len(others) // 2 :]
         if is_needed := self._chance.random() < 0.5:
@@ -74,7 +76,10 @@ class Volumes:
         return originals
 
     def move(self) -> list[str]:
-        """Move directories to other paths and inodes, as to another disk. Then start what was left behind, by mistake."""
+        """Move directories to other paths and inodes, as to another disk.
+
+        Then start what was left behind, by mistake.
+        """
         moved = victims_of(self._arena, self._chance.choice(("leader", "follower", "all")), self._chance)
         self._stop(*moved)
         left = {node: self._cluster.data_directory(node) for node in moved}
@@ -85,7 +90,10 @@ class Volumes:
         return moved
 
     def empty_all(self) -> list[str]:
-        """Run all nodes on empty disks for a while. They are another history, which may do nothing for the clients of this one."""
+        """Run all nodes on empty disks for a while.
+
+        They are another history, which may do nothing for the clients of this one.
+        """
         arena = self._arena
         self._stop(*arena.members)
         with self._beside() as strangers, strangers.client() as newcomer:
@@ -93,7 +101,10 @@ class Volumes:
             strangers.settle(newcomer)
             arena.pause(_STRANGE_SECONDS)
             assert not strangers.ended(), f"nodes on empty disks have stopped: {strangers.ended()}"
-            done = [*(item.key for item in newcomer.kv.items(timeout=_BACK_SECONDS)), *(entry.value for entry in newcomer.log())]
+            done = [
+                *(item.key for item in newcomer.kv.items(timeout=_BACK_SECONDS)),
+                *(entry.value for entry in newcomer.log()),
+            ]
             assert set(done) == {"settled"}, f"another history has executed what old clients asked for: {done[:5]}"
         arena.start(*arena.members)
         return list(arena.members)
@@ -113,11 +124,16 @@ class Volumes:
         return emptied
 
     def await_voters(self) -> None:
-        """Wait until all members vote. The members have changed once for each old copy, so no healthy node was taken for one."""
+        """Wait until all members vote.
+
+        The members have changed once for each old copy, so no healthy node was taken for one.
+        """
         try:
             eventually(partial(await_voters, self._cluster, self._return_count), _RETURN_SECONDS)
         except AssertionError as error:
-            raise AssertionError(f"after {self._return_count} returns, the members are {listed(self._cluster)}") from error
+            raise AssertionError(
+                f"after {self._return_count} returns, the members are {listed(self._cluster)}"
+            ) from error
 
     def await_recorded(self) -> None:
         """Wait until all members have voted some more, and have had time to record that of each other."""
@@ -145,10 +161,18 @@ class Volumes:
         return Cluster(self._arena.server, self._new_place(), self._arena.members, self._cluster.name)
 
     def _cluster_ids(self) -> set[str]:
-        """Return the ids that a new client hears of. It ignores the nodes of a second cluster, but those of the first name them."""
+        """Return the ids that a new client hears of.
+
+        It ignores the nodes of a second cluster, but those of the first name them.
+        """
         with self._cluster.client() as newcomer:
             reports = list(newcomer.reports(timeout=_RECORD_SECONDS))
-        return {one for report in reports for one in (report.get("cluster_id"), *report.get("other_clusters", {}).values()) if one}
+        return {
+            one
+            for report in reports
+            for one in (report.get("cluster_id"), *report.get("other_clusters", {}).values())
+            if one
+        }
 
     def _draw_one(self) -> list[str]:
         return victims_of(self._arena, self._chance.choice(("leader", "follower")), self._chance)

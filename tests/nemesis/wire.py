@@ -1,9 +1,11 @@
-"""The wire between hosts: carries IP packets from one network namespace to another, late, lost, twice or out of order as it is told.
+"""The wire between hosts: carries IP packets from one network namespace to another, late, lost, twice or out of order
+as it is told.
 
     python -m tests.nemesis.wire PID:ADDRESS PID:ADDRESS ...
 
-Each host, a process that holds a namespace, gets a TUN device with its address; the other ends are held here. This does what `tc netem`
-does, on kernels that have none. Orders are lines of JSON on standard input, and each is answered by a line.
+Each host, a process that holds a namespace, gets a TUN device with its address; the other ends are held here. This does
+what `tc netem` does, on kernels that have none. Orders are lines of JSON on standard input, and each is answered by a
+line.
 """
 
 import ctypes

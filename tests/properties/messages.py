@@ -1,4 +1,7 @@
-"""Strategies for what crosses the wire. They draw with the fuzzer's generator, and Hypothesis makes and shrinks its choices."""
+"""Strategies for what crosses the wire.
+
+They draw with the fuzzer's generator, and Hypothesis makes and shrinks its choices.
+"""
 
 from functools import partial
 

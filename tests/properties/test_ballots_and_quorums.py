@@ -46,7 +46,9 @@ def test_any_two_majorities_intersect(members: list[str]) -> None:
 
 
 @given(members=MEMBERS, prepare_count=st.integers(-1, 7), accept_count=st.integers(-1, 7))
-def test_flexible_quorums_are_refused_or_intersect_across_the_phases(members: list[str], prepare_count: int, accept_count: int) -> None:
+def test_flexible_quorums_are_refused_or_intersect_across_the_phases(
+    members: list[str], prepare_count: int, accept_count: int
+) -> None:
     try:
         quorum = flexible(members, prepare_count, accept_count)
     except ConfigurationError:

@@ -44,7 +44,9 @@ def test_arbitrary_bytes_are_refused_and_nothing_else_happens(codec: Codec, fram
 
 
 @given(envelope=ENVELOPES, data=st.data())
-def test_a_frame_with_changed_lost_or_added_bytes_is_refused_or_decodes(envelope: Envelope, data: st.DataObject) -> None:
+def test_a_frame_with_changed_lost_or_added_bytes_is_refused_or_decodes(
+    envelope: Envelope, data: st.DataObject
+) -> None:
     frame = bytearray(CODECS[0].encode(envelope))
     for _ in range(data.draw(st.integers(1, 3))):
         at = data.draw(st.integers(0, len(frame)))
@@ -54,14 +56,21 @@ def test_a_frame_with_changed_lost_or_added_bytes_is_refused_or_decodes(envelope
 
 
 JUNK = st.recursive(
-    st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats() | st.text(max_size=70) | st.binary(max_size=10),
+    st.none()
+    | st.booleans()
+    | st.integers(-(2**63), 2**64 - 1)
+    | st.floats()
+    | st.text(max_size=70)
+    | st.binary(max_size=10),
     lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=3), inner, max_size=2),
     max_leaves=6,
 )
 
 
 @given(envelope=ENVELOPES, data=st.data())
-def test_a_frame_with_a_part_replaced_by_anything_is_refused_or_decodes(envelope: Envelope, data: st.DataObject) -> None:
+def test_a_frame_with_a_part_replaced_by_anything_is_refused_or_decodes(
+    envelope: Envelope, data: st.DataObject
+) -> None:
     whole = msgspec.msgpack.decode(msgspec.msgpack.encode(envelope))
     part = whole
     while True:

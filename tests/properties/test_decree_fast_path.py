@@ -37,7 +37,9 @@ TOO_LONG = Command("long", b'"' + b"x" * 300 + b'"')
 Step = tuple[str, Message] | str
 
 PROPOSAL: tuple[str, Message] = ("c1", Submit((BLUE,), 1, 1))
-VOTES: list[Step] = [(acceptor, Accepted(FIRST, 0, 0, value_digest(encode_batch(FIRST, (BLUE,))))) for acceptor in ("a1", "a2", "a3")]
+VOTES: list[Step] = [
+    (acceptor, Accepted(FIRST, 0, 0, value_digest(encode_batch(FIRST, (BLUE,))))) for acceptor in ("a1", "a2", "a3")
+]
 
 TIMEOUT: tuple[str, Message] = ("p1", Expired(RETRY))
 
@@ -71,7 +73,10 @@ STEPS = st.lists(USUAL_STEPS | USUAL_STEPS | USUAL_STEPS | st.sampled_from(OTHER
 
 
 class Node:
-    """The proposer's role group of a decree, with its store. With `has_all_roles` it has all roles from the beginning."""
+    """The proposer's role group of a decree, with its store.
+
+    With `has_all_roles` it has all roles from the beginning.
+    """
 
     def __init__(self, room_bytes: int, *, has_all_roles: bool) -> None:
         self._store_reader = MemoryStorage("demo", "p1", "store-1")
@@ -114,7 +119,9 @@ class Node:
         return shown, started, dict(self._running), conflicts, self._budget.left_bytes
 
     def _make_role_group(self) -> RoleGroup:
-        role_group = assemble_proposer(self._context, GROUP, self._store_reader, FirstOwner(self._context), self._budget)
+        role_group = assemble_proposer(
+            self._context, GROUP, self._store_reader, FirstOwner(self._context), self._budget
+        )
         if self._has_all_roles:
             assert role_group.roles
         return role_group
@@ -128,7 +135,19 @@ class Node:
 @example([PROPOSAL, CYCLE_END, FULL, *VOTES, FULL, ("c2", Submit((RED,), 7, 1)), CYCLE_END], 230)
 @example([PROPOSAL, CYCLE_END, ("c2", Submit((RED,), 7, 1)), CYCLE_END], 1024 * 1024)
 @example(
-    [PROPOSAL, CYCLE_END, TIMEOUT, VOTES[0], TIMEOUT, TIMEOUT, TIMEOUT, TIMEOUT, ("c2", Submit((RED,), 7, 1)), *VOTES, CYCLE_END],
+    [
+        PROPOSAL,
+        CYCLE_END,
+        TIMEOUT,
+        VOTES[0],
+        TIMEOUT,
+        TIMEOUT,
+        TIMEOUT,
+        TIMEOUT,
+        ("c2", Submit((RED,), 7, 1)),
+        *VOTES,
+        CYCLE_END,
+    ],
     1024 * 1024,
 )
 @example([PROPOSAL, TIMEOUT, CYCLE_END, TIMEOUT, *VOTES, TIMEOUT, CYCLE_END, TIMEOUT], 1024 * 1024)

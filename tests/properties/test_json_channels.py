@@ -18,7 +18,24 @@ SPACE = st.text(" \t\n\r", max_size=3)
 NUMBERS = st.from_regex(r"\A-?(0|[1-9][0-9]{0,30})(\.[0-9]{1,20})?([eE][+-]?[0-9]{1,4})?\Z", fullmatch=True)
 ESCAPES = st.lists(
     st.sampled_from(
-        ['\\"', "\\\\", "\\/", "\\b", "\\f", "\\n", "\\r", "\\t", "\\u0000", "\\u00e9", "\\ud83d\\ude00", "[", "{", "é", "😀", "a"]
+        [
+            '\\"',
+            "\\\\",
+            "\\/",
+            "\\b",
+            "\\f",
+            "\\n",
+            "\\r",
+            "\\t",
+            "\\u0000",
+            "\\u00e9",
+            "\\ud83d\\ude00",
+            "[",
+            "{",
+            "é",
+            "😀",
+            "a",
+        ]
     )
 )
 ODD_STRINGS = ESCAPES.map(lambda parts: '"' + "".join(parts) + '"')

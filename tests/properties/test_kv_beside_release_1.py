@@ -1,4 +1,6 @@
-"""The key-value store removes many keys at once, and agrees byte for byte with that of release 1, which removes them one by one."""
+"""The key-value store removes many keys at once, and agrees byte for byte with that of release 1, which removes them
+one by one.
+"""
 
 import importlib
 import sys
@@ -42,7 +44,10 @@ def old_store() -> Iterator[type[KeyValue]]:
         sys.modules.pop("paxos", None)
         module = importlib.import_module("paxos.machines.kv")
     assert str(module.__file__).startswith(wheel)
-    with patch.multiple(keys, _UNSORTED_COUNT=5, _PART_COUNT=8, _INSERT_COUNT=2), patch.object(items, "_AT_ONCE_COUNT", 1):
+    with (
+        patch.multiple(keys, _UNSORTED_COUNT=5, _PART_COUNT=8, _INSERT_COUNT=2),
+        patch.object(items, "_AT_ONCE_COUNT", 1),
+    ):
         yield module.KeyValue
 
 
@@ -56,7 +61,15 @@ def draw_put(chance: Random) -> Put:
 
 def draw_operation(chance: Random) -> Operation:
     key, prefix = draw_key(chance), Delete(draw_key(chance, 1, 2), prefix=True, previous=chance.random() < 0.5)
-    operations: list[Operation] = [prefix, prefix, draw_put(chance), Delete(key, previous=True), Get(key), Range(key), Append(key, b"")]
+    operations: list[Operation] = [
+        prefix,
+        prefix,
+        draw_put(chance),
+        Delete(key, previous=True),
+        Get(key),
+        Range(key),
+        Append(key, b""),
+    ]
     return chance.choice(operations)
 
 
@@ -74,12 +87,18 @@ def draw_commands(chance: Random) -> list[KeyValueCommand]:
 @example(1, 4, 100_000)
 @example(2, 9, 200)
 @example(3, 200, 100_000)
-def test_results_answers_digests_and_snapshots_are_the_same(old_store: type[KeyValue], seed: int, count: int, size_bytes: int) -> None:
+def test_results_answers_digests_and_snapshots_are_the_same(
+    old_store: type[KeyValue], seed: int, count: int, size_bytes: int
+) -> None:
     """Each example has some 400 commands, since only stores with many keys have several parts."""
     chance = Random(seed)
     new, old = KeyValue(count, size_bytes), old_store(count, size_bytes)
     for _ in range(30):
-        session, has_ended, commands = chance.randint(1, 3), chance.random() < 0.2, list(map(encode, draw_commands(chance)))
+        session, has_ended, commands = (
+            chance.randint(1, 3),
+            chance.random() < 0.2,
+            list(map(encode, draw_commands(chance))),
+        )
         watch = Changes("", max(1, old._revision))  # noqa: SLF001
         for store in (new, old):
             if has_ended:
@@ -98,7 +117,9 @@ def test_results_answers_digests_and_snapshots_are_the_same(old_store: type[KeyV
 
 
 @given(st.integers(0), st.integers(1, 20), st.integers(20, 1500), st.sampled_from([1, 3, 40, 300]))
-def test_the_history_is_as_if_each_deletion_had_been_noted(seed: int, count: int, size_bytes: int, longest: int) -> None:
+def test_the_history_is_as_if_each_deletion_had_been_noted(
+    seed: int, count: int, size_bytes: int, longest: int
+) -> None:
     chance = Random(seed)
     together, one_by_one = History(count, size_bytes), History(count, size_bytes)
     for revision in range(1, 30):
@@ -107,7 +128,9 @@ def test_the_history_is_as_if_each_deletion_had_been_noted(seed: int, count: int
             together.note(written)
             one_by_one.note(written)
             continue
-        removed = Runs([[draw_key(chance, 1, longest) for _ in range(chance.choice((1, 2, 7, 40)))] for _ in range(3)], longest)
+        removed = Runs(
+            [[draw_key(chance, 1, longest) for _ in range(chance.choice((1, 2, 7, 40)))] for _ in range(3)], longest
+        )
         together.note_deletions(revision, removed)
         for key in removed:
             one_by_one.note(Change(revision, key, None))

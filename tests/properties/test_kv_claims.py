@@ -5,7 +5,18 @@ import re
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.machines.kv.messages import CLAIM_RELEASE, Add, Append, ClaimFree, Delete, Free, Put, Range, appended_key, encode
+from redpaxos.paxos.machines.kv.messages import (
+    CLAIM_RELEASE,
+    Add,
+    Append,
+    ClaimFree,
+    Delete,
+    Free,
+    Put,
+    Range,
+    appended_key,
+    encode,
+)
 from redpaxos.paxos.machines.kv.store import KeyValue
 from tests.unit.kv.test_claims import TurnedStore
 
@@ -29,7 +40,11 @@ class Model:
         self.keys, self.revision = {}, 0
 
     def free(self, free):
-        inside = [key for key in sorted(self.keys) if (key.startswith(free.first) if free.end is None else free.first <= key < free.end)]
+        inside = [
+            key
+            for key in sorted(self.keys)
+            if (key.startswith(free.first) if free.end is None else free.first <= key < free.end)
+        ]
         unclaimed = [key for key in inside if not any(other[:-16] == f"{key}/claim/" for other in self.keys)]
         return [key for key in unclaimed if not re.search("/claim/.{16}$", key)][: free.limit]
 
@@ -63,7 +78,9 @@ def test_the_store_does_what_the_model_does_and_wakes_a_waiter_just_when_a_key_i
         results = set()
         for machine in (store.machine, restored):
             machine.enter_session(session)
-            results.add((machine.end_session(session) if step == "end" else machine.execute(encode(step)), machine.revision))
+            results.add(
+                (machine.end_session(session) if step == "end" else machine.execute(encode(step)), machine.revision)
+            )
         model.take(step, session)
         assert len(results) == 1
         assert {item.key: (item.value, item.session) for item in store.ask(Range("")).items} == model.keys

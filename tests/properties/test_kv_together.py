@@ -18,7 +18,9 @@ commands = st.one_of(
 ).map(encode)
 
 
-@given(st.lists(commands | st.binary(max_size=4), min_size=1), st.integers(1, 9), st.sampled_from([70, 100, 200, 10_000]))
+@given(
+    st.lists(commands | st.binary(max_size=4), min_size=1), st.integers(1, 9), st.sampled_from([70, 100, 200, 10_000])
+)
 def test_together_or_one_by_one_makes_no_difference(asked: list[bytes], history_count: int, history_bytes: int) -> None:
     together, one_by_one = KeyValue(history_count, history_bytes), KeyValue(history_count, history_bytes)
     results: list[bytes] = []

@@ -1,4 +1,6 @@
-"""A rule-based machine with real roles: what "Paxos Made Simple" promises holds, whatever is lost, repeated, reordered or killed."""
+"""A rule-based machine with real roles: what "Paxos Made Simple" promises holds, whatever is lost, repeated, reordered
+or killed.
+"""
 
 import os
 from typing import Any
@@ -6,7 +8,14 @@ from typing import Any
 import pytest
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule, run_state_machine_as_test
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
 
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.consensus.catch_up import CATCH_UP
@@ -36,7 +45,7 @@ class Machine(RuleBasedStateMachine):
         if not is_decree(group):
             self.world.hear("p1", "p1", StartCampaign(ZERO))
 
-    # ---- work ------------------------------------------------------------------------------------------------------------------
+    # ---- work --------------------------------------------------------------------------------------------------------
 
     @rule(proposer=PROPOSERS)
     def propose(self, proposer: str) -> None:
@@ -59,7 +68,7 @@ class Machine(RuleBasedStateMachine):
         self.stir(proposer, "campaign")
         self.deliver_among({proposer, *ACCEPTOR_NAMES} - {absent}, count)
 
-    # ---- the network -----------------------------------------------------------------------------------------------------------
+    # ---- the network -------------------------------------------------------------------------------------------------
 
     @precondition(lambda self: self.world.network)
     @rule(count=st.integers(1, 40))
@@ -72,7 +81,9 @@ class Machine(RuleBasedStateMachine):
     def deliver_among(self, nodes: set[str], count: int) -> None:
         """Deliver messages between these nodes only. The rest of the network is slow."""
         for _ in range(count):
-            between = (index for index, packet in enumerate(self.world.network) if {packet.source, packet.target} <= nodes)
+            between = (
+                index for index, packet in enumerate(self.world.network) if {packet.source, packet.target} <= nodes
+            )
             if (index := next(between, None)) is None:
                 return
             self.world.deliver(index)
@@ -106,12 +117,18 @@ class ForgetfulMachine(Machine):
 @pytest.mark.hypothesis
 def test_what_paxos_promises_holds_whatever_is_lost_repeated_reordered_or_killed() -> None:
     """Hypothesis plays many long schedules."""
-    budget = settings(max_examples=3000, stateful_step_count=150) if THOROUGH else settings(max_examples=60, stateful_step_count=50)
+    budget = (
+        settings(max_examples=3000, stateful_step_count=150)
+        if THOROUGH
+        else settings(max_examples=60, stateful_step_count=50)
+    )
     run_state_machine_as_test(Machine, settings=budget)
 
 
 def test_a_planted_bug_is_found_acceptors_that_forget() -> None:
-    budget = settings(max_examples=500, stateful_step_count=50, derandomize=True, database=None, phases=[Phase.generate])
+    budget = settings(
+        max_examples=500, stateful_step_count=50, derandomize=True, database=None, phases=[Phase.generate]
+    )
     with pytest.raises(AssertionError):
         run_state_machine_as_test(ForgetfulMachine, settings=budget)
 

@@ -16,11 +16,19 @@ BODIES = st.lists(st.binary(max_size=30), min_size=1, max_size=20).map(tuple)
 
 def single_operations(ranges: list[Operations]) -> list[tuple[int, int, bytes]]:
     """Return each operation by itself."""
-    return [(operations.session, number, body) for operations in ranges for number, body in enumerate(operations.bodies, operations.number)]
+    return [
+        (operations.session, number, body)
+        for operations in ranges
+        for number, body in enumerate(operations.bodies, operations.number)
+    ]
 
 
-@given(st.lists(st.tuples(st.integers(1, 2), st.integers(0, 20), BODIES), max_size=8), st.booleans(), st.integers(1, 300))
-def test_operations_are_proposed_in_order(drawn: list[tuple[int, int, tuple[bytes, ...]]], is_high: bool, batch_bytes: int) -> None:
+@given(
+    st.lists(st.tuples(st.integers(1, 2), st.integers(0, 20), BODIES), max_size=8), st.booleans(), st.integers(1, 300)
+)
+def test_operations_are_proposed_in_order(
+    drawn: list[tuple[int, int, tuple[bytes, ...]]], is_high: bool, batch_bytes: int
+) -> None:
     first = END_SLOT - 50 if is_high else 0
     ranges = [Operations(session, first + number, 0, "kv", bodies) for session, number, bodies in drawn]
     queue = ProposalQueue(batch_bytes)
@@ -31,7 +39,9 @@ def test_operations_are_proposed_in_order(drawn: list[tuple[int, int, tuple[byte
         assert sum(map(action_size, batch)) <= batch_bytes or (
             len(batch) == 1 and isinstance(batch[0], Operations) and len(batch[0].bodies) == 1
         )
-        left += [action for action in decode_batch(encode_batch(FIRST, batch)).actions if isinstance(action, Operations)]
+        left += [
+            action for action in decode_batch(encode_batch(FIRST, batch)).actions if isinstance(action, Operations)
+        ]
     assert single_operations(left) == single_operations(ranges)
     assert queue.size_bytes == 0
 

@@ -1,6 +1,9 @@
-"""A world of real roles, for the rule-based machine. Its network may lose, repeat and reorder messages, but never invents one.
+"""A world of real roles, for the rule-based machine.
 
-Each delivery is a cycle: the role handles one message, everything that it persists is written, and only then its messages are sent.
+Its network may lose, repeat and reorder messages, but never invents one.
+
+Each delivery is a cycle: the role handles one message, everything that it persists is written, and only then its
+messages are sent.
 """
 
 from collections import defaultdict
@@ -71,7 +74,7 @@ class World:
             ],
         )
 
-    # ---- what may happen -------------------------------------------------------------------------------------------------------
+    # ---- what may happen ---------------------------------------------------------------------------------------------
 
     def hear(self, target: str, source: str, message: Message, crash: str = "") -> None:
         """Run one cycle at one node. It may crash `before` or `after` its write, and then nothing is sent."""
@@ -105,16 +108,20 @@ class World:
         self._require_persisted(source, send.message)
         self.network += (Packet(source, target, send.message) for target in targets)
 
-    # ---- what must hold --------------------------------------------------------------------------------------------------------
+    # ---- what must hold ----------------------------------------------------------------------------------------------
 
     def _note_written(self, name: str, effects: Effects) -> None:
         for record in effects.persist:
             if isinstance(record, Voted):
                 self.voters[record.slot, record.ballot, record.value].add(name)
-                assert self.stores[name].acceptor_state(self.group).promised >= record.ballot, "a vote is above the promise"
+                assert self.stores[name].acceptor_state(self.group).promised >= record.ballot, (
+                    "a vote is above the promise"
+                )
         for message in effects.send_local:
             if isinstance(message, Chosen):
-                assert self.learned.setdefault(message.slot, message.value) == message.value, "two learners learned different values"
+                assert self.learned.setdefault(message.slot, message.value) == message.value, (
+                    "two learners learned different values"
+                )
 
     def _require_persisted(self, source: str, message: Message) -> None:
         """Check that what the message says is on disk."""
@@ -122,14 +129,18 @@ class World:
         match message:
             case Prepare(ballot):
                 assert store.round_used(self.group) >= ballot.round
-                assert self.ballots_used.setdefault(ballot, self._restarts[source]) == self._restarts[source], "a ballot was used twice"
+                assert self.ballots_used.setdefault(ballot, self._restarts[source]) == self._restarts[source], (
+                    "a ballot was used twice"
+                )
             case Promise(ballot):
                 assert store.acceptor_state(self.group).promised >= ballot
             case Accepted(ballot, slot):
                 (vote,) = store.votes(self.group, slot, slot, 1)
                 assert vote.ballot >= ballot
             case Accept(ballot, slot, value):
-                assert self.accepts.setdefault((slot, ballot), value) == value, "two values were proposed at one ballot and slot"
+                assert self.accepts.setdefault((slot, ballot), value) == value, (
+                    "two values were proposed at one ballot and slot"
+                )
             case _:
                 pass
 

@@ -1,9 +1,11 @@
-"""The long proof: `python -m tests.prove`, or `make prove`. It takes hours, and may be stopped at any time; it goes on where it was.
+"""The long proof: `python -m tests.prove`, or `make prove`.
 
-Every engine runs up to its count, one after the other. How far it is can be watched; all that it says is in proof/ENGINE.log, and how it
-ended in proof/results.json. With `--scale 0.01` each does a hundredth, which shows that all of them run. For each failure the command that
-repeats it is printed. What has ended well is not done again, whatever has changed since. For a proof of other code, with new seeds, remove
-proof/.
+It takes hours, and may be stopped at any time; it goes on where it was.
+
+Every engine runs up to its count, one after the other. How far it is can be watched; all that it says is in
+proof/ENGINE.log, and how it ended in proof/results.json. With `--scale 0.01` each does a hundredth, which shows that
+all of them run. For each failure the command that repeats it is printed. What has ended well is not done again,
+whatever has changed since. For a proof of other code, with new seeds, remove proof/.
 """
 
 import fcntl
@@ -75,11 +77,15 @@ def run_engine(engine: Engine, count: int, directory: Path, seed: int, tell: Tel
 
 
 def _lock(output: BinaryIO, name: str) -> None:
-    """Hold the log for as long as any process of the engine has it open, even where the one that started it was killed."""
+    """Hold the log for as long as any process of the engine has it open, even where the one that started it
+    was killed.
+    """
     try:
         fcntl.flock(output, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise click.ClickException(f"{name} is still at work, for another run or for one that was killed: wait for it, or end it") from None
+        raise click.ClickException(
+            f"{name} is still at work, for another run or for one that was killed: wait for it, or end it"
+        ) from None
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:
@@ -108,7 +114,13 @@ def write_proof(directory: Path, proof: Proof) -> None:
 @click.command(help=__doc__)
 @click.option("--scale", default=1.0, show_default=True, help="What share of each engine's count.")
 @click.option("--only", type=click.Choice(_NAMES), multiple=True, help="Only these engines.")
-@click.option("--directory", type=click.Path(path_type=Path), default=Path("proof"), show_default=True, help="Where everything is kept.")
+@click.option(
+    "--directory",
+    type=click.Path(path_type=Path),
+    default=Path("proof"),
+    show_default=True,
+    help="Where everything is kept.",
+)
 def main(scale: float, only: tuple[str, ...], directory: Path) -> None:
     """Run what has not ended well yet."""
     proof = read_proof(directory)
@@ -123,11 +135,16 @@ def main(scale: float, only: tuple[str, ...], directory: Path) -> None:
         with shown() as tell:
             ended = results[engine.name] = run_engine(engine, count, directory, proof.seed, tell)
         write_proof(directory, proof)
-        click.echo(f"  {'nothing is wrong' if ended.code == 0 else f'ENDED WITH {ended.code}'}, {ended.seconds:.0f} s: {ended.last_line}")
+        click.echo(
+            f"  {'nothing is wrong' if ended.code == 0 else f'ENDED WITH {ended.code}'}, "
+            f"{ended.seconds:.0f} s: {ended.last_line}"
+        )
         for command in ended.repeat:
             click.echo(f"  {REPEAT}{command}")
     wrong = [name for name, ended in results.items() if ended.code != 0]
-    click.echo(f"{len(results)} of {len(ENGINES)} engines have run" + (f"; look at: {', '.join(wrong)}" if wrong else ""))
+    click.echo(
+        f"{len(results)} of {len(ENGINES)} engines have run" + (f"; look at: {', '.join(wrong)}" if wrong else "")
+    )
     sys.exit(bool(wrong))
 
 

@@ -1,7 +1,8 @@
 """The engines of the long proof: what each is called, how it is run, and how much of it is asked for.
 
-Each is a command of its own, which says how far it is and what it finds, and ends with 0 if that is nothing. Each keeps in a file what it
-has done, and goes on from there; what can be divided is done on all cores. What went wrong is done again by the same command.
+Each is a command of its own, which says how far it is and what it finds, and ends with 0 if that is nothing. Each keeps
+in a file what it has done, and goes on from there; what can be divided is done on all cores. What went wrong is done
+again by the same command.
 """
 
 import sys
@@ -51,7 +52,10 @@ def _simulation(scheduler: str, unit: str, count: int) -> Engine:
         if not kept(directory).exists():
             return ""
         campaign = Campaign.load(kept(directory))
-        return f"{campaign.summary.run_count:,} of {campaign.run_count:,} clusters, {len(campaign.summary.violations)} violations"
+        return (
+            f"{campaign.summary.run_count:,} of {campaign.run_count:,} clusters, "
+            f"{len(campaign.summary.violations)} violations"
+        )
 
     def kept(directory: Path) -> Path:
         return directory / f"simulation-{scheduler}.json"
@@ -61,7 +65,9 @@ def _simulation(scheduler: str, unit: str, count: int) -> Engine:
 
 def _in_parts(name: str, unit: str, count: int, *module: str) -> Engine:
     """An engine whose command ends with a count, a file and a seed."""
-    return Engine(name, unit, count, lambda count, directory, seed: _module(*module, count, directory / f"{name}.json", seed))
+    return Engine(
+        name, unit, count, lambda count, directory, seed: _module(*module, count, directory / f"{name}.json", seed)
+    )
 
 
 def _nemesis(name: str, count: int) -> Engine:
@@ -70,7 +76,14 @@ def _nemesis(name: str, count: int) -> Engine:
 
 def _crashes(count: int, directory: Path, seed: int) -> Command:
     """The command that damages `count` of a hundred bytes, and tries that share of the seeds."""
-    return _module("tests.storage.crashes", "--percent", count, ceil(_CRASH_SEED_COUNT * count / 100), directory / "crashes.json", seed)
+    return _module(
+        "tests.storage.crashes",
+        "--percent",
+        count,
+        ceil(_CRASH_SEED_COUNT * count / 100),
+        directory / "crashes.json",
+        seed,
+    )
 
 
 ENGINES = (
@@ -80,8 +93,18 @@ ENGINES = (
         1_000,
         lambda count, directory, seed: _module("tests.prove.long_tests", count, directory / "long-tests.txt", seed),
     ),
-    _in_parts("planted", "planted mistakes that the general engines find again", max(LEAST_FOUND, len(read())), "tests.prove.planted"),
-    _in_parts("search", "states each of a decree and of a log of two slots, with the real roles", 1_000_000, "tests.prove.search"),
+    _in_parts(
+        "planted",
+        "planted mistakes that the general engines find again",
+        max(LEAST_FOUND, len(read())),
+        "tests.prove.planted",
+    ),
+    _in_parts(
+        "search",
+        "states each of a decree and of a log of two slots, with the real roles",
+        1_000_000,
+        "tests.prove.search",
+    ),
     _in_parts("graphs", "link graphs of five nodes", 2_000, "tests.simulation.link_graphs"),
     Engine("crashes", "per cent of 20,000 crash points of the stores, and of the bytes of small ones", 100, _crashes),
     _nemesis("each-position", 600),
@@ -99,7 +122,12 @@ ENGINES = (
     _in_parts("truncation", "clusters that truncate their logs", 20_000, "tests.simulation.truncated_logs"),
     _in_parts("library", "clusters with real clients", 20_000, "tests.simulation.library"),
     _in_parts("recipes", "clusters in which real clients use a recipe", 20_000, "tests.recipes.simulation"),
-    _in_parts("late-writes", "times each that the holder of every recipe is stopped, killed and cut off", 200, "tests.recipes.processes"),
+    _in_parts(
+        "late-writes",
+        "times each that the holder of every recipe is stopped, killed and cut off",
+        200,
+        "tests.recipes.processes",
+    ),
     _simulation("rounds", "clusters in lossy rounds", 100_000),
     Engine(
         "model",

@@ -1,4 +1,5 @@
-"""`python -m tests.prove.long_tests 1000 FILE SEED`: run the tests marked `prove`, and those with hypothesis on many examples.
+"""`python -m tests.prove.long_tests 1000 FILE SEED`: run the tests marked `prove`, and those with hypothesis on many
+examples.
 
 Stopped, it goes on with those that FILE does not name.
 """

@@ -1,4 +1,6 @@
-"""`python -m tests.prove.planted 97 FILE`: the general engines still find the planted mistakes that the ledger names."""
+"""`python -m tests.prove.planted 97 FILE`: the general engines still find the planted mistakes that the
+ledger names.
+"""
 
 from argparse import ArgumentParser
 from functools import partial
@@ -26,7 +28,9 @@ def main() -> int:
     """Plant the first mistakes. Return 1 if one was overlooked, or if the ledger has too few."""
     ledger = read()
     given = parse_arguments(ArgumentParser(prog="python -m tests.prove.planted", description=__doc__), len(ledger))
-    wrong_count = work_off({name: partial(find_again, name, *ledger[name]) for name in list(ledger)[: given.count]}, given.kept)
+    wrong_count = work_off(
+        {name: partial(find_again, name, *ledger[name]) for name in list(ledger)[: given.count]}, given.kept
+    )
     if len(ledger) < given.count:
         click.echo(f"there are {len(ledger)}, and {given.count} were asked for")
     return int(wrong_count > 0 or len(ledger) < given.count)

@@ -1,4 +1,6 @@
-"""The long proof, cut short: engines run, can be watched and stopped, go on where they were, and what they said is kept."""
+"""The long proof, cut short: engines run, can be watched and stopped, go on where they were, and what they said is
+kept.
+"""
 
 import os
 import sys
@@ -95,7 +97,9 @@ def test_how_far_an_engine_is_can_be_watched_while_it_runs(tmp_path: Path) -> No
     assert prove.run_engine(engine_of(program), 4, tmp_path, SEED, watch).last_line == "4 of 4 done"
 
 
-@pytest.mark.parametrize(("said", "told"), [("1,200 of 4,800 states", "25%"), ("kills: 41 of 40; round 1 of 9", "100%"), ("ready", "")])
+@pytest.mark.parametrize(
+    ("said", "told"), [("1,200 of 4,800 states", "25%"), ("kills: 41 of 40; round 1 of 9", "100%"), ("ready", "")]
+)
 def test_how_far_it_is_is_read_off_what_it_says(said: str, told: str) -> None:
     assert share(said) == told
 

@@ -13,10 +13,20 @@ pytest.register_assert_rewrite("redpaxos.simulation.pytest_plugin")
 
 
 def _members(module):
-    """Return the classes and functions that Sphinx shows of a whole module: those in `__all__`, or else those that it defines."""
-    own = [name for name, member in vars(module).items() if getattr(member, "__module__", "") == module.__name__ and name[0] != "_"]
+    """Return the classes and functions that Sphinx shows of a whole module: those in `__all__`, or else those that it
+    defines.
+    """
+    own = [
+        name
+        for name, member in vars(module).items()
+        if getattr(member, "__module__", "") == module.__name__ and name[0] != "_"
+    ]
     members = {name: getattr(module, name) for name in getattr(module, "__all__", own)}
-    return {name: member for name, member in members.items() if inspect.isclass(member) or inspect.isfunction(inspect.unwrap(member))}
+    return {
+        name: member
+        for name, member in members.items()
+        if inspect.isclass(member) or inspect.isfunction(inspect.unwrap(member))
+    }
 
 
 def _read_reference():

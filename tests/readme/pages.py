@@ -1,4 +1,7 @@
-"""Find the pages of the manual, and read their blocks, prose, links and headings. CONTRIBUTING.md explains the marks above blocks."""
+"""Find the pages of the manual, and read their blocks, prose, links and headings.
+
+CONTRIBUTING.md explains the marks above blocks.
+"""
 
 import re
 from pathlib import Path
@@ -6,10 +9,14 @@ from pathlib import Path
 from msgspec import Struct
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = ("README.md", *(str(path.relative_to(ROOT)) for path in sorted([*ROOT.glob("CONTRIBUTING.md"), *ROOT.glob("docs/**/*.md")])))
+PAGES = (
+    "README.md",
+    *(str(path.relative_to(ROOT)) for path in sorted([*ROOT.glob("CONTRIBUTING.md"), *ROOT.glob("docs/**/*.md")])),
+)
 
 _BLOCK = re.compile(
-    r"^(?:<!-- (?P<mark>\w[\w ]*?)(?:: (?P<argument>.+))? -->\n)?```(?P<language>.*)\n(?P<text>(?:.*\n)*?)```$", re.MULTILINE
+    r"^(?:<!-- (?P<mark>\w[\w ]*?)(?:: (?P<argument>.+))? -->\n)?```(?P<language>.*)\n(?P<text>(?:.*\n)*?)```$",
+    re.MULTILINE,
 )
 
 
@@ -33,7 +40,10 @@ class Block(Struct, frozen=True):
         return self.language in ("console", "python") and self.mark in ("", "nodes", "listens", "answered by")
 
     def commands(self):
-        """Return each command of a console block, and what it prints. A backslash continues a command on the next line."""
+        """Return each command of a console block, and what it prints.
+
+        A backslash continues a command on the next line.
+        """
         parts = re.split(r"^\$ ", re.sub(r"\\\n\s*", "", self.text), flags=re.MULTILINE)
         pairs = [part.partition("\n") for part in parts[1:]]
         return [(command, output) for command, _, output in pairs]
@@ -47,7 +57,10 @@ def read(page):
 def blocks(page):
     """Return the fenced blocks of a page, in their order."""
     text = read(page)
-    return [Block(page, text.count("\n", 0, found.start("language")) + 1, **found.groupdict(default="")) for found in _BLOCK.finditer(text)]
+    return [
+        Block(page, text.count("\n", 0, found.start("language")) + 1, **found.groupdict(default=""))
+        for found in _BLOCK.finditer(text)
+    ]
 
 
 def prose(page):
@@ -57,12 +70,19 @@ def prose(page):
 
 def links(page):
     """Return the relative targets of a page's links and pictures."""
-    return [target for target in re.findall(r"\]\(([^)\s]+)\)", re.sub(r"`[^`\n]+`", "", prose(page))) if "://" not in target]
+    return [
+        target
+        for target in re.findall(r"\]\(([^)\s]+)\)", re.sub(r"`[^`\n]+`", "", prose(page)))
+        if "://" not in target
+    ]
 
 
 def anchors(page):
     """Return the anchors of a page's headings, as GitHub makes them."""
-    return {re.sub(r"[^\w-]", "", heading.lower().replace(" ", "-")) for heading in re.findall(r"^#+ (.+)", prose(page), re.MULTILINE)}
+    return {
+        re.sub(r"[^\w-]", "", heading.lower().replace(" ", "-"))
+        for heading in re.findall(r"^#+ (.+)", prose(page), re.MULTILINE)
+    }
 
 
 def _cells_of(row):

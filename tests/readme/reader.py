@@ -1,6 +1,7 @@
 """Do what a page says, from top to bottom, in an empty directory, with a real server and a new cluster.
 
-The server is not on port 6379, so the URL is replaced in the text, and `redis-cli` is a script on the PATH that adds the port.
+The server is not on port 6379, so the URL is replaced in the text, and `redis-cli` is a script on the PATH that adds
+the port.
 """
 
 import os
@@ -59,9 +60,14 @@ def comparable(text: str) -> str:
 
 
 def matches(expected: str, printed: str) -> bool:
-    """Return whether a block printed what its page shows. There `…` stands for any part of a line, or alone for any lines."""
+    """Return whether a block printed what its page shows.
+
+    There `…` stands for any part of a line, or alone for any lines.
+    """
     lines = comparable(expected).splitlines()
-    pattern = "".join(r"(?:.*\n)*" if line.strip() == "…" else re.escape(line).replace("…", ".*") + r"\n" for line in lines)
+    pattern = "".join(
+        r"(?:.*\n)*" if line.strip() == "…" else re.escape(line).replace("…", ".*") + r"\n" for line in lines
+    )
     return re.fullmatch(pattern, "".join(f"{line}\n" for line in comparable(printed).splitlines())) is not None
 
 
@@ -145,16 +151,26 @@ class Reader:
         for name in _MEMBERS:
             config = NodeConfig(name, "demo", _MEMBERS)
             (self._directory / "data" / name).mkdir(parents=True)
-            self._nodes_here.append(Node(config, open_transport(self.server.url), disk_stores(self._directory / "data" / name, config)))
+            self._nodes_here.append(
+                Node(config, open_transport(self.server.url), disk_stores(self._directory / "data" / name, config))
+            )
             self._nodes_here[-1].start()
         self._await_leader(len(_MEMBERS))
 
     def _start_nodes(self, block: Block) -> tuple[Block, str, str]:
-        """Leave each command in the background once it has printed its lines. Wait for a leader if the block starts the cluster."""
+        """Leave each command in the background once it has printed its lines.
+
+        Wait for a leader if the block starts the cluster.
+        """
         output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
         commands = block.commands()
-        scripts = ["\n".join([*self._exports, f"exec {self._replaced(command).removesuffix(' &')}"]) for command, _ in commands]
-        started = [subprocess.Popen(["bash", "-c", script], env=self._environment, cwd=self._directory, **output) for script in scripts]
+        scripts = [
+            "\n".join([*self._exports, f"exec {self._replaced(command).removesuffix(' &')}"]) for command, _ in commands
+        ]
+        started = [
+            subprocess.Popen(["bash", "-c", script], env=self._environment, cwd=self._directory, **output)
+            for script in scripts
+        ]
         self._nodes += started
         expected = [line for _, line in commands]
         heard = "".join(map(_await_lines, started, expected))
@@ -166,13 +182,18 @@ class Reader:
         """What follows is compared word for word, so it begins when all is well."""
         deadline = time.monotonic() + _READY_SECONDS
         with redpaxos.connect(self.server.url, cluster="demo") as client:
-            while not Health(reports := client.status(timeout=0.2)).well or len({report["node"] for report in reports}) < node_count:
+            while (
+                not Health(reports := client.status(timeout=0.2)).well
+                or len({report["node"] for report in reports}) < node_count
+            ):
                 assert time.monotonic() < deadline, reports
 
     def _listen(self, block: Block) -> None:
         ((command, _),) = block.commands()
         self._listeners.append(
-            subprocess.Popen(command.split(), env=self._environment, cwd=self._directory, stdout=subprocess.PIPE, text=True)
+            subprocess.Popen(
+                command.split(), env=self._environment, cwd=self._directory, stdout=subprocess.PIPE, text=True
+            )
         )
         self._heard = _lines(self._listeners[-1], _SUBSCRIBED_LINES)
 
@@ -187,7 +208,11 @@ class Reader:
         script = _JOB.sub(lambda job: str(self._job(job[0]).pid), self._replaced(script))
         printed = self._run(["bash", "-c", "\n".join([*self._exports, script])])
         if block.mark == "answered by":
-            printed = printed.removesuffix(f"{_MARK}\n") + _await_lines(self._job(block.argument), commands[-1][1]) + f"{_MARK}\n"
+            printed = (
+                printed.removesuffix(f"{_MARK}\n")
+                + _await_lines(self._job(block.argument), commands[-1][1])
+                + f"{_MARK}\n"
+            )
         published = [shlex.split(command)[-1] for command, _ in commands if command.startswith("redis-cli PUBLISH")]
         self._published += [parse_proposal(proposal.encode()) for proposal in published]
         self._exports += [self._replaced(command) for command, _ in commands if command.startswith("export ")]
@@ -199,7 +224,11 @@ class Reader:
 
     def _run_python(self, block: Block, following: Block | None) -> tuple[Block, str, str]:
         printed = self._run([sys.executable, "-c", self._replaced(block.text)])
-        return block, following.text if following is not None and (following.language, following.mark) == ("text", "") else "", printed
+        return (
+            block,
+            following.text if following is not None and (following.language, following.mark) == ("text", "") else "",
+            printed,
+        )
 
     def _run(self, command: list[str]) -> str:
         finished = subprocess.run(

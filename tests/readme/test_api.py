@@ -1,4 +1,6 @@
-"""The API reference has every name that users meet, each with a docstring that Sphinx can render and an example that works."""
+"""The API reference has every name that users meet, each with a docstring that Sphinx can render and an example that
+works.
+"""
 
 import ast
 import doctest
@@ -17,12 +19,16 @@ from tests.readme.pages import ROOT
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 
-NAMES = {f"{module.__name__}.{name}": member for module, members in REFERENCE.items() for name, member in members.items()}
+NAMES = {
+    f"{module.__name__}.{name}": member for module, members in REFERENCE.items() for name, member in members.items()
+}
 METHODS = {
     f"{path}.{name}": method
     for path, kind in NAMES.items()
     if inspect.isclass(kind)
-    for name, method in inspect.getmembers(kind, lambda method: inspect.isfunction(method) or isinstance(method, property))
+    for name, method in inspect.getmembers(
+        kind, lambda method: inspect.isfunction(method) or isinstance(method, property)
+    )
     if name[0] != "_" and getattr(method, "fget", method).__module__.startswith("redpaxos")
 }
 EVERYTHING = {module.__name__: module for module in REFERENCE} | NAMES | METHODS
@@ -42,7 +48,9 @@ def trees():
 
 def examples(tree):
     """Return the doctests of a docstring, and the code after each `::`."""
-    return [node.astext() for node in tree.findall(lambda node: isinstance(node, nodes.doctest_block | nodes.literal_block))]
+    return [
+        node.astext() for node in tree.findall(lambda node: isinstance(node, nodes.doctest_block | nodes.literal_block))
+    ]
 
 
 def test_the_reference_has_all_that_the_package_offers_to_users():
@@ -54,12 +62,16 @@ def test_the_reference_has_all_that_the_package_offers_to_users():
 
 
 def test_every_name_and_method_has_a_docstring():
-    overrides = {path for path in METHODS if path.startswith(("redpaxos.celery", "redpaxos.apscheduler", "redpaxos.redis"))}
+    overrides = {
+        path for path in METHODS if path.startswith(("redpaxos.celery", "redpaxos.apscheduler", "redpaxos.redis"))
+    }
     assert [path for path, member in EVERYTHING.items() if not member.__doc__ and path not in overrides] == []
 
 
 def test_every_docstring_can_be_rendered(trees):
-    faults = {DOCSTRINGS[text]: node.astext() for text, tree in trees.items() for node in tree.findall(nodes.system_message)}
+    faults = {
+        DOCSTRINGS[text]: node.astext() for text, tree in trees.items() for node in tree.findall(nodes.system_message)
+    }
     assert faults == {}
 
 
@@ -67,8 +79,12 @@ def test_every_name_has_an_example_or_stands_in_one_of_its_module(trees):
     missing = []
     for module, members in REFERENCE.items():
         own = {name: examples(trees[inspect.cleandoc(member.__doc__)]) for name, member in members.items()}
-        around = " ".join(examples(trees[inspect.cleandoc(module.__doc__)]) + [example for each in own.values() for example in each])
-        missing += [f"{module.__name__}.{name}" for name in members if not own[name] and not re.search(rf"\b{name}\b", around)]
+        around = " ".join(
+            examples(trees[inspect.cleandoc(module.__doc__)]) + [example for each in own.values() for example in each]
+        )
+        missing += [
+            f"{module.__name__}.{name}" for name in members if not own[name] and not re.search(rf"\b{name}\b", around)
+        ]
     assert not missing, ", ".join(missing)
 
 
@@ -82,10 +98,15 @@ def test_every_example_that_is_not_run_is_python(trees):
 @pytest.mark.parametrize("docstring", [text for text in DOCSTRINGS if ">>>" in text], ids=DOCSTRINGS.get)
 def test_each_doctest_prints_what_it_shows(docstring, redpaxos_cluster):
     path = DOCSTRINGS[docstring]
-    module = max((module for module in REFERENCE if f"{path}.".startswith(f"{module.__name__}.")), key=lambda module: module.__name__)
+    module = max(
+        (module for module in REFERENCE if f"{path}.".startswith(f"{module.__name__}.")),
+        key=lambda module: module.__name__,
+    )
     names = REFERENCE[module] | {"redpaxos": redpaxos, "cluster": redpaxos_cluster}
     report = []
-    doctest.DocTestRunner(verbose=False).run(doctest.DocTestParser().get_doctest(docstring, names, path, None, 0), out=report.append)
+    doctest.DocTestRunner(verbose=False).run(
+        doctest.DocTestParser().get_doctest(docstring, names, path, None, 0), out=report.append
+    )
     if report:
         pytest.fail("".join(report), pytrace=False)
 

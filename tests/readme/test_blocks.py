@@ -1,4 +1,7 @@
-"""Every block of every page runs on a real server with real nodes, and prints what the page says. Each page has a new cluster."""
+"""Every block of every page runs on a real server with real nodes, and prints what the page says.
+
+Each page has a new cluster.
+"""
 
 import os
 import subprocess
@@ -22,26 +25,37 @@ MARKS_WITH_ARGUMENT = ("not run", "checked by", "answered by", "file", "ladder")
 
 def marks_of(page):
     """Return the marks of a page's blocks. They build on each other, so all need what one needs."""
-    needs = [pytest.mark.needs("redis-cli")] if any(block.is_run and "$ redis-cli" in block.text for block in blocks(page)) else []
+    needs = (
+        [pytest.mark.needs("redis-cli")]
+        if any(block.is_run and "$ redis-cli" in block.text for block in blocks(page))
+        else []
+    )
     return needs if page == "README.md" else [*needs, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
 def story(tmp_path_factory):
-    """Return a function that runs a page once. It returns what each block should print and did print, and the clients' history."""
+    """Return a function that runs a page once.
+
+    It returns what each block should print and did print, and the clients' history.
+    """
 
     @cache
     def run(page):
         directory = tmp_path_factory.mktemp("reader")
         with RedisServer() as server, Reader(server, directory, is_recorded=page in RECORDED) as reader:
-            return {block: (expected, printed) for block, expected, printed in reader.read(blocks(page))}, reader.chronicle()
+            return {
+                block: (expected, printed) for block, expected, printed in reader.read(blocks(page))
+            }, reader.chronicle()
 
     return run
 
 
 @pytest.mark.server
 @pytest.mark.processes
-@pytest.mark.parametrize("block", [pytest.param(block, marks=marks_of(block.page)) for block in BLOCKS if block.is_run], ids=str)
+@pytest.mark.parametrize(
+    "block", [pytest.param(block, marks=marks_of(block.page)) for block in BLOCKS if block.is_run], ids=str
+)
 def test_each_block_prints_what_its_page_says(story, block):
     """The first block of a page waits while all of them run against real nodes."""
     expected, printed = story(block.page)[0][block]
@@ -55,7 +69,9 @@ def test_each_block_prints_what_its_page_says(story, block):
 def test_one_order_explains_what_all_clients_were_told(story):
     """It runs the pages if no other test has."""
     chronicles = [story(page)[1] for page in RECORDED]
-    assert {operation.key.partition("/")[0] for chronicle in chronicles for operation in chronicle.operations()} == set(MODELS)
+    assert {operation.key.partition("/")[0] for chronicle in chronicles for operation in chronicle.operations()} == set(
+        MODELS
+    )
     assert [line for chronicle in chronicles for line in chronicle.contradictions()] == []
 
 
@@ -79,16 +95,24 @@ def test_the_tests_on_the_pages_pass(tmp_path):
 @pytest.mark.parametrize("page", PAGES)
 def test_every_block_is_run_or_says_why_not(page):
     for before, block in pairwise([None, *blocks(page)]):
-        assert block.mark in ("", "nodes", "listens", "test", *MARKS_WITH_ARGUMENT), f"{block}: unknown mark {block.mark!r}"
-        assert bool(block.argument) == (block.mark in MARKS_WITH_ARGUMENT), f"{block}: only {MARKS_WITH_ARGUMENT} have a colon, and must"
+        assert block.mark in ("", "nodes", "listens", "test", *MARKS_WITH_ARGUMENT), (
+            f"{block}: unknown mark {block.mark!r}"
+        )
+        assert bool(block.argument) == (block.mark in MARKS_WITH_ARGUMENT), (
+            f"{block}: only {MARKS_WITH_ARGUMENT} have a colon, and must"
+        )
         is_output = block.language == "text" and before is not None and before.is_run and before.language == "python"
         is_for_sphinx = block.language.startswith("{")
-        assert block.is_run or block.mark or is_output or is_for_sphinx, f"{block}: no test runs it; say why, or which test checks it"
+        assert block.is_run or block.mark or is_output or is_for_sphinx, (
+            f"{block}: no test runs it; say why, or which test checks it"
+        )
 
 
 def test_every_test_that_is_said_to_check_a_block_exists():
     source = "\n".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
-    assert [str(block) for block in BLOCKS if block.mark == "checked by" and f"def {block.argument}(" not in source] == []
+    assert [
+        str(block) for block in BLOCKS if block.mark == "checked by" and f"def {block.argument}(" not in source
+    ] == []
 
 
 def test_two_outputs_that_differ_in_more_than_ballots_do_not_compare_equal():

@@ -31,7 +31,9 @@ def test_a_ladder_that_was_changed_by_hand_is_noticed() -> None:
 
 def test_every_test_that_a_page_names_exists() -> None:
     source = "\n".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
-    named = {name for page in DOCS.rglob("*.md") for name in re.findall(r"`(test_\w+)`", page.read_text(encoding="utf-8"))}
+    named = {
+        name for page in DOCS.rglob("*.md") for name in re.findall(r"`(test_\w+)`", page.read_text(encoding="utf-8"))
+    }
     assert named
     assert [name for name in sorted(named) if f"def {name}(" not in source] == []
 
@@ -44,9 +46,15 @@ def test_every_link_to_a_test_leads_to_the_file_that_has_it() -> None:
 
 def test_every_known_mistake_has_a_source_and_a_schedule_or_test_and_every_trap_is_one() -> None:
     page = (DOCS / "known-mistakes.md").read_text(encoding="utf-8")
-    rows = [line.strip("| ").split(" | ") for line in page.splitlines() if line.startswith("| ") and not line.startswith("| the mistake")]
+    rows = [
+        line.strip("| ").split(" | ")
+        for line in page.splitlines()
+        if line.startswith("| ") and not line.startswith("| the mistake")
+    ]
     assert [cells for cells in rows if len(cells) != 4 or not all(cells) or "](../tests/" not in cells[3]] == []
-    assert set(re.findall(rf"\(\.\./{LADDERS.relative_to(ROOT)}/(\w+)\.txt\)", page)) == {script.__name__ for script in TRAPS}
+    assert set(re.findall(rf"\(\.\./{LADDERS.relative_to(ROOT)}/(\w+)\.txt\)", page)) == {
+        script.__name__ for script in TRAPS
+    }
 
 
 def test_every_module_and_path_that_a_page_tells_to_run_exists() -> None:
@@ -56,7 +64,13 @@ def test_every_module_and_path_that_a_page_tells_to_run_exists() -> None:
         for command in re.findall(r"`((?:python -m|pytest) [^`]+)`", page.read_text(encoding="utf-8"))
     ]
     assert told
-    paths = {word for command in told if command.startswith("pytest ") for word in command.split()[1:] if not word.startswith("-")}
+    paths = {
+        word
+        for command in told
+        if command.startswith("pytest ")
+        for word in command.split()[1:]
+        if not word.startswith("-")
+    }
     paths |= {command.split()[2].replace(".", "/") for command in told if command.startswith("python -m ")}
     assert [path for path in sorted(paths) if not (ROOT / path).exists() and not (ROOT / f"{path}.py").exists()] == []
 

@@ -1,4 +1,6 @@
-"""The page that teaches Paxos: its ladders are what the roles do, and its links and quotations lead to code that exists."""
+"""The page that teaches Paxos: its ladders are what the roles do, and its links and quotations lead to code that
+exists.
+"""
 
 import ast
 import re
@@ -17,7 +19,12 @@ QUOTATIONS = [block for block in blocks(PAGE) if block.mark == "checked by"]
 def lines_of(owner, method, path):
     """Return the lines of a method without their indentation, or none if it does not exist."""
     source = (ROOT / path).read_text(encoding="utf-8")
-    members = [member for each in ast.parse(source).body if isinstance(each, ast.ClassDef) and each.name == owner for member in each.body]
+    members = [
+        member
+        for each in ast.parse(source).body
+        if isinstance(each, ast.ClassDef) and each.name == owner
+        for member in each.body
+    ]
     found = [member for member in members if getattr(member, "name", "") == method]
     return [line.strip() for member in found for line in source.splitlines()[member.lineno - 1 : member.end_lineno]]
 
@@ -29,7 +36,9 @@ def test_the_ladders_show_what_the_roles_do():
 
 def test_every_link_to_the_code_names_a_method_of_its_file():
     named = _LINK.findall(read(PAGE))
-    assert [f"../{path}" for _, _, path in named] == [link for link in links(PAGE) if link.endswith(".py") and "examples/" not in link]
+    assert [f"../{path}" for _, _, path in named] == [
+        link for link in links(PAGE) if link.endswith(".py") and "examples/" not in link
+    ]
     assert [link for link in named if not lines_of(*link)] == []
 
 

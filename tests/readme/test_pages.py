@@ -7,9 +7,12 @@ import pytest
 from tests.readme.pages import PAGES, ROOT, anchors, blocks, cells, links, prose, read
 
 _RIDDLE = re.compile(
-    r"\b(?:whoever|nobody|somebody|anybody|everybody|for ever|anew|besides)\b|(?:^|[.:;] )who\b[^?|\n]*[.,]", re.IGNORECASE
+    r"\b(?:whoever|nobody|somebody|anybody|everybody|for ever|anew|besides)\b|(?:^|[.:;] )who\b[^?|\n]*[.,]",
+    re.IGNORECASE,
 )
-_DIARY = re.compile(r"20\d\d-\d\d-\d\d|\b(?:at|since) [0-9a-f]{7}\b|(?:on|of) (?:a|another) (?:faster|slower|busy) (?:day|machine)")
+_DIARY = re.compile(
+    r"20\d\d-\d\d-\d\d|\b(?:at|since) [0-9a-f]{7}\b|(?:on|of) (?:a|another) (?:faster|slower|busy) (?:day|machine)"
+)
 
 
 @pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
@@ -24,7 +27,9 @@ def test_every_link_leads_to_a_file_and_a_heading(page):
 @pytest.mark.parametrize("page", PAGES)
 def test_lines_of_prose_and_programs_have_at_most_120_characters(page):
     programs = "".join(block.text for block in blocks(page) if block.language == "python")
-    assert [line for line in (prose(page) + programs).splitlines() if len(line) > 120 and not line.startswith("|")] == []
+    assert [
+        line for line in (prose(page) + programs).splitlines() if len(line) > 120 and not line.startswith("|")
+    ] == []
 
 
 def word_count(cell):

@@ -13,10 +13,13 @@ from tests.readme.pages import PAGES, ROOT, blocks, quoted, read, table
 
 CONFIGURATION, ERRORS, TROUBLESHOOTING = (f"docs/{name}.md" for name in ("configuration", "errors", "troubleshooting"))
 SOURCE = "".join(
-    path.read_text(encoding="utf-8") for package in ("paxos", "actors", "transport", "redpaxos") for path in (ROOT / package).rglob("*.py")
+    path.read_text(encoding="utf-8")
+    for package in ("paxos", "actors", "transport", "redpaxos")
+    for path in (ROOT / package).rglob("*.py")
 )
 OPTIONS = {
-    option.strip("`"): (variable.strip("`"), default.strip("`")) for option, variable, default, _ in table(CONFIGURATION, "| option")
+    option.strip("`"): (variable.strip("`"), default.strip("`"))
+    for option, variable, default, _ in table(CONFIGURATION, "| option")
 }
 _KINDS = r'(?:MalformedError\(|EnvelopeRejectedError\(|refused\[|_rejections\.refuse\()\s*"([a-z ]+)"'
 _UNITS = {"": 1, "KiB": 1024, "MiB": 1024 * 1024}
@@ -41,7 +44,9 @@ def variables_of(command):
 
 
 def test_the_variables_are_those_of_the_code():
-    assert set(re.findall(r"REDPAXOS_\w+", read(CONFIGURATION))) == set(re.findall(r"REDPAXOS_\w+", SOURCE)) | variables_of(cli)
+    assert set(re.findall(r"REDPAXOS_\w+", read(CONFIGURATION))) == set(
+        re.findall(r"REDPAXOS_\w+", SOURCE)
+    ) | variables_of(cli)
 
 
 def test_every_setting_is_listed_with_its_default():
@@ -57,7 +62,11 @@ def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
     # The names of metrics look the same.
     text = "".join(read(page) for page in PAGES if page != "docs/monitoring.md")
     assert set(re.findall(r"`(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(Settings.__struct_fields__)
-    assert [name for name, value in re.findall(r"`(\w+_seconds)` \(([\d.]+)\)", text) if getattr(Settings(), name) != float(value)] == []
+    assert [
+        name
+        for name, value in re.findall(r"`(\w+_seconds)` \(([\d.]+)\)", text)
+        if getattr(Settings(), name) != float(value)
+    ] == []
 
 
 def test_the_configuration_example_is_taken(tmp_path):
@@ -69,7 +78,9 @@ def test_the_configuration_example_is_taken(tmp_path):
 
 
 def test_every_error_is_explained():
-    names = {name for name, kind in inspect.getmembers(errors, inspect.isclass) if issubclass(kind, errors.RedpaxosError)}
+    names = {
+        name for name, kind in inspect.getmembers(errors, inspect.isclass) if issubclass(kind, errors.RedpaxosError)
+    }
     names |= {name for members in REFERENCE.values() for name in members if name.endswith("Error")} - {"TrialError"}
     assert set(re.findall(r"\w+Error\b", read(ERRORS))) == names
 
@@ -83,10 +94,14 @@ def test_each_error_stands_beside_its_exit_code():
 
 
 def test_every_kind_of_refusal_that_a_node_counts_is_explained():
-    assert set(re.findall(_KINDS, SOURCE)) == {kind for kinds, _ in table(TROUBLESHOOTING, "| `refused`") for kind in quoted(kinds)}
+    assert set(re.findall(_KINDS, SOURCE)) == {
+        kind for kinds, _ in table(TROUBLESHOOTING, "| `refused`") for kind in quoted(kinds)
+    }
 
 
 def test_what_nodes_and_clients_say_is_quoted_as_they_say_it():
-    fragments = [part for said, _, _ in table(TROUBLESHOOTING, "| it says") for text in quoted(said) for part in text.split("…")]
+    fragments = [
+        part for said, _, _ in table(TROUBLESHOOTING, "| it says") for text in quoted(said) for part in text.split("…")
+    ]
     assert fragments
     assert [fragment for fragment in fragments if fragment.strip(": ") not in SOURCE] == []

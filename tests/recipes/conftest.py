@@ -1,4 +1,6 @@
-"""Each test runs twice on a node in this process: with the client for threads, and with the one for asyncio behind a thin cover."""
+"""Each test runs twice on a node in this process: with the client for threads, and with the one for asyncio behind a
+thin cover.
+"""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -40,7 +42,10 @@ def threads():
 
 @pytest.fixture(params=["threads", "asyncio"])
 def connect(request, hub, threads):
-    """Return a function that makes a client. The clients are closed before the threads are joined, which ends every wait."""
+    """Return a function that makes a client.
+
+    The clients are closed before the threads are joined, which ends every wait.
+    """
     loop, clients = Loop(), []
 
     def connect():

@@ -1,6 +1,7 @@
 """How the processes of a simulated run use each recipe, and what must be true of it after each step.
 
-A holder counts by the log's time: from when it believes that it holds, for as long as its guard is true after the last chosen slot.
+A holder counts by the log's time: from when it believes that it holds, for as long as its guard is true after the last
+chosen slot.
 """
 
 import math
@@ -42,7 +43,12 @@ class Recipe:
     """The invariants of everything that is held. `use` returns whether the user was served."""
 
     def __init__(self, simulation):
-        self.simulation, self.world, self.chance, self.ttl = simulation, simulation.world, simulation.chance, simulation.ttl
+        self.simulation, self.world, self.chance, self.ttl = (
+            simulation,
+            simulation.world,
+            simulation.chance,
+            simulation.ttl,
+        )
         self.store = simulation.invariants.groups[LOG].reference.machines[KEY_VALUE]
         self.holders = []
         # By name: the highest token of any holder, of one that was alone, and in the store.
@@ -88,7 +94,11 @@ class Recipe:
     def check_store(self):
         """Check what must be true after each step that has changed the store."""
         for item in self.read(Range("written/")):
-            self.require(int(item.value) >= self._written[item.key], "late write", f"{item} follows token {self._written[item.key]}")
+            self.require(
+                int(item.value) >= self._written[item.key],
+                "late write",
+                f"{item} follows token {self._written[item.key]}",
+            )
             self._written[item.key] = int(item.value)
 
     @contextmanager
@@ -96,7 +106,9 @@ class Recipe:
         name, token = holder.name, holder.guard.operand
         if self.is_true(holder.guard):
             before = (self._tokens if holder.allowed == 1 else self._lone_tokens)[name]
-            self.require(token > before, "tokens grow", f"{holder.user.name} holds {name} with token {token}, after {before}")
+            self.require(
+                token > before, "tokens grow", f"{holder.user.name} holds {name} with token {token}, after {before}"
+            )
             self._tokens[name] = max(token, self._tokens[name])
             if holder.allowed == 1:
                 self._lone_tokens[name] = token
@@ -177,10 +189,14 @@ class Once(Recipe):
 
         @once(user.client, key=key, if_died=if_died, ttl=self.ttl, wait=5 * self.ttl)
         def job():
-            guard = Condition(appended_key(f"lock/once/{key}/#", current_token()), Subject.REVISION, "=", current_token())
+            guard = Condition(
+                appended_key(f"lock/once/{key}/#", current_token()), Subject.REVISION, "=", current_token()
+            )
             self._start_counts[key] += 1
             self.require(if_died == "repeat" or self._start_counts[key] == 1, "once", f"{key} starts again")
-            self.require(key not in self._results or not self.is_true(guard), "once", f"{key} starts after it has returned")
+            self.require(
+                key not in self._results or not self.is_true(guard), "once", f"{key} starts after it has returned"
+            )
             # An exception would allow another start.
             with suppress(RedpaxosError, Interrupt):
                 self.work(user, SimpleNamespace(guard=guard), key)
@@ -188,7 +204,11 @@ class Once(Recipe):
 
         with suppress(WorkerDiedError):
             result = job()
-            self.require(self._results.setdefault(key, result) == result, "once", f"{key} returns {result} and {self._results[key]}")
+            self.require(
+                self._results.setdefault(key, result) == result,
+                "once",
+                f"{key} returns {result} and {self._results[key]}",
+            )
         self._number = max(self._number, number + 1)
         return key in self._results
 
@@ -235,7 +255,11 @@ class Ids(Recipe):
     def use(self, user):
         before = max(self.given, default=0)
         number = self.draw(user.client)
-        self.require(number > before and number not in self.given, "given once", f"{user.name} gets {number}, after {sorted(self.given)}")
+        self.require(
+            number > before and number not in self.given,
+            "given once",
+            f"{user.name} gets {number}, after {sorted(self.given)}",
+        )
         self.given.add(number)
         return True
 
@@ -255,7 +279,11 @@ class AddingCounter(Ids):
 
     def check(self):
         value = sum(int(item.value) for item in self.read(Range("counter/it/")))
-        self.require(len(self.given) <= value <= self._possible_count, "sum", f"{value} after {len(self.given)} to {self._possible_count}")
+        self.require(
+            len(self.given) <= value <= self._possible_count,
+            "sum",
+            f"{value} after {len(self.given)} to {self._possible_count}",
+        )
 
 
 class Barrier(Recipe):
@@ -275,7 +303,11 @@ class Barrier(Recipe):
 
     def check(self):
         needed = 3 * math.ceil(self._passed_count / 3)
-        self.require(needed <= self._possible_count, "whole groups", f"{self._passed_count} have passed, of {self._possible_count}")
+        self.require(
+            needed <= self._possible_count,
+            "whole groups",
+            f"{self._passed_count} have passed, of {self._possible_count}",
+        )
 
 
 class Party(Recipe):

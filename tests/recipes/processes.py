@@ -2,8 +2,9 @@
 
     python -m tests.recipes.processes 200 [FILE]     # this many rounds of each trouble; stopped, it continues from FILE
 
-In a round one process, the victim, holds every recipe under a name of its own. It keeps writing with its guards, whatever it is told. The
-trouble lasts twice the time to live, and until successors hold everything and have written. Then the victim goes on.
+In a round one process, the victim, holds every recipe under a name of its own. It keeps writing with its guards,
+whatever it is told. The trouble lasts twice the time to live, and until successors hold everything and have written.
+Then the victim goes on.
 """
 
 import logging
@@ -40,7 +41,7 @@ _LANE_COUNT = 2
 _FORKS = multiprocessing.get_context("forkserver")
 
 
-# ---- how a process holds each recipe ---------------------------------------------------------------------------------------------
+# ---- how a process holds each recipe ---------------------------------------------------------------------------------
 
 
 def _lock(client, name, ttl, work, *, is_victim):
@@ -107,7 +108,9 @@ def _party(client, name, ttl, work, *, is_victim):
         work(party)
 
 
-HELD = {hold.__name__.strip("_"): hold for hold in (_lock, _leader, _semaphore, _reader, _writer, _once, _queue, _party)}
+HELD = {
+    hold.__name__.strip("_"): hold for hold in (_lock, _leader, _semaphore, _reader, _writer, _once, _queue, _party)
+}
 
 
 def _write(client, name, guard):
@@ -119,7 +122,7 @@ def _draw(client, round_name):
     return client.counter(round_name).add(), client.ids(round_name).next()
 
 
-# ---- the victim ------------------------------------------------------------------------------------------------------------------
+# ---- the victim ------------------------------------------------------------------------------------------------------
 
 
 class _Victim:
@@ -151,12 +154,17 @@ class _Victim:
 
     def _hold(self, recipe):
         name = f"{self._round_name}-{recipe}"
-        self._report_end(recipe, partial(HELD[recipe], self._client, name, TTL_SECONDS, partial(self._work, recipe, name), is_victim=True))
+        self._report_end(
+            recipe,
+            partial(HELD[recipe], self._client, name, TTL_SECONDS, partial(self._work, recipe, name), is_victim=True),
+        )
 
     def _work(self, recipe, name, held):
         guard, lost = held.guard, getattr(held, "lost", None)
         if lost is not None:
-            threading.Thread(target=lambda: lost.wait() and self._report(("told", recipe), time.monotonic()), daemon=True).start()
+            threading.Thread(
+                target=lambda: lost.wait() and self._report(("told", recipe), time.monotonic()), daemon=True
+            ).start()
         self._report(("holds", recipe), guard)
         # These writes do not wait for their answers, so that some are on their way when the trouble begins and ends.
         while not self._is_late.wait(_WRITE_SECONDS):
@@ -174,7 +182,7 @@ class _Victim:
                 return self._report(("ended", "counting"), "returned")
 
 
-# ---- a round ---------------------------------------------------------------------------------------------------------------------
+# ---- a round ---------------------------------------------------------------------------------------------------------
 
 
 class Round:
@@ -245,7 +253,9 @@ class Round:
             raise AssertionError("the barrier has counted a caller that is gone")
 
     def _check_endings(self, times):
-        """Check that the victim has learned of each loss, and return how often it was told before its successor began."""
+        """Check that the victim has learned of each loss, and return how often it was told before its
+        successor began.
+        """
         for recipe in ("lock", "semaphore", "reader", "writer", "once", "queue"):
             assert self._fact("ended", recipe) in ("LockLostError", "OutcomeUnknownError"), (recipe, self._facts)
         assert self._fact("ended", "barrier") == OutcomeUnknownError.__name__
@@ -315,7 +325,12 @@ def _play_part(round_count):
 def main():
     count, kept = int(sys.argv[1]), Path(sys.argv[2]) if len(sys.argv) > 2 else None
     ends = {first: min(first + _PART_COUNT, count) for first in range(0, count, _PART_COUNT)}
-    return int(work_off({f"rounds {first} to {end - 1}": partial(_play_part, end - first) for first, end in ends.items()}, kept) > 0)
+    return int(
+        work_off(
+            {f"rounds {first} to {end - 1}": partial(_play_part, end - first) for first, end in ends.items()}, kept
+        )
+        > 0
+    )
 
 
 if __name__ == "__main__":

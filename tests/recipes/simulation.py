@@ -1,8 +1,8 @@
 """Run each recipe in simulated clusters: `python -m tests.recipes.simulation 2000 [FILE]` runs this many on all cores.
 
-Four processes use one recipe through real clients, under every fault of the cluster. They are also stopped, cut off and killed themselves,
-and their calls are interrupted or stand still. The recipe's invariants (tests/recipes/invariants.py) are checked after each step. In the
-end every process must be served.
+Four processes use one recipe through real clients, under every fault of the cluster. They are also stopped, cut off and
+killed themselves, and their calls are interrupted or stand still. The recipe's invariants (tests/recipes/invariants.py)
+are checked after each step. In the end every process must be served.
 """
 
 import logging
@@ -59,10 +59,13 @@ class RecipeSimulation(ClientSimulation):
         for _ in range(_USER_COUNT):
             self.add_user()
             self.world.at(
-                self.chance.uniform(1.5 * self.ttl, self.troubled_until), lambda: self.chance.choice(self.users).get_into_trouble()
+                self.chance.uniform(1.5 * self.ttl, self.troubled_until),
+                lambda: self.chance.choice(self.users).get_into_trouble(),
             )
         for _ in range(_DISTURBANCE_COUNTS[self.plan.seed % len(_DISTURBANCE_COUNTS)]):
-            self.world.at(self.chance.uniform(0.0, self.troubled_until), lambda: self.chance.choice(self.users).disturb())
+            self.world.at(
+                self.chance.uniform(0.0, self.troubled_until), lambda: self.chance.choice(self.users).disturb()
+            )
 
     def judge(self) -> None:
         """Leave linearizability to tests/simulation/library.py, whose clients record their answers."""
@@ -71,7 +74,10 @@ class RecipeSimulation(ClientSimulation):
         return all(user.is_served or user.is_dead for user in self.users) and super()._has_progressed()
 
     def _missing_progress(self) -> str:
-        return f"{super()._missing_progress()}; not served: {[user.name for user in self.users if not (user.is_served or user.is_dead)]}"
+        return (
+            f"{super()._missing_progress()}; not served: "
+            f"{[user.name for user in self.users if not (user.is_served or user.is_dead)]}"
+        )
 
 
 class User:
@@ -87,7 +93,9 @@ class User:
         self._endpoint = simulation.network.endpoint(name)
         self._cut_off_until = 0.0
         subscribe, publish = self._endpoint.subscribe, self._endpoint.publish
-        self._endpoint.subscribe = lambda channel, deliver: subscribe(channel, partial(self._carry, partial(self._deliver, deliver)))
+        self._endpoint.subscribe = lambda channel, deliver: subscribe(
+            channel, partial(self._carry, partial(self._deliver, deliver))
+        )
         self._endpoint.publish = partial(self._carry, publish)
         self._is_using = False
         self.process.run(self._start)
@@ -119,8 +127,13 @@ class User:
 
     def get_into_trouble(self, trouble: str = "") -> None:
         """Have this trouble for twice the time to live, or any trouble for up to that time."""
-        troubles, chance = {"stopped": self._stop, "cut off": self._cut_off, "killed": self._kill}, self._simulation.chance
-        trouble, ttl_count = (trouble, 2.0) if trouble else (chance.choice(list(troubles)), chance.choice((0.5, 1.0, 2.0)))
+        troubles, chance = (
+            {"stopped": self._stop, "cut off": self._cut_off, "killed": self._kill},
+            self._simulation.chance,
+        )
+        trouble, ttl_count = (
+            (trouble, 2.0) if trouble else (chance.choice(list(troubles)), chance.choice((0.5, 1.0, 2.0)))
+        )
         if not self.process.is_stopped:
             self._world.fired[f"client {trouble}"] += 1
             self._world.note(self.name, trouble)
@@ -178,11 +191,14 @@ def try_some(first: int, end: int) -> Ended:
     found, counts = [], Counter()
     for seed in range(first, end):
         result = run(seed)
-        counts.update({what: count for what, count in result.fired.items() if what.startswith("client ")}, steps=result.step_count)
+        counts.update(
+            {what: count for what, count in result.fired.items() if what.startswith("client ")}, steps=result.step_count
+        )
         if result.violation is not None:
             found.append(f"{recipe_of(seed)}: {result.report()}")
     return Ended(
-        "\n".join([f"{end - first} clusters, {len(found)} violations, {dict(sorted(counts.items()))}", *found]), is_wrong=bool(found)
+        "\n".join([f"{end - first} clusters, {len(found)} violations, {dict(sorted(counts.items()))}", *found]),
+        is_wrong=bool(found),
     )
 
 

@@ -23,7 +23,11 @@ while mails.size():
 
 def test_old_and_new_clients_share_a_counter_and_a_queue_through_the_turn(redis_server, tmp_path, releases, threads):
     """Starts a node and a client of release 3, which takes seconds."""
-    with Cluster(redis_server, tmp_path, ["n1"], "beside") as cluster, cluster.client() as client, releases[3].client(cluster) as old:
+    with (
+        Cluster(redis_server, tmp_path, ["n1"], "beside") as cluster,
+        cluster.client() as client,
+        releases[3].client(cluster) as old,
+    ):
         cluster.start(release=releases[3])
         eventually(lambda: client.kv.put("up", ""), 60)
         mails, seats = client.queue("q", ttl=600), client.counter("c")

@@ -27,7 +27,10 @@ def commands(cluster, monkeypatch):
 
 @pytest.fixture
 def waiting(monkeypatch):
-    """Return the queries that wait at the node for a free key. No time limit ends one, so only the node can wake a worker."""
+    """Return the queries that wait at the node for a free key.
+
+    No time limit ends one, so only the node can wake a worker.
+    """
     watches, look, dismiss = set(), FreeWatch.__call__, SparingWatches.dismiss
 
     def add(watch):

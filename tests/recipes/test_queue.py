@@ -27,7 +27,13 @@ def release(request):
 
 def test_items_come_by_priority_and_then_by_age_and_leave_no_key(cluster):
     mails = cluster.queue("q")
-    ids = [mails.put("b"), mails.put(b"c"), mails.put("d", priority=999), mails.put("a", priority=9), mails.put("", priority=0)]
+    ids = [
+        mails.put("b"),
+        mails.put(b"c"),
+        mails.put("d", priority=999),
+        mails.put("a", priority=9),
+        mails.put("", priority=0),
+    ]
     items = [mails.get() for _ in ids]
     assert [item.value for item in items] == [b"", b"a", b"b", b"c", b"d"]
     assert sorted(item.id for item in items) == ids
@@ -164,7 +170,9 @@ def test_many_workers_do_each_item_once(cluster, threads):
     assert sorted(int(item.value) for item in cluster.kv.ls("sent/").items) == list(range(40))
 
 
-@pytest.mark.parametrize(("value", "priority"), [("a", -1), ("a", 1000), ("a", "1"), ("a", True), ({"a": 1}, 1), (None, 1)])
+@pytest.mark.parametrize(
+    ("value", "priority"), [("a", -1), ("a", 1000), ("a", "1"), ("a", True), ({"a": 1}, 1), (None, 1)]
+)
 def test_an_invalid_item_is_not_added(cluster, value, priority):
     with pytest.raises(RejectedError):
         cluster.queue("q").put(value, priority=priority)

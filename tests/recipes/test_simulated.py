@@ -1,4 +1,7 @@
-"""Each recipe in the simulator; `python -m tests.recipes.simulation` runs more seeds. The planted mistakes name these tests."""
+"""Each recipe in the simulator; `python -m tests.recipes.simulation` runs more seeds.
+
+The planted mistakes name these tests.
+"""
 
 import pytest
 

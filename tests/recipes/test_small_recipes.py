@@ -140,7 +140,15 @@ def test_a_member_that_was_removed_learns_it_and_joins_again(cluster):
 
 
 def test_an_invalid_name_is_refused_by_every_recipe(cluster):
-    recipes = {"semaphore": [1], "read_write_lock": [], "queue": [], "counter": [], "ids": [], "barrier": [1], "party": []}
+    recipes = {
+        "semaphore": [1],
+        "read_write_lock": [],
+        "queue": [],
+        "counter": [],
+        "ids": [],
+        "barrier": [1],
+        "party": [],
+    }
     for recipe, more in recipes.items():
         for name in ("", "a/#b", "x" * 1001, 7, None):
             with pytest.raises(RejectedError, match="the name of a"):

@@ -13,15 +13,18 @@ import click
 from redpaxos.cli import cli
 
 OFFERED = {
-    "redpaxos": "connect AddressError HistoryLostError IdUsedError LockLostError NodeFailedError NotDoneError OutcomeUnknownError "
+    "redpaxos": "connect AddressError HistoryLostError IdUsedError LockLostError "
+    "NodeFailedError NotDoneError OutcomeUnknownError "
     "RedpaxosError RejectedError UndecidedError",
     "redpaxos.asyncio": "connect Client KeyValueStore Lock MachineClient",
     "redpaxos.celery": "Scheduler",
     "redpaxos.client": "Client",
     "redpaxos.decisions": "Decision",
-    "redpaxos.errors": "AddressError HistoryLostError IdUsedError LockLostError NodeFailedError NotDoneError OutcomeUnknownError "
+    "redpaxos.errors": "AddressError HistoryLostError IdUsedError LockLostError "
+    "NodeFailedError NotDoneError OutcomeUnknownError "
     "RedpaxosError RejectedError UndecidedError",
-    "redpaxos.kv": "Append Branch Change CompareAndSet Condition Consistency Delete Deleted Found Get Item KeyValueStore Operation Put "
+    "redpaxos.kv": "Append Branch Change CompareAndSet Condition Consistency Delete "
+    "Deleted Found Get Item KeyValueStore Operation Put "
     "Range Subject Swap Transaction Written appended_key",
     "redpaxos.locks": "Claim Lock",
     "redpaxos.machine": "MachineClient",
@@ -38,16 +41,26 @@ def surface() -> dict[str, Any]:
     modules = {}
     for name, offered in OFFERED.items():
         module = importlib.import_module(name)
-        modules[name] = {thing: _described(getattr(module, thing)) for thing in offered.split() or module.__all__ if hasattr(module, thing)}
+        modules[name] = {
+            thing: _described(getattr(module, thing))
+            for thing in offered.split() or module.__all__
+            if hasattr(module, thing)
+        }
     return {"python": modules, "commands": dict(_commands(cli, "redpaxos", click.Context(cli)))}
 
 
 def missing(then: Any, now: Any, path: str) -> list[str]:
-    """What was offered and is gone. An argument may be added if it has a default; none may go, move or lose its default."""
+    """What was offered and is gone.
+
+    An argument may be added if it has a default; none may go, move or lose its default.
+    """
     if path.startswith("commands") and isinstance(then, list):
         return [f"{path}: {option}" for option in then if option not in now]
     if isinstance(then, list):
-        (_, had_default, place), is_kept = then, now is not None and (now[1] or not then[1]) and then[2] in (None, now[2])
+        (_, had_default, place), is_kept = (
+            then,
+            now is not None and (now[1] or not then[1]) and then[2] in (None, now[2]),
+        )
         return [] if is_kept else [f"{path}: had default {had_default} at place {place}, is {now}"]
     if not isinstance(then, dict):
         return []
@@ -67,7 +80,11 @@ def _arguments(of: Any) -> dict[str, Any] | None:
     except (TypeError, ValueError):
         return None
     return {
-        name: [str(parameter.kind), parameter.default is not parameter.empty, None if parameter.kind == parameter.KEYWORD_ONLY else place]
+        name: [
+            str(parameter.kind),
+            parameter.default is not parameter.empty,
+            None if parameter.kind == parameter.KEYWORD_ONLY else place,
+        ]
         for place, (name, parameter) in enumerate(parameters.items())
         if name != "self"
     }

@@ -27,7 +27,10 @@ written, token, decided, proposed, {item.key: item.value.decode() for item in cl
 def test_nodes_and_clients_of_both_releases_are_one_cluster(
     redis_server: RedisServer, tmp_path: Path, releases: dict[int, Release]
 ) -> None:
-    """Two nodes are of release 1, then one. Six programs of release 1 start. n3 prefers a server that they do not know."""
+    """Two nodes are of release 1, then one.
+
+    Six programs of release 1 start. n3 prefers a server that they do not know.
+    """
     with (
         RedisServer() as preferred,
         Cluster(redis_server, tmp_path, name="mixed") as cluster,

@@ -37,7 +37,11 @@ def test_everything_that_programs_and_scripts_could_use_is_there(part: str) -> N
 @pytest.fixture(scope="module")
 def url(redis_server: RedisServer) -> Iterator[str]:
     """The server of a cluster `out` that is one node."""
-    node = Node(NodeConfig("n1", "out", ("n1",)), open_transport(redis_server.unix_url), lambda _: MemoryStorage(cluster="out", node="n1"))
+    node = Node(
+        NodeConfig("n1", "out", ("n1",)),
+        open_transport(redis_server.unix_url),
+        lambda _: MemoryStorage(cluster="out", node="n1"),
+    )
     node.start()
     while run("status", redis_server.unix_url).exit_code:
         pass
@@ -47,7 +51,9 @@ def url(redis_server: RedisServer) -> Iterator[str]:
 
 def run(command: str, url: str) -> Any:
     """Run a command line in this process."""
-    return CliRunner().invoke(cli, command.split(), prog_name="redpaxos", env={"REDPAXOS_CLUSTER": "out", "REDPAXOS_REDIS": url})
+    return CliRunner().invoke(
+        cli, command.split(), prog_name="redpaxos", env={"REDPAXOS_CLUSTER": "out", "REDPAXOS_REDIS": url}
+    )
 
 
 def keys(value: Any) -> Any:
@@ -60,7 +66,11 @@ def keys(value: Any) -> Any:
 def gone(then: Any, now: Any, path: str) -> list[str]:
     """The keys that were there and are not."""
     if isinstance(then, dict):
-        return [line for key in then for line in (gone(then[key], now[key], f"{path}.{key}") if key in now else [f"{path}.{key} is gone"])]
+        return [
+            line
+            for key in then
+            for line in (gone(then[key], now[key], f"{path}.{key}") if key in now else [f"{path}.{key} is gone"])
+        ]
     if isinstance(then, list):
         return gone(then[0], now[0], path) if now else [f"{path} is empty"]
     return []

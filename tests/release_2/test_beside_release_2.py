@@ -1,4 +1,6 @@
-"""Members change in a cluster with nodes of release 2, as far as those understand it, and in every way after the turn."""
+"""Members change in a cluster with nodes of release 2, as far as those understand it, and in every way
+after the turn.
+"""
 
 import pytest
 
@@ -8,7 +10,9 @@ from tests.integration.cluster import Cluster, eventually
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove, pytest.mark.timeout(300)]
 
 
-def test_members_change_before_and_after_the_turn_and_an_old_disk_with_old_code_takes_no_part(redis_server, tmp_path, releases):
+def test_members_change_before_and_after_the_turn_and_an_old_disk_with_old_code_takes_no_part(
+    redis_server, tmp_path, releases
+):
     with Cluster(redis_server, tmp_path / "nodes", name="beside") as cluster:
         cluster.start(release=releases[2])
         with loaded(cluster) as (client, await_more):
@@ -19,7 +23,9 @@ def test_members_change_before_and_after_the_turn_and_an_old_disk_with_old_code_
             lose_disk(cluster, "n2")
             cluster.start("n5", options=("--replaces", "n2"), release=releases[2])
             await_voters(cluster, 2)
-            assert "removing a member needs release 3, and the cluster runs as release 2" in refusal(cluster, "member remove n5 --force")
+            assert "removing a member needs release 3, and the cluster runs as release 2" in refusal(
+                cluster, "member remove n5 --force"
+            )
 
             old_disk = lose_disk(cluster, "n5")
             cluster.start("n5", options=WAITS)
@@ -38,5 +44,8 @@ def test_members_change_before_and_after_the_turn_and_an_old_disk_with_old_code_
             eventually(lambda: client.transfer_lead("n5"))
             with releases[2].client(cluster) as old:
                 assert old("client.kv.put('old', 'client', timeout=20).revision") > 0
-                assert old("client.decide('colour', 'blue', timeout=20).value, len(client.status(timeout=5))") == ("green", 6)
+                assert old("client.decide('colour', 'blue', timeout=20).value, len(client.status(timeout=5))") == (
+                    "green",
+                    6,
+                )
             cluster.kill("n1")

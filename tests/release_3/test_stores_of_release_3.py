@@ -1,4 +1,7 @@
-"""Stores of formats 15 and 16 open whole. n4 was removed, and n3 came back on a new disk. Then n3 was stopped, and the others killed."""
+"""Stores of formats 15 and 16 open whole. n4 was removed, and n3 came back on a new disk.
+
+Then n3 was stopped, and the others killed.
+"""
 
 from pathlib import Path
 

@@ -22,11 +22,15 @@ def test_a_new_cluster_is_founded_as_this_release_without_a_slot(redis_server, t
 
 @pytest.mark.slow
 @pytest.mark.parametrize("founder", ["n1", "n3"], ids=["new founder", "old founder"])
-def test_a_cluster_that_was_founded_with_a_member_of_release_4_turns_after_its_first_write(redis_server, tmp_path, releases, founder):
+def test_a_cluster_that_was_founded_with_a_member_of_release_4_turns_after_its_first_write(
+    redis_server, tmp_path, releases, founder
+):
     """Starts a node of release 4, which takes seconds."""
     with Cluster(redis_server, tmp_path, name=f"mixed-{founder}") as cluster, cluster.client() as client:
         for node, release in (("n1", None), ("n2", None), ("n3", releases[4])):
-            cluster.start(node, release=release, roles="acceptor,proposer,learner" if node == founder else "acceptor,learner")
+            cluster.start(
+                node, release=release, roles="acceptor,proposer,learner" if node == founder else "acceptor,learner"
+            )
         eventually(lambda: cluster_releases(client) == [4] * 6, 60)
         assert cluster.terminate("n3") == 0
         cluster.start("n3")

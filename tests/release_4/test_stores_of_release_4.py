@@ -1,4 +1,6 @@
-"""Stores of formats 17 and 18 open whole, and a backup of them is restored. n3 was stopped, and the others were killed."""
+"""Stores of formats 17 and 18 open whole, and a backup of them is restored. n3 was stopped, and the others
+were killed.
+"""
 
 from pathlib import Path
 

@@ -1,7 +1,9 @@
-"""Run clusters with changing members: `python -m tests.simulation.changing_members 2000 [FILE]` runs this many seeds on all cores.
+"""Run clusters with changing members: `python -m tests.simulation.changing_members 2000 [FILE]` runs this many seeds on
+all cores.
 
-Each seed runs once with new members, and once with members that are removed or come back. Half of them keep almost no log, so that nodes
-need the state of another one. Seeds whose plan does not tolerate changes are left out. A run that was stopped continues from FILE.
+Each seed runs once with new members, and once with members that are removed or come back. Half of them keep almost no
+log, so that nodes need the state of another one. Seeds whose plan does not tolerate changes are left out. A run that
+was stopped continues from FILE.
 """
 
 import sys

@@ -1,4 +1,5 @@
-"""The model of a lock with fencing tokens: it has one holder at a time, and each grant has a higher token than all before.
+"""The model of a lock with fencing tokens: it has one holder at a time, and each grant has a higher token than all
+before.
 
     acquire(owner) → token, or null if the lock is held        release(owner, token) → whether that grant still held it
     holder() → null | owner | [owner, token]
@@ -10,7 +11,16 @@ from collections.abc import Hashable, Sequence
 from typing import NamedTuple, Self
 
 from redpaxos.simulation.linearizability.history import Input, Operation, RecordedOutcome, Scalar, text_of
-from redpaxos.simulation.linearizability.models.base import ANYTHING, UNKNOWN, UNSEEN, Heard, Model, is_number, is_value, refuse
+from redpaxos.simulation.linearizability.models.base import (
+    ANYTHING,
+    UNKNOWN,
+    UNSEEN,
+    Heard,
+    Model,
+    is_number,
+    is_value,
+    refuse,
+)
 from redpaxos.simulation.linearizability.models.key_value import Number
 
 _FREE = ("free",)
@@ -116,10 +126,16 @@ class FencedLock(Model[Grant]):
         return output if input[0] == "acquire" and isinstance(output, int) else None
 
     def removable(self, operations: Sequence[Operation]) -> list[frozenset[int]]:
-        """Return single observations and, unless an owner was refused because of another one, all operations of each owner."""
+        """Return single observations and, unless an owner was refused because of another one, all operations of each
+        owner.
+        """
         owners: dict[Hashable, set[int]] = {}
         for index, operation in enumerate(operations):
-            if operation.input[0] == "acquire" and operation.outcome is RecordedOutcome.DONE and operation.output is None:
+            if (
+                operation.input[0] == "acquire"
+                and operation.outcome is RecordedOutcome.DONE
+                and operation.output is None
+            ):
                 return super().removable(operations)
             owners.setdefault(_owner(operation), set()).add(index)
         return super().removable(operations) + [frozenset(indexes) for indexes in owners.values()]

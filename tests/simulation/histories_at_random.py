@@ -1,4 +1,6 @@
-"""Generate histories for the tests of the checker: with random answers, or from a real object with overlapping calls."""
+"""Generate histories for the tests of the checker: with random answers, or from a real object with
+overlapping calls.
+"""
 
 from typing import Any
 
@@ -66,12 +68,16 @@ def random_history(draw: st.DrawFn, answered: st.SearchStrategy[Answered]) -> li
         asked, told = draw(answered)
         invoked = draw(st.integers(0, 9))
         length = draw(st.none() | st.integers(0, 5))
-        operations.append(_operation(f"client{number}", asked, told, invoked, None if length is None else invoked + length))
+        operations.append(
+            _operation(f"client{number}", asked, told, invoked, None if length is None else invoked + length)
+        )
     return operations
 
 
 @st.composite
-def real_history(draw: st.DrawFn, model: Model[Any], answered: st.SearchStrategy[Answered], longest: int) -> list[Operation]:
+def real_history(
+    draw: st.DrawFn, model: Model[Any], answered: st.SearchStrategy[Answered], longest: int
+) -> list[Operation]:
     """Generate a real run: the operations run one after the other, but their clients see longer, overlapping times."""
     state = model.initial()
     operations = []
@@ -81,7 +87,11 @@ def real_history(draw: st.DrawFn, model: Model[Any], answered: st.SearchStrategy
         if after is None:
             continue  # The object cannot give this answer.
         state = after
-        operations.append(_operation(f"client{instant}", asked, told, 10 * instant - early, None if late is None else 10 * instant + late))
+        operations.append(
+            _operation(
+                f"client{instant}", asked, told, 10 * instant - early, None if late is None else 10 * instant + late
+            )
+        )
     return operations
 
 

@@ -1,7 +1,8 @@
-"""Run the real client library in simulated clusters: `python -m tests.simulation.library 2000 [FILE]` runs this many on all cores.
+"""Run the real client library in simulated clusters: `python -m tests.simulation.library 2000 [FILE]` runs this many on
+all cores.
 
-Real clients, sessions and locks use all features under every fault, and their answers are checked as one history. In the calm each client
-must succeed. A run that was stopped continues from FILE.
+Real clients, sessions and locks use all features under every fault, and their answers are checked as one history. In
+the calm each client must succeed. A run that was stopped continues from FILE.
 """
 
 import sys
@@ -40,7 +41,9 @@ class ClientSimulation(Simulation):
     def __init__(self, plan: Plan) -> None:
         # The users' requests must fit. All other limits stay as they were drawn.
         settings = replace(
-            plan.settings, value_bytes=max(plan.settings.value_bytes, 1024), waiting_bytes=max(plan.settings.waiting_bytes, 10_000)
+            plan.settings,
+            value_bytes=max(plan.settings.value_bytes, 1024),
+            waiting_bytes=max(plan.settings.waiting_bytes, 10_000),
         )
         # The users have to finish, which they cannot once their cluster is gone.
         faults = tuple(fault for fault in plan.faults if fault.kind != EMPTIED)
@@ -123,7 +126,16 @@ class User:
         simulation, plan = self._simulation, self._simulation.plan
         endpoint = simulation.network.endpoint(self.name)
         with simulation.chronicle.client(endpoint, CLUSTER, secret=plan.secret) as client:
-            acts = (self._write, self._swap, self._read, self._take_lock, self._propose, self._decide, self._write_many, self._read_own)
+            acts = (
+                self._write,
+                self._swap,
+                self._read,
+                self._take_lock,
+                self._propose,
+                self._decide,
+                self._write_many,
+                self._read_own,
+            )
             while self._world.now < plan.chaos_seconds:
                 self._try(self._chance.choice(acts), client)
                 simulation.threads.sleep(self._chance.expovariate(1 / _PAUSE_SECONDS))
@@ -168,7 +180,9 @@ class User:
         written = client.kv.put(self.name, self._value(), timeout=self._timeout)
         item = client.kv.get(self.name, consistency="session", node=self._node(), timeout=self._timeout)
         if item is None or item.revision < written.revision:
-            self._simulation.invariants.fail("session reads", f"{self.name} has written revision {written.revision}, and reads {item}")
+            self._simulation.invariants.fail(
+                "session reads", f"{self.name} has written revision {written.revision}, and reads {item}"
+            )
 
     def _take_lock(self, client: Client) -> None:
         lock = client.lock(f"lock-{self._chance.randrange(2)}", holder=self.name, ttl=self._ttl)
@@ -190,7 +204,10 @@ class User:
         client.decide(f"decree-{self._chance.randrange(20)}", self._value(), timeout=self._timeout)
 
     def _write_many(self, client: Client) -> None:
-        commands = [Put(self._key(), self._value().encode()) if self._chance.random() < 0.8 else Delete(self._key()) for _ in range(8)]
+        commands = [
+            Put(self._key(), self._value().encode()) if self._chance.random() < 0.8 else Delete(self._key())
+            for _ in range(8)
+        ]
         for written in [client.kv.submit(command, timeout=self._timeout) for command in commands]:
             written.result()
 

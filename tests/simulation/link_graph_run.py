@@ -1,9 +1,9 @@
 """Run a cluster while some links are cut in one or both directions, and check that the log makes progress.
 
-A node is *quorum-connected* if its links to and from a quorum of nodes, with itself, are intact. If there is such a node, a leader must be
-elected and have values chosen within a few election timeouts. If there is none, only safety is required. After a value was chosen, a client
-writes a key and others read it from each node. All answers are checked as after every simulated run. The cases are from Ng, Haridi and
-Carbone, "Omni-Paxos" (2023), section 2.
+A node is *quorum-connected* if its links to and from a quorum of nodes, with itself, are intact. If there is such a
+node, a leader must be elected and have values chosen within a few election timeouts. If there is none, only safety is
+required. After a value was chosen, a client writes a key and others read it from each node. All answers are checked as
+after every simulated run. The cases are from Ng, Haridi and Carbone, "Omni-Paxos" (2023), section 2.
 """
 
 import math
@@ -96,7 +96,9 @@ class GraphRun:
         clients = [self._client(name) for name in ("before", "meanwhile", "under", "after")]
         clients += [_storing("writer", "call", encode(Put(_KEY, b"1")))]
         clients += [_storing(f"reader-{name}", "ask", encode(Get(_KEY)), name) for name in self.names]
-        self._simulation = Simulation(Plan(seed, nodes, self.names, settings, replace(_LINKS, server_count=server_count), tuple(clients)))
+        self._simulation = Simulation(
+            Plan(seed, nodes, self.names, settings, replace(_LINKS, server_count=server_count), tuple(clients))
+        )
         self._before, self._meanwhile, self._under, self._after, self._writer, *self._readers = self._simulation.clients
         admit(self._simulation.nodes.values(), self._simulation.cluster)
         for node in self._simulation.nodes.values():
@@ -133,8 +135,12 @@ class GraphRun:
     def judge_reach(self, unreached: dict[str, tuple[int, ...]]) -> Verdict:
         """Cut each node off from some of two servers, and judge by the links that are left."""
         network = self._simulation.network
-        network.outages += [Outage(server, (name,), network.world.now, math.inf) for name in self.names for server in unreached[name]]
-        return self.judge(frozenset((a, b) for a, b in permutations(self.names, 2) if {*unreached[a], *unreached[b]} == {0, 1}))
+        network.outages += [
+            Outage(server, (name,), network.world.now, math.inf) for name in self.names for server in unreached[name]
+        ]
+        return self.judge(
+            frozenset((a, b) for a, b in permutations(self.names, 2) if {*unreached[a], *unreached[b]} == {0, 1})
+        )
 
     def judge(self, graph: Graph) -> Verdict:
         """Cut the links and propose a value, then restore them and propose another one."""
@@ -147,7 +153,9 @@ class GraphRun:
         self._until(cut_at + self.bound_seconds, lambda: _is_done(self._under))
         seconds = world.now - cut_at if _is_done(self._under) else -1.0
         if has_core(graph, size) and seconds < 0:
-            return Verdict(f"nothing was chosen within {self.bound_seconds:.2f} s of {describe(graph)}{self._broken()}", seconds)
+            return Verdict(
+                f"nothing was chosen within {self.bound_seconds:.2f} s of {describe(graph)}{self._broken()}", seconds
+            )
         if seconds >= 0:
             self._write_and_read()
         cuts.clear()
@@ -156,7 +164,8 @@ class GraphRun:
         self._until(world.now + self.bound_seconds, lambda: _is_done(self._after))
         if not _is_done(self._after):
             return Verdict(
-                f"nothing was chosen within {self.bound_seconds:.2f} s after all links were restored: {describe(graph)}{self._broken()}",
+                f"nothing was chosen within {self.bound_seconds:.2f} s after all links were restored: "
+                f"{describe(graph)}{self._broken()}",
                 seconds,
             )
         self._simulation.judge()

@@ -1,4 +1,5 @@
-"""Run clusters under link graphs: `python -m tests.simulation.link_graphs 2000 [FILE]` tries this many of five nodes on all cores.
+"""Run clusters under link graphs: `python -m tests.simulation.link_graphs 2000 [FILE]` tries this many of five nodes on
+all cores.
 
 A run that was stopped continues from FILE.
 """
@@ -14,7 +15,10 @@ _SIZE = 5
 
 
 def faults_under(size: int, graphs: Iterable[Graph], first: int = 0, server_count: int = 1) -> list[str]:
-    """Return what went wrong under these graphs, without and with a leader before the cut. The seeds count from `first`."""
+    """Return what went wrong under these graphs, without and with a leader before the cut.
+
+    The seeds count from `first`.
+    """
     found = []
     for seed, graph in enumerate(graphs, first):
         for settles in (False, True):

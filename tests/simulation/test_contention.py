@@ -1,4 +1,6 @@
-"""Clients add to one number and claim the same keys in a simulated cluster, and their answers are compared with a sum."""
+"""Clients add to one number and claim the same keys in a simulated cluster, and their answers are compared
+with a sum.
+"""
 
 from random import Random
 

@@ -52,7 +52,10 @@ def test_an_original_that_starts_beside_its_running_clone_stops():
         Fault(0.8, "split", ("n1", "n2", "n3'", "n3"), 9.0, 2.0),
     )
     assert (
-        fired_without_violation([replace(plan, faults=faults, clients=(), chaos_seconds=1.5, core=("n1", "n2"))])["original stopped"] == 1
+        fired_without_violation([replace(plan, faults=faults, clients=(), chaos_seconds=1.5, core=("n1", "n2"))])[
+            "original stopped"
+        ]
+        == 1
     )
 
 

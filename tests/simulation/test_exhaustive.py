@@ -89,7 +89,7 @@ def test_no_schedule_of_a_log_with_any_leader_breaks_a_promise() -> None:
     assert result.states == 2_000
 
 
-# ---- the search can fail --------------------------------------------------------------------------------------------------------
+# ---- the search can fail ---------------------------------------------------------------------------------------------
 
 MISTAKES: list[tuple[str, Case, str, int]] = [
     ("an acceptor accepts below its promise", DECREE, "promise", 8),
@@ -124,7 +124,9 @@ ROWS = [
 
 
 @pytest.mark.parametrize(("mistake", "case", "check", "event_count"), ROWS)
-def test_a_planted_mistake_has_a_shortest_counterexample(mistake: str, case: Case, check: str, event_count: int) -> None:
+def test_a_planted_mistake_has_a_shortest_counterexample(
+    mistake: str, case: Case, check: str, event_count: int
+) -> None:
     with planted(BY_NAME[mistake]):
         result = search(case, states=200_000)
     assert result.counterexample is not None
@@ -165,7 +167,7 @@ def test_a_role_with_an_endless_counter_is_an_error(monkeypatch: pytest.MonkeyPa
         search(DECREE)
 
 
-# ---- the reductions hide nothing -------------------------------------------------------------------------------------------------
+# ---- the reductions hide nothing -------------------------------------------------------------------------------------
 
 
 SMALL = [
@@ -212,7 +214,9 @@ def _every_next(system: System, actors: Actors, network: Network) -> list[System
     following = []
     for position in range(len(system) - 1):
         actor_state = actors.actor_states[system[position]]
-        events = network.deliveries(network.waiting(system, position)) + [actors.event(event) for event in actor_state.own_events]
+        events = network.deliveries(network.waiting(system, position)) + [
+            actors.event(event) for event in actor_state.own_events
+        ]
         crashes = [actors.event(event) for event in actor_state.crash_events] if system[-1] else []
         for event, cost in [*((event, 0) for event in events), *((event, 1) for event in crashes)]:
             after = actors.step(system[position], event)

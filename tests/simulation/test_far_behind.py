@@ -1,4 +1,7 @@
-"""The only proposer left was down for long, and only one acceptor knows the slots chosen meanwhile. The log still makes progress."""
+"""The only proposer left was down for long, and only one acceptor knows the slots chosen meanwhile.
+
+The log still makes progress.
+"""
 
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.limits import overridden
@@ -9,7 +12,11 @@ SLOT_COUNT = 400
 
 MISSED = Plan(
     seed=1,
-    nodes=(*(NodePlan(name, ("acceptor",)) for name in ACCEPTORS), NodePlan("p1", ("proposer",)), NodePlan("p2", ("proposer",))),
+    nodes=(
+        *(NodePlan(name, ("acceptor",)) for name in ACCEPTORS),
+        NodePlan("p1", ("proposer",)),
+        NodePlan("p2", ("proposer",)),
+    ),
     members=ACCEPTORS,
     clients=(ClientPlan("c", tuple(Request(1.0, "propose", "", f"id{number}", b"0") for number in range(SLOT_COUNT))),),
     faults=(Fault(0.8, "crash", ("a2", "p2"), 60.0),),

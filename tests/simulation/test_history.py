@@ -7,7 +7,13 @@ import pytest
 from hypothesis import given, settings
 
 from redpaxos.simulation.linearizability.check import Linearizable, NotLinearizable, check
-from redpaxos.simulation.linearizability.history import HistoryError, Operation, RecordedOutcome, read_history, write_history
+from redpaxos.simulation.linearizability.history import (
+    HistoryError,
+    Operation,
+    RecordedOutcome,
+    read_history,
+    write_history,
+)
 from redpaxos.simulation.linearizability.models import KeyValueModel
 from redpaxos.simulation.linearizability.page import history_page, run_page
 from tests.histories import Recorder
@@ -95,9 +101,15 @@ def test_the_page_of_a_run_shows_every_key_and_what_is_wrong_first() -> None:
     put, stale = Operation("alice", "x", ("put", "1"), None, 0, 5), Operation("bob", "x", ("get",), None, 6, 7)
     fine = Operation("alice", "a", ("put", "2"), None, 0, 5)
     page = balanced(run_page("seed 1", [(KeyValueModel(), [fine, put, stale])]))
-    assert 0 < page.index("fits nowhere") < page.index("The other histories") < page.index("<code>a</code>, 1 operation")
+    assert (
+        0 < page.index("fits nowhere") < page.index("The other histories") < page.index("<code>a</code>, 1 operation")
+    )
     assert "fits one order" in balanced(run_page("seed 1", [(KeyValueModel(), [fine, put])]))
-    told = balanced(run_page("seed 1", [(KeyValueModel(), [fine, put])], inconsistency="bob was told nonsense", culprit=("alice", 0)))
+    told = balanced(
+        run_page(
+            "seed 1", [(KeyValueModel(), [fine, put])], inconsistency="bob was told nonsense", culprit=("alice", 0)
+        )
+    )
     assert told.index("bob was told nonsense") < told.index('class="bar culprit"')
 
 
@@ -110,10 +122,21 @@ def test_the_page_of_a_run_shows_other_violations_and_operations_without_a_model
 
 
 def test_bars_of_one_client_never_overlap() -> None:
-    operations = [Operation("A", "x", ("acquire", f"A{number}"), number + 1, number, 100 + number) for number in range(5)]
+    operations = [
+        Operation("A", "x", ("acquire", f"A{number}"), number + 1, number, 100 + number) for number in range(5)
+    ]
     page = page_of([*operations, Operation("A", "x", ("holder",), "nobody", 0, 200)], FencedLock())
-    boxes = [tuple(map(float, box)) for box in re.findall(r'class="bar \w+" x="([\d.]+)" y="([\d.]+)" width="([\d.]+)"', page)]
+    boxes = [
+        tuple(map(float, box))
+        for box in re.findall(r'class="bar \w+" x="([\d.]+)" y="([\d.]+)" width="([\d.]+)"', page)
+    ]
     assert boxes
     for left, top, width in boxes:
         assert width > 20
-        assert sum(other_top == top and left < other + other_width and other < left + width for other, other_top, other_width in boxes) == 1
+        assert (
+            sum(
+                other_top == top and left < other + other_width and other < left + width
+                for other, other_top, other_width in boxes
+            )
+            == 1
+        )

@@ -1,4 +1,6 @@
-"""Simulated clusters in which removed keys leave leftovers for long, so that commands, reads, snapshots and crashes meet them."""
+"""Simulated clusters in which removed keys leave leftovers for long, so that commands, reads, snapshots and crashes
+meet them.
+"""
 
 from itertools import count, islice
 from unittest.mock import patch
@@ -22,15 +24,22 @@ SLOW_FREEING = (
 
 
 def deletes_a_prefix(plan: Plan) -> bool:
-    return sum(request.value == encode(Delete("k", prefix=True)) for client in plan.clients for request in client.requests) >= 3
+    return (
+        sum(request.value == encode(Delete("k", prefix=True)) for client in plan.clients for request in client.requests)
+        >= 3
+    )
 
 
 @pytest.mark.parametrize(
-    "run_count", [pytest.param(4, marks=pytest.mark.slow), pytest.param(300, marks=[pytest.mark.prove, pytest.mark.timeout(0)])]
+    "run_count",
+    [pytest.param(4, marks=pytest.mark.slow), pytest.param(300, marks=[pytest.mark.prove, pytest.mark.timeout(0)])],
 )
 def test_leftovers_break_no_invariant(run_count: int) -> None:
     """Each run is a whole cluster with faults, and takes some tenths of a second."""
-    with overridden(SLOW_FREEING), patch.object(KeyValue, "free_leftovers", autospec=True, side_effect=KeyValue.free_leftovers) as free:
+    with (
+        overridden(SLOW_FREEING),
+        patch.object(KeyValue, "free_leftovers", autospec=True, side_effect=KeyValue.free_leftovers) as free,
+    ):
         for plan in islice(filter(deletes_a_prefix, map(draw, count())), run_count):
             result = run(plan=plan)
             assert result.violation is None, result.report()

@@ -34,7 +34,12 @@ def contradiction(operations: list[Operation], model: Model[Any]) -> NotLineariz
 
 def test_overlapping_operations_may_take_effect_in_any_order() -> None:
     # Herlihy and Wing 1990, figure 1, as a register.
-    history = [done("A", put("0"), None, 0, 10), done("B", put("1"), None, 5, 20), done("A", GET, "1", 12, 18), done("C", GET, "0", 15, 30)]
+    history = [
+        done("A", put("0"), None, 0, 10),
+        done("B", put("1"), None, 5, 20),
+        done("A", GET, "1", 12, 18),
+        done("C", GET, "0", 15, 30),
+    ]
     assert isinstance(check(history[:3], KeyValueModel()), Linearizable)
     assert isinstance(check([*history[:3], done("C", GET, "0", 6, 30)], KeyValueModel()), Linearizable)
 
@@ -64,7 +69,9 @@ def test_a_lost_update_is_found() -> None:
         done("B", ("compare_and_set", "0", "2"), True, 3, 11),
     ]
     assert contradiction(history, KeyValueModel()).region == tuple(history)
-    assert isinstance(check([*history[:2], done("B", ("compare_and_set", "0", "2"), False, 3, 11)], KeyValueModel()), Linearizable)
+    assert isinstance(
+        check([*history[:2], done("B", ("compare_and_set", "0", "2"), False, 3, 11)], KeyValueModel()), Linearizable
+    )
 
 
 def test_two_updates_of_one_revision_are_found() -> None:
@@ -74,18 +81,30 @@ def test_two_updates_of_one_revision_are_found() -> None:
 
 
 def test_revisions_that_fall_are_found_and_gaps_are_not() -> None:
-    assert isinstance(check([done("A", put("0"), 7, 0, 1), done("A", put("1"), 12, 2, 3)], KeyValueModel()), Linearizable)
+    assert isinstance(
+        check([done("A", put("0"), 7, 0, 1), done("A", put("1"), 12, 2, 3)], KeyValueModel()), Linearizable
+    )
     contradiction([done("A", put("0"), 7, 0, 1), done("A", put("1"), 6, 2, 3)], KeyValueModel())
 
 
 def test_an_unknown_write_may_appear_later_or_never() -> None:
-    late = [unknown("A", put("late"), 0), done("B", put("x"), None, 5, 6), done("B", GET, "x", 7, 8), done("B", GET, "late", 9, 10)]
+    late = [
+        unknown("A", put("late"), 0),
+        done("B", put("x"), None, 5, 6),
+        done("B", GET, "x", 7, 8),
+        done("B", GET, "late", 9, 10),
+    ]
     assert isinstance(check(late, KeyValueModel()), Linearizable)
     assert isinstance(check(late[:3], KeyValueModel()), Linearizable)
 
 
 def test_an_unknown_write_that_was_seen_is_not_unseen() -> None:
-    seen = [done("B", put("x"), None, 0, 1), unknown("A", put("maybe"), 2), done("B", GET, "maybe", 5, 6), done("C", GET, "x", 7, 8)]
+    seen = [
+        done("B", put("x"), None, 0, 1),
+        unknown("A", put("maybe"), 2),
+        done("B", GET, "maybe", 5, 6),
+        done("C", GET, "x", 7, 8),
+    ]
     assert contradiction(seen, KeyValueModel()).culprit == seen[3]
 
 
@@ -98,18 +117,32 @@ def test_an_unknown_write_takes_effect_once() -> None:
 
 def test_which_unknown_write_was_used_matters_later() -> None:
     # The put alone can bring back "1" after "5", so the first "1" must be the compare-and-set's.
-    writes = [done("A", put("0"), None, 0, 1), unknown("B", put("1"), 2), unknown("C", ("compare_and_set", "0", "1"), 3)]
+    writes = [
+        done("A", put("0"), None, 0, 1),
+        unknown("B", put("1"), 2),
+        unknown("C", ("compare_and_set", "0", "1"), 3),
+    ]
     history = [*writes, done("A", GET, "1", 5, 6), done("A", put("5"), None, 7, 8), done("A", GET, "1", 9, 10)]
     assert isinstance(check(history, KeyValueModel()), Linearizable)
 
 
 def test_an_unknown_write_may_bring_back_a_value_that_is_needed_later() -> None:
-    history = [done("A", put("a"), None, 0, 1), done("A", put("b"), None, 2, 3), unknown("B", put("a"), 4), done("A", GET, "a", 5, 6)]
+    history = [
+        done("A", put("a"), None, 0, 1),
+        done("A", put("b"), None, 2, 3),
+        unknown("B", put("a"), 4),
+        done("A", GET, "a", 5, 6),
+    ]
     assert isinstance(check(history, KeyValueModel()), Linearizable)
 
 
 def test_an_unknown_revision_is_none_that_was_ruled_out() -> None:
-    history = [done("A", put("x"), 5, 0, 1), unknown("B", put("v"), 2), done("A", GET, "v", 3, 4), done("A", GET, ("v", 9), 7, 8)]
+    history = [
+        done("A", put("x"), 5, 0, 1),
+        unknown("B", put("v"), 2),
+        done("A", GET, "v", 3, 4),
+        done("A", GET, ("v", 9), 7, 8),
+    ]
     assert isinstance(check(history, KeyValueModel()), Linearizable)
     contradiction([*history, done("A", ("compare_and_set_revision", 9, "y"), False, 5, 6)], KeyValueModel())
 
@@ -129,7 +162,9 @@ def test_a_write_that_was_not_done_is_never_seen() -> None:
 
 
 def test_operations_that_touch_in_time_overlap() -> None:
-    assert isinstance(check([done("A", put("x"), None, 0, 5), done("B", GET, None, 5, 9)], KeyValueModel()), Linearizable)
+    assert isinstance(
+        check([done("A", put("x"), None, 0, 5), done("B", GET, None, 5, 9)], KeyValueModel()), Linearizable
+    )
     contradiction([done("A", put("x"), None, 0, 5), done("B", GET, None, 6, 9)], KeyValueModel())
 
 
@@ -155,11 +190,17 @@ def test_a_decree_has_a_proposed_value_and_keeps_it() -> None:
     decided = done("A", ("decide", "red"), "red", 0, 1)
     contradiction([decided, done("B", ("query",), None, 2, 3)], Decree())
     contradiction([decided, done("B", ("query",), "blue", 2, 3)], Decree())
-    assert isinstance(check([unknown("A", ("decide", "red"), 0), done("B", ("query",), "red", 2, 3)], Decree()), Linearizable)
+    assert isinstance(
+        check([unknown("A", ("decide", "red"), 0), done("B", ("query",), "red", 2, 3)], Decree()), Linearizable
+    )
 
 
 def test_a_lock_with_two_holders_is_found() -> None:
-    history = [done("A", ("acquire", "A"), 1, 0, 5), done("B", ("acquire", "B"), 2, 6, 9), done("A", ("release", "A", 1), True, 20, 21)]
+    history = [
+        done("A", ("acquire", "A"), 1, 0, 5),
+        done("B", ("acquire", "B"), 2, 6, 9),
+        done("A", ("release", "A", 1), True, 20, 21),
+    ]
     contradiction(history, FencedLock())
     early = done("A", ("release", "A", 1), True, 6, 21)
     assert isinstance(check([*history[:2], early], FencedLock()), Linearizable)
@@ -186,11 +227,19 @@ def test_an_unknown_grant_may_hold_the_lock() -> None:
 
 
 def test_an_entry_of_a_log_never_changes() -> None:
-    history = [done("A", ("propose", "a"), 1, 0, 1), unknown("B", ("propose", "b"), 0), done("A", ("propose", "c"), 3, 2, 5)]
-    assert isinstance(check([*history, done("C", ("read", 1, 9), ("a", "b", "c"), 6, 7)], AppendOnlyLog()), Linearizable)
+    history = [
+        done("A", ("propose", "a"), 1, 0, 1),
+        unknown("B", ("propose", "b"), 0),
+        done("A", ("propose", "c"), 3, 2, 5),
+    ]
+    assert isinstance(
+        check([*history, done("C", ("read", 1, 9), ("a", "b", "c"), 6, 7)], AppendOnlyLog()), Linearizable
+    )
     contradiction([*history, done("C", ("read", 1, 9), ("a", "c"), 6, 7)], AppendOnlyLog())
     contradiction([history[0], history[2]], AppendOnlyLog())
-    contradiction([*history, done("C", ("read", 2, 1), ("b",), 6, 7), done("C", ("read", 2, 1), ("d",), 8, 9)], AppendOnlyLog())
+    contradiction(
+        [*history, done("C", ("read", 2, 1), ("b",), 6, 7), done("C", ("read", 2, 1), ("d",), 8, 9)], AppendOnlyLog()
+    )
 
 
 def test_a_search_that_is_too_hard_is_undecided() -> None:

@@ -49,12 +49,15 @@ def history_of(count: int, keys: int, clients: int, seed: int) -> list[Operation
         key, verb = f"key{chance.randrange(keys)}", chance.choice(("get", "get", "put", "compare_and_set"))
         asked, told = store.run(key, verb, f"value{number}", chance.random() < 0.3)
         outcome = RecordedOutcome.UNKNOWN if heard is None else RecordedOutcome.DONE
-        operations.append(Operation(f"client{client}", key, asked, None if heard is None else told, invoked, heard, outcome))
+        operations.append(
+            Operation(f"client{client}", key, asked, None if heard is None else told, invoked, heard, outcome)
+        )
     return operations
 
 
 @pytest.mark.parametrize(
-    ("count", "keys", "clients"), [(10_000, 100, 15), (5_000, 10, 20), pytest.param(100_000, 100, 15, marks=pytest.mark.prove)]
+    ("count", "keys", "clients"),
+    [(10_000, 100, 15), (5_000, 10, 20), pytest.param(100_000, 100, 15, marks=pytest.mark.prove)],
 )
 def test_a_large_history_is_judged(count: int, keys: int, clients: int) -> None:
     verdict = check(history_of(count, keys, clients, seed=1), KeyValueModel())
@@ -68,7 +71,9 @@ def test_one_stale_read_among_10_000_operations_is_found_and_explained_by_a_few(
     """Finding the few operations takes many checks of a long history."""
     operations = history_of(10_000, 3, 10, seed)
     reads = [
-        index for index, operation in enumerate(operations) if operation.input == ("get",) and operation.output and operation.key == "key0"
+        index
+        for index, operation in enumerate(operations)
+        if operation.input == ("get",) and operation.output and operation.key == "key0"
     ]
     victim, earlier = operations[reads[-20]], operations[reads[100]]
     operations[reads[-20]] = replace(victim, output=earlier.output)

@@ -37,7 +37,11 @@ def judge(model: Model[Any], operations: list[Operation]) -> bool:
     verdict = check(operations, model)
     if isinstance(verdict, Linearizable):
         order = list(verdict.orders.get("key", ()))
-        assert all(not (two.responded is not None and two.responded < one.invoked) for at, one in enumerate(order) for two in order[at:])
+        assert all(
+            not (two.responded is not None and two.responded < one.invoked)
+            for at, one in enumerate(order)
+            for two in order[at:]
+        )
         return True
     assert isinstance(verdict, NotLinearizable)
     assert verdict.initial == "anything" or not has_order(model, list(verdict.region))
@@ -70,7 +74,9 @@ def test_a_real_run_is_always_accepted(name: str, data: st.DataObject) -> None:
 @pytest.mark.parametrize("name", OBJECTS)
 @EXAMPLES
 @given(data=st.data())
-def test_a_real_run_with_one_answer_changed_is_rejected_exactly_if_no_order_is_left(name: str, data: st.DataObject) -> None:
+def test_a_real_run_with_one_answer_changed_is_rejected_exactly_if_no_order_is_left(
+    name: str, data: st.DataObject
+) -> None:
     model, answered = OBJECTS[name]
     operations = data.draw(real_history(model, answered, longest=7))
     done = [operation for operation in operations if operation.responded is not None]

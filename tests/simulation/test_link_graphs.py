@@ -1,6 +1,7 @@
 """Whichever links are cut, a quorum-connected node soon leads the log, and only chosen values are learned.
 
-The tests run all directed graphs of three nodes and some of five. `python -m tests.simulation.link_graphs 2000` runs more of these.
+The tests run all directed graphs of three nodes and some of five. `python -m tests.simulation.link_graphs 2000` runs
+more of these.
 """
 
 import pytest
@@ -57,7 +58,7 @@ def test_quorum_connected_nodes_are_found() -> None:
     assert describe(one_way) == "cut n1->n2, n3->n1"
 
 
-# ---- the cases of Omni-Paxos, section 2 ------------------------------------------------------------------------------------------
+# ---- the cases of Omni-Paxos, section 2 ------------------------------------------------------------------------------
 
 
 def settled(size: int, seed: int) -> tuple[GraphRun, str, list[str]]:
@@ -88,7 +89,7 @@ def test_chained_the_leader_loses_its_link_to_one_follower_and_leads_on(seed: in
     assert run.round == campaigns
 
 
-# ---- mistakes are found ----------------------------------------------------------------------------------------------------------
+# ---- mistakes are found ----------------------------------------------------------------------------------------------
 
 
 class Stubborn(Candidate):

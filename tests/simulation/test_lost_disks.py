@@ -84,11 +84,22 @@ MEANT_FOR_ANOTHER_STORE = tuple(
         members=NAMES,
         core=("n2", "n3"),
         clients=(
-            ClientPlan("c1", tuple(Request(0.8, "decide", f"d{number}", f"blue{number}", b"1", 0.5) for number in range(25)), "n1", 8),
-            ClientPlan("c2", tuple(Request(1.15, "decide", f"d{number}", f"red{number}", b"2", 2.0) for number in range(25)), "n1", 8),
+            ClientPlan(
+                "c1",
+                tuple(Request(0.8, "decide", f"d{number}", f"blue{number}", b"1", 0.5) for number in range(25)),
+                "n1",
+                8,
+            ),
+            ClientPlan(
+                "c2",
+                tuple(Request(1.15, "decide", f"d{number}", f"red{number}", b"2", 2.0) for number in range(25)),
+                "n1",
+                8,
+            ),
         ),
         links=LinkPlan(duplication=0.9, late_chance=0.5, late_seconds=2.0, reorders=True),
-        # n1 sends nothing after its restart, when it uses its ballots again. Late answers to its former store still arrive.
+        # n1 sends nothing after its restart, when it uses its ballots again. Late answers to its former store still
+        # arrive.
         faults=(Fault(1.0, "one way", NAMES, 3.0), Fault(1.01, "wipe", ("n1",), 0.05)),
         chaos_seconds=4.0,
     )
@@ -164,7 +175,9 @@ def test_two_values_are_chosen_when_an_unknown_disk_votes(name: str) -> None:
 @pytest.mark.prove
 @pytest.mark.parametrize("name", TOO_SOON)
 def test_seeds_that_lose_the_disk_of_a_voter_find_stores_that_vote_too_soon(name: str) -> None:
-    forgetting = [seed for seed in range(800) if [fault.kind for fault in draw(seed).faults] == ["split", "crash", "wipe"]]
+    forgetting = [
+        seed for seed in range(800) if [fault.kind for fault in draw(seed).faults] == ["split", "crash", "wipe"]
+    ]
     with planted(BY_NAME[name]):
         violations = (run(seed).violation for seed in forgetting)
         found = next((violation for violation in violations if violation is not None), None)
@@ -178,7 +191,13 @@ def test_no_actor_runs_after_a_resumed_node_has_lost_its_power() -> None:
     faults = (Fault(1.0, "pause", ("n1",), 0.1), Fault(1.05, "power cut before a write", ("n1",), 0.2))
     result = run(
         plan=Plan(
-            1, tuple(map(NodePlan, NAMES)), NAMES, clients=(ClientPlan("c1", requests),), faults=faults, core=NAMES, chaos_seconds=1.5
+            1,
+            tuple(map(NodePlan, NAMES)),
+            NAMES,
+            clients=(ClientPlan("c1", requests),),
+            faults=faults,
+            core=NAMES,
+            chaos_seconds=1.5,
         )
     )
     assert result.violation is None, result.report()

@@ -7,7 +7,12 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.values import Action, OpenSession, Operations
 from redpaxos.simulation.checkers.facts import Group
-from redpaxos.simulation.checkers.machine_histories import store_history, unexplained_answer, wrong_execution, wrong_revision
+from redpaxos.simulation.checkers.machine_histories import (
+    store_history,
+    unexplained_answer,
+    wrong_execution,
+    wrong_revision,
+)
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import ReferenceReplica
 from redpaxos.simulation.runs.simulation import run
@@ -46,19 +51,29 @@ def text_of(inconsistency: Inconsistency | None) -> str:
 
 def test_a_fresh_answer_shows_earlier_results_and_a_stale_one_need_not() -> None:
     log = make_log(Put("k", b"1"), Put("k", b"2"))
-    writes = [told("call", Put("k", b"%d" % number), log.reference.done[1, number].body, number * 10, number * 10 + 1) for number in (1, 2)]
+    writes = [
+        told("call", Put("k", b"%d" % number), log.reference.done[1, number].body, number * 10, number * 10 + 1)
+        for number in (1, 2)
+    ]
     store = KeyValue()
     store.execute(encode(Put("k", b"1")))
     old = store.query(encode(Get("k")))
     assert unexplained_answer([*writes, told("ask", Get("k"), old, 15, 30)], log, MACHINES) is None
-    assert "after no slot from 3 on" in text_of(unexplained_answer([*writes, told("ask", Get("k"), old, 25, 30)], log, MACHINES))
+    assert "after no slot from 3 on" in text_of(
+        unexplained_answer([*writes, told("ask", Get("k"), old, 25, 30)], log, MACHINES)
+    )
     assert unexplained_answer([*writes, told("ask-stale", Get("k"), old, 25, 30)], log, MACHINES) is None
-    assert "was told" in text_of(unexplained_answer([*writes, told("ask-stale", Get("k"), b"nonsense", 25, 30)], log, MACHINES))
+    assert "was told" in text_of(
+        unexplained_answer([*writes, told("ask-stale", Get("k"), b"nonsense", 25, 30)], log, MACHINES)
+    )
 
 
 def test_a_command_is_executed_at_most_as_often_as_it_was_sent() -> None:
     log = make_log(Put("k", b"1"), Put("k", b"1"))
-    first, second = (told("call", Put("k", b"1"), log.reference.done[1, number].body, number * 10, number * 10 + 1) for number in (1, 2))
+    first, second = (
+        told("call", Put("k", b"1"), log.reference.done[1, number].body, number * 10, number * 10 + 1)
+        for number in (1, 2)
+    )
     assert wrong_execution([first, second], log.reference) is None
     assert "was executed 2 times, but clients sent it 1 times" in text_of(wrong_execution([first], log.reference))
     second.outcome = OutcomeKind.NOT_DONE
@@ -72,9 +87,15 @@ def test_a_command_is_executed_at_most_as_often_as_it_was_sent() -> None:
 def test_revisions_of_writes_are_unique_and_rise() -> None:
     log = make_log(Put("a", b"1"), Put("b", b"2"))
     first, second = log.reference.done[1, 1].body, log.reference.done[1, 2].body
-    assert wrong_revision([told("call", Put("a", b"1"), first, 1, 2), told("call", Put("b", b"2"), second, 3, 4)]) is None
-    assert "revision 1" in text_of(wrong_revision([told("call", Put("a", b"1"), first, 1, 2), told("call", Put("b", b"2"), first, 3, 4)]))
-    assert "after" in text_of(wrong_revision([told("call", Put("a", b"1"), second, 1, 2), told("call", Put("b", b"2"), first, 3, 4)]))
+    assert (
+        wrong_revision([told("call", Put("a", b"1"), first, 1, 2), told("call", Put("b", b"2"), second, 3, 4)]) is None
+    )
+    assert "revision 1" in text_of(
+        wrong_revision([told("call", Put("a", b"1"), first, 1, 2), told("call", Put("b", b"2"), first, 3, 4)])
+    )
+    assert "after" in text_of(
+        wrong_revision([told("call", Put("a", b"1"), second, 1, 2), told("call", Put("b", b"2"), first, 3, 4)])
+    )
 
 
 def test_a_request_becomes_one_operation_on_each_key_that_it_concerns() -> None:
@@ -98,8 +119,13 @@ def test_the_reference_replica_executes_a_repeated_operation_once() -> None:
 
 
 def test_sessions_survive_the_crash_of_every_node_and_answer_once() -> None:
-    requests = tuple(Request(0.5 + number * 0.1, "call", KEY_VALUE, f"{number}", encode(Put("k", b"%d" % number))) for number in range(10))
-    asks = tuple(Request(0.5 + number * 0.1, "ask", KEY_VALUE, f"{number}", encode(Get("k")), node="n3") for number in range(10))
+    requests = tuple(
+        Request(0.5 + number * 0.1, "call", KEY_VALUE, f"{number}", encode(Put("k", b"%d" % number)))
+        for number in range(10)
+    )
+    asks = tuple(
+        Request(0.5 + number * 0.1, "ask", KEY_VALUE, f"{number}", encode(Get("k")), node="n3") for number in range(10)
+    )
     plan = Plan(
         seed=1,
         nodes=tuple(map(NodePlan, NAMES)),

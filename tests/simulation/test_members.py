@@ -65,12 +65,19 @@ TWO_AT_ONCE = Plan(
     members=NAMES,
     core=("n1", "n2", "z1", "z2"),
     settings=Settings(snapshot_bytes=1, kept_log_bytes=1),
-    clients=(ClientPlan("c", tuple(Request(0.5 + number / 20, "call", KEY_VALUE, f"c{number}", PUT) for number in range(30))),),
+    clients=(
+        ClientPlan(
+            "c", tuple(Request(0.5 + number / 20, "call", KEY_VALUE, f"c{number}", PUT) for number in range(30))
+        ),
+    ),
     faults=(Fault(1.6, REPLACED, ("n3", "z1")), Fault(1.7, JOINED, ("z2",))),
     chaos_seconds=3.0,
     is_admitted=True,
 )
-"""Two of four members do not vote yet, so no node can lead. The log is truncated, so both need the state before they vote."""
+"""Two of four members do not vote yet, so no node can lead.
+
+The log is truncated, so both need the state before they vote.
+"""
 
 
 def test_new_members_get_the_state_although_no_node_can_lead_before_they_vote() -> None:
@@ -80,7 +87,9 @@ def test_new_members_get_the_state_although_no_node_can_lead_before_they_vote() 
         assert result.fired["state lacked"] > 1
 
 
-@pytest.mark.parametrize("name", ["a newcomer does not keep the votes that it is told of", "a newcomer takes part before it knows enough"])
+@pytest.mark.parametrize(
+    "name", ["a newcomer does not keep the votes that it is told of", "a newcomer takes part before it knows enough"]
+)
 def test_two_values_are_decided_if_a_new_member_knows_too_little(name: str) -> None:
     with planted(BY_NAME[name]):
         result = run(plan=HEARSAY)
@@ -130,7 +139,12 @@ SAME_NAME = replace(
     nodes=tuple(map(NodePlan, NAMES)),
     core=NAMES,
     clients=(HEARSAY.clients[0], ClientPlan("c2", (Request(6.5, "decide", "d", "red", b"2"),), "n1")),
-    faults=(HEARSAY.faults[0], Fault(1.6, RETURNED, ("n1",)), Fault(3.5, RETURNED, ("n1",), 1.0, 1.0), Fault(6.0, "crash", ("n3",), 9.0)),
+    faults=(
+        HEARSAY.faults[0],
+        Fault(1.6, RETURNED, ("n1",)),
+        Fault(3.5, RETURNED, ("n1",), 1.0, 1.0),
+        Fault(6.0, "crash", ("n3",), 9.0),
+    ),
     chaos_seconds=8.0,
 )
 """n1 and n3 decide alone. Then n1 loses two disks, the second of which turns up again, and n3 is down."""

@@ -1,4 +1,7 @@
-"""A node on an old copy of its log detects that and does no harm. Where a mistake lets it do harm, the simulation finds it."""
+"""A node on an old copy of its log detects that and does no harm.
+
+Where a mistake lets it do harm, the simulation finds it.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -12,7 +15,11 @@ from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw_any
-from redpaxos.simulation.scenarios.targeted.disks import roll_back_first_ballot_owner, roll_back_in_duel, roll_back_proposer
+from redpaxos.simulation.scenarios.targeted.disks import (
+    roll_back_first_ballot_owner,
+    roll_back_in_duel,
+    roll_back_proposer,
+)
 from tests.planted.catalogue.all import BY_NAME
 from tests.planted.planting import planted
 
@@ -57,7 +64,9 @@ def test_a_node_on_an_old_log_may_stop_only_for_that_reason(monkeypatch: pytest.
 
 @pytest.mark.prove
 def test_counting_a_vote_for_a_forgotten_value_decides_two_values() -> None:
-    violation = first_violation(roll_back_first_ballot_owner, range(400), "a learner counts votes of a decree for another value")
+    violation = first_violation(
+        roll_back_first_ballot_owner, range(400), "a learner counts votes of a decree for another value"
+    )
     assert violation is not None
     assert violation.invariant in {"agreement", "outcomes"}
 

@@ -10,7 +10,10 @@ from tests.simulation.test_trials import Sum
 
 
 class Halfway(Sum):
-    """Change the state, and then raise with a text that each replica has for itself. Before the turn, return a result instead."""
+    """Change the state, and then raise with a text that each replica has for itself.
+
+    Before the turn, return a result instead.
+    """
 
     release = 1
 

@@ -1,4 +1,6 @@
-"""Production stores in simulated clusters keep synced writes in every power failure, and may lose, tear and reorder the others."""
+"""Production stores in simulated clusters keep synced writes in every power failure, and may lose, tear and reorder the
+others.
+"""
 
 from collections import Counter
 from collections.abc import Iterator

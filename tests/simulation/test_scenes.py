@@ -20,7 +20,9 @@ class Scene(ClientSimulation):
     """One node without faults, and a script that runs on a virtual thread."""
 
     def __init__(self):
-        super().__init__(Plan(0, (NodePlan("n1"),), ("n1",), chaos_seconds=0.2, calm_seconds=200, core=("n1",), is_admitted=True))
+        super().__init__(
+            Plan(0, (NodePlan("n1"),), ("n1",), chaos_seconds=0.2, calm_seconds=200, core=("n1",), is_admitted=True)
+        )
         self.endpoint = self.network.endpoint(USER)
         self.start, self.sleep = self.threads.start, self.threads.sleep
 
@@ -75,7 +77,8 @@ def test_the_first_write_after_a_pause_is_done_although_it_is_sent_twice(scene):
         process.is_stopped = True
         scene.world.after(1.5 * CALL_SETTINGS.expiry_seconds, partial(process.resume, scene.world.stream("resume")))
         scene.sleep(1)
-        # The session has ended, and the first messages after the pause are lost, as on a connection that Redis has closed.
+        # The session has ended, and the first messages after the pause are lost, as on a connection that Redis has
+        # closed.
         scene.endpoint.publish = lambda *frame: None
         scene.world.after(0.1, partial(setattr, scene.endpoint, "publish", publish))
         client.kv.put("key", "after")

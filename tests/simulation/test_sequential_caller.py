@@ -59,7 +59,9 @@ def test_ordinary_seeds_draw_one_caller_with_any_members_and_the_ways_without_la
         pytest.param(replace(HEALTHY, offers_frames=False), {VISIT, TO_PARTNERS}, id="a user's transport"),
         pytest.param(replace(HEALTHY, busy_chance=1.0), {TO_PARTNERS}, id="busy actors"),
         pytest.param(
-            replace(HEALTHY, settings=replace(HEALTHY.settings, quorum_first=False)), {IN_LANE, OWN_VOTE, VISIT}, id="no partners"
+            replace(HEALTHY, settings=replace(HEALTHY.settings, quorum_first=False)),
+            {IN_LANE, OWN_VOTE, VISIT},
+            id="no partners",
         ),
     ],
 )
@@ -69,8 +71,12 @@ def test_a_plan_decides_which_short_paths_are_taken(plan, taken):
 
 def slots_voted_in(result, name):
     """Return the slots for which the trace shows that the leader got this member's vote."""
-    envelopes = [what for _, who, what in result.trace.notes if who == f"{name} -> {LEADING}" and isinstance(what, Envelope)]
-    votes = [letter.message for envelope in envelopes for letter in envelope.letters if isinstance(letter.message, Accepted)]
+    envelopes = [
+        what for _, who, what in result.trace.notes if who == f"{name} -> {LEADING}" and isinstance(what, Envelope)
+    ]
+    votes = [
+        letter.message for envelope in envelopes for letter in envelope.letters if isinstance(letter.message, Accepted)
+    ]
     return {slot for vote in votes for slot in range(vote.first_slot, vote.last_slot + 1)}
 
 
@@ -90,7 +96,9 @@ def test_a_voter_may_fail_between_two_operations_of_the_lane(kind, name):
 
 
 def test_a_slow_disk_keeps_the_own_vote_off_the_leaders_thread():
-    """The acceptor takes its disk for quick again after a write that needed no sync, so a few votes stay in the lane."""
+    """The acceptor takes its disk for quick again after a write that needed no sync, so a few votes stay in
+    the lane.
+    """
     fired = checked_run(replace(HEALTHY, faults=(Fault(0.0, "slow disk", (LEADING,), 9.0, 0.004),))).fired
     assert fired[IN_LANE] > 20
     assert fired[OWN_VOTE] <= 2

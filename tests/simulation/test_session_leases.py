@@ -46,8 +46,13 @@ def test_a_session_that_is_reported_alive_after_its_end_is_found() -> None:
     stage = Stage()
     stage.session_leases.note_call(Call((KEEP_ALIVE,), 1, 1))
     assert stage.expire(10.2) == ""
-    assert stage.session_leases.check_alive(ALIVE) == "session 1 is reported alive until 10.9990, but expired at 10.2000"
+    assert (
+        stage.session_leases.check_alive(ALIVE) == "session 1 is reported alive until 10.9990, but expired at 10.2000"
+    )
 
 
 def test_a_session_without_a_keep_alive_is_not_reported_alive() -> None:
-    assert Stage().session_leases.check_alive(ALIVE) == "session 1 is reported alive, but its client sent no such operation"
+    assert (
+        Stage().session_leases.check_alive(ALIVE)
+        == "session 1 is reported alive, but its client sent no such operation"
+    )

@@ -36,7 +36,16 @@ def longest_pause(kind):
     requests = tuple(Request(1.0, "propose", "", f"id{number}", b"1") for number in range(60))
     fault = Fault(1.3, kind, (LEADER,) if kind == ONE_CUT_OFF else (), 5.0)
     links, clients = LinkPlan(delay_seconds=0.003, server_count=2), (ClientPlan("c1", requests),)
-    plan = Plan(1, tuple(map(NodePlan, NAMES)), NAMES, links=links, clients=clients, faults=(fault,), calm_seconds=0.0, is_admitted=True)
+    plan = Plan(
+        1,
+        tuple(map(NodePlan, NAMES)),
+        NAMES,
+        links=links,
+        clients=clients,
+        faults=(fault,),
+        calm_seconds=0.0,
+        is_admitted=True,
+    )
     simulation = Simulation(plan)
     world, counts = simulation.world, []
     for step in range(300):

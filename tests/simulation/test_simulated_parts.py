@@ -71,7 +71,8 @@ def test_a_store_knows_how_often_it_was_opened() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fault", "raises", "survives"), [(BEFORE, PowerCutError, False), (AFTER, PowerCutError, True), (FULL, StorageError, False)]
+    ("fault", "raises", "survives"),
+    [(BEFORE, PowerCutError, False), (AFTER, PowerCutError, True), (FULL, StorageError, False)],
 )
 def test_a_write_fails_once_as_planned(fault: str, raises: type[BaseException], survives: bool) -> None:
     disk, _ = make_disk()
@@ -210,7 +211,9 @@ def test_an_old_copy_of_a_disk_is_detected_when_it_is_opened() -> None:
 
 
 def test_the_running_timers_of_a_node_follow_the_rate_of_its_clock() -> None:
-    """The only node starts its first timers on a clock that all but stands, and is admitted when one of them expires."""
+    """The only node starts its first timers on a clock that all but stands, and is admitted when one of
+    them expires.
+    """
     plan = Plan(0, (NodePlan("n1", clock_rate=1000.0),), ("n1",), core=("n1",))
     simulation = Simulation(plan)
     node = simulation.nodes["n1"]
@@ -241,7 +244,9 @@ def corrupted(secret: bytes) -> MessageChecker:
 @pytest.mark.parametrize("secret", [b"", b"secret"])
 def test_a_corrupted_frame_is_refused_wherever_it_is_hit(secret: bytes) -> None:
     observer = corrupted(secret)
-    frame = CachingCodec("sim", secret).encode(Envelope("sim", "n1", "", "", 1, 1, (Letter("log", FindLeader()),)), "heard here")
+    frame = CachingCodec("sim", secret).encode(
+        Envelope("sim", "n1", "", "", 1, 1, (Letter("log", FindLeader()),)), "heard here"
+    )
     mangled = {observer.corrupt("heard here", frame, number / 200) for number in range(200)}
     assert frame not in mangled
     for bad in mangled:

@@ -1,4 +1,6 @@
-"""With links as slow as across an ocean, a leader is elected and all clients are answered, although no timeout was made for that."""
+"""With links as slow as across an ocean, a leader is elected and all clients are answered, although no timeout was made
+for that.
+"""
 
 import pytest
 
@@ -24,7 +26,9 @@ def test_a_node_leads_and_every_client_is_answered(delay_seconds: float, seed: i
         nodes=tuple(map(NodePlan, NAMES)),
         members=NAMES,
         links=LinkPlan(delay_seconds=delay_seconds, spread_seconds=delay_seconds / 5, loss=0.01, reorders=True),
-        clients=tuple(ClientPlan(f"c{verb}", (Request(1.0, verb, key, verb, value, 60.0),)) for verb, key, value in ASKED),
+        clients=tuple(
+            ClientPlan(f"c{verb}", (Request(1.0, verb, key, verb, value, 60.0),)) for verb, key, value in ASKED
+        ),
         chaos_seconds=61.0,
         calm_seconds=0.0,
     )

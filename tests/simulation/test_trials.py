@@ -79,7 +79,9 @@ def test_an_exception_is_the_result_of_its_command() -> None:
     assert Simulate()(Hasty, calls=[b"0", b"1"], seeds=range(3)).run_count == 3
 
 
-def test_an_error_of_the_host_is_reported_with_its_line_and_a_missing_method_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_of_the_host_is_reported_with_its_line_and_a_missing_method_at_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     violation = Simulate().run(0, Hasty, calls=[b"full"]).violation
     assert violation is not None
     assert re.search(r"OSError.*\(test_trials.py, line \d+\)", violation.text)

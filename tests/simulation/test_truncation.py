@@ -1,4 +1,7 @@
-"""Clusters that keep almost no log lose no chosen value. Nodes that missed truncated slots get the state of another node."""
+"""Clusters that keep almost no log lose no chosen value.
+
+Nodes that missed truncated slots get the state of another node.
+"""
 
 from collections import Counter
 

@@ -18,7 +18,12 @@ from redpaxos.simulation.scenarios.fault_kinds import CONSEQUENCES, FAULTS
 from redpaxos.simulation.scenarios.plan import ROUNDS, WALK, ClientPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
 
-SCHEDULES = [(WALK, 10), (ROUNDS, 4), pytest.param(WALK, 50, marks=pytest.mark.slow), pytest.param(ROUNDS, 20, marks=pytest.mark.slow)]
+SCHEDULES = [
+    (WALK, 10),
+    (ROUNDS, 4),
+    pytest.param(WALK, 50, marks=pytest.mark.slow),
+    pytest.param(ROUNDS, 20, marks=pytest.mark.slow),
+]
 """How many seeds to run with each scheduler; `make prove` runs a million."""
 
 FINGERPRINT = """
@@ -27,7 +32,8 @@ from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.runs.rounds import draw_rounds
 from redpaxos.simulation.runs.simulation import run
 on_files = next(seed for seed in range(1000) if draw(seed).has_real_stores)
-for seed, scheduler in ((3, "walk"), (7, "walk"), (20, "walk"), (46, "walk"), (on_files, "walk"), (3, "rounds"), (4, "rounds")):
+walks = [(seed, "walk") for seed in (3, 7, 20, 46, on_files)]
+for seed, scheduler in (*walks, (3, "rounds"), (4, "rounds")):
     result = run(seed, scheduler=scheduler)
     print(seed, result.step_count, hashlib.sha256("\\n".join(result.trace.lines()).encode()).hexdigest())
 """
@@ -64,7 +70,10 @@ def test_the_same_seed_gives_the_same_trace_whatever_the_hash_seed() -> None:
     """Each hash seed needs an interpreter of its own."""
     prints = {
         subprocess.run(
-            [sys.executable, "-c", FINGERPRINT], env={**os.environ, "PYTHONHASHSEED": hash_seed}, check=True, capture_output=True
+            [sys.executable, "-c", FINGERPRINT],
+            env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            check=True,
+            capture_output=True,
         ).stdout
         for hash_seed in ("0", "4711")
     }
@@ -90,7 +99,10 @@ def test_a_slow_former_leader_catches_up_in_the_calm():
 
 
 def test_a_leader_whose_window_exceeds_its_learners_horizon_makes_progress():
-    """Its proposals were lost. Without their values, its learner would ask the acceptors for one slot after the other."""
+    """Its proposals were lost.
+
+    Without their values, its learner would ask the acceptors for one slot after the other.
+    """
     plan = json.decode((Path(__file__).parent / "window_beyond_horizon.json").read_bytes(), type=Plan)
     assert run(plan=plan).violation is None
 
@@ -113,7 +125,9 @@ def test_plans_can_be_run_and_their_cores_can_progress() -> None:
 def test_proposals_have_different_values_in_no_order() -> None:
     sorted_count = 0
     for plan in (*map(draw, range(200)), *map(draw_rounds, range(50))):
-        requests = [request for client in plan.clients for request in client.requests if request.verb in ("propose", "decide")]
+        requests = [
+            request for client in plan.clients for request in client.requests if request.verb in ("propose", "decide")
+        ]
         asked = {request.value: (request.key, request.id) for request in requests}
         assert all(asked[request.value] == (request.key, request.id) for request in requests)
         sorted_count += len(asked) > 2 and list(asked) == sorted(asked)
@@ -126,7 +140,9 @@ def test_a_healthy_cluster_answers_at_once_with_one_order() -> None:
         ClientPlan(f"c{number}", tuple(Request(1.0, "propose", "", f"c{number}-{count}", b"1") for count in range(10)))
         for number in range(3)
     )
-    plan = Plan(seed=5, nodes=tuple(map(NodePlan, names)), members=names, core=names, clients=clients, chaos_seconds=2.0)
+    plan = Plan(
+        seed=5, nodes=tuple(map(NodePlan, names)), members=names, core=names, clients=clients, chaos_seconds=2.0
+    )
     result = run(plan=plan)
     assert result.violation is None, result.report()
     assert result.outcomes == {"DONE": 34}

@@ -1,6 +1,8 @@
-"""Run clusters that truncate their logs often: `python -m tests.simulation.truncated_logs 2000 [FILE]` runs this many on all cores.
+"""Run clusters that truncate their logs often: `python -m tests.simulation.truncated_logs 2000 [FILE]` runs this many
+on all cores.
 
-Nodes are down so long that they need the state of another node, and they lose their snapshots. A run that was stopped continues from FILE.
+Nodes are down so long that they need the state of another node, and they lose their snapshots. A run that was stopped
+continues from FILE.
 """
 
 import sys
@@ -36,7 +38,9 @@ def try_some(first: int, end: int) -> Ended:
     results = [run(plan=truncated(seed)) for seed in range(first, end)]
     found = [result.report() for result in results if result.violation is not None]
     given = sum(result.fired["state lacked"] for result in results)
-    return Ended("\n".join([f"{given} nodes got the state of another, {len(found)} violations", *found]), is_wrong=bool(found))
+    return Ended(
+        "\n".join([f"{given} nodes got the state of another, {len(found)} violations", *found]), is_wrong=bool(found)
+    )
 
 
 if __name__ == "__main__":

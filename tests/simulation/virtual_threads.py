@@ -1,7 +1,7 @@
 """Run the threads of the client library on the virtual time of a simulated run.
 
-The library's threads wait only on a Bell (redpaxos/rpc/futures.py). Greenlets replace the threads, and this module replaces
-the bells, clock and random numbers. The code of the library itself is unchanged.
+The library's threads wait only on a Bell (redpaxos/rpc/futures.py). Greenlets replace the threads, and this module
+replaces the bells, clock and random numbers. The code of the library itself is unchanged.
 """
 
 import math
@@ -94,10 +94,16 @@ class VirtualThreads:
         chance = self.world.stream("library")
         stands_for = {
             "time": SimpleNamespace(
-                monotonic=lambda: self.world.now, monotonic_ns=lambda: int(self.world.now * 1e9) + self.world.moment(), sleep=self.sleep
+                monotonic=lambda: self.world.now,
+                monotonic_ns=lambda: int(self.world.now * 1e9) + self.world.moment(),
+                sleep=self.sleep,
             ),
-            "threading": SimpleNamespace(**vars(threading) | {"current_thread": getcurrent, "Thread": partial(VirtualThread, self)}),
-            "secrets": SimpleNamespace(token_hex=lambda size: f"{chance.getrandbits(8 * size):0{2 * size}x}", randbits=chance.getrandbits),
+            "threading": SimpleNamespace(
+                **vars(threading) | {"current_thread": getcurrent, "Thread": partial(VirtualThread, self)}
+            ),
+            "secrets": SimpleNamespace(
+                token_hex=lambda size: f"{chance.getrandbits(8 * size):0{2 * size}x}", randbits=chance.getrandbits
+            ),
             # The default name of a holder is in its messages.
             "os": SimpleNamespace(**vars(os) | {"getpid": lambda: 1}),
             "socket": SimpleNamespace(gethostname=lambda: "host"),
@@ -120,7 +126,14 @@ class VirtualThread(greenlet):
 
     daemon = True
 
-    def __init__(self, threads: VirtualThreads, target: Callable[..., object], args: tuple[Any, ...] = (), name: str = "", **_: object):
+    def __init__(
+        self,
+        threads: VirtualThreads,
+        target: Callable[..., object],
+        args: tuple[Any, ...] = (),
+        name: str = "",
+        **_: object,
+    ):
         super().__init__(parent=threads.hub)
         self.name = name
         self._threads, self._process = threads, threads.process
@@ -145,7 +158,10 @@ class VirtualThread(greenlet):
             self._ended.ring()
 
     def signal(self, handler: Callable[[], object]) -> None:
-        """Call `handler` on this thread where it waits, as Python calls a signal handler. It may raise, or keep the thread busy."""
+        """Call `handler` on this thread where it waits, as Python calls a signal handler.
+
+        It may raise, or keep the thread busy.
+        """
         self._handlers.append(handler)
         self.wake()
 

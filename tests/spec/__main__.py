@@ -1,7 +1,7 @@
 """Search the large cases of the model, or those that are named: python -m tests.spec [--kept FILE] [NAME ...].
 
-The last two are large: nobody knows how long they take. Stopped, it goes on with the cases that FILE does not have, and in the one that
-was under way from TLC's last checkpoint, beside FILE.
+The last two are large: nobody knows how long they take. Stopped, it goes on with the cases that FILE does not have, and
+in the one that was under way from TLC's last checkpoint, beside FILE.
 """
 
 import argparse
@@ -21,13 +21,16 @@ _DAY_SECONDS = 24 * 3600.0
 
 
 def main() -> int:
-    """Search each, one after the other since TLC takes all cores, and say how many states there are; 1 if a property does not hold."""
+    """Search each, one after the other since TLC takes all cores, and say how many states there are; 1 if a property
+    does not hold.
+    """
     parser = argparse.ArgumentParser(prog="python -m tests.spec", description=__doc__)
     parser.add_argument("names", nargs="*", default=CASES)
     parser.add_argument("--kept", type=Path)
     arguments = parser.parse_args()
     parts = {
-        name: partial(_search, name, str(arguments.kept.with_name(f"model-{name}")) if arguments.kept else "") for name in arguments.names
+        name: partial(_search, name, str(arguments.kept.with_name(f"model-{name}")) if arguments.kept else "")
+        for name in arguments.names
     }
     return int(work_off(parts, arguments.kept, in_turn=True) > 0)
 
@@ -37,7 +40,12 @@ def _search(name: str, kept: str = "") -> Ended:
     config = (SPEC / f"{name}.cfg").read_text(encoding="utf-8")
     checkpoints = Path(kept) if kept else None
     verdict = check(
-        _MODULES.get(name, "RedPaxos"), config, java=LONG, timeout_seconds=_DAY_SECONDS, heard=partial(_tell, name), kept=checkpoints
+        _MODULES.get(name, "RedPaxos"),
+        config,
+        java=LONG,
+        timeout_seconds=_DAY_SECONDS,
+        heard=partial(_tell, name),
+        kept=checkpoints,
     )
     if kept:
         shutil.rmtree(kept)

@@ -1,4 +1,7 @@
-"""The model must be able to fail: TLC finds each known mistake of the field that is written into it. `make test` tries the first."""
+"""The model must be able to fail: TLC finds each known mistake of the field that is written into it.
+
+`make test` tries the first.
+"""
 
 import pytest
 from msgspec import Struct
@@ -44,7 +47,9 @@ class Mistake(Struct, frozen=True):
 
 
 MISTAKES = (
-    Mistake("a promise is not persisted", {"PromiseOnDisk": "PromiseForgotten"}, "ProposedToTwo", "VotesNotAbovePromise"),
+    Mistake(
+        "a promise is not persisted", {"PromiseOnDisk": "PromiseForgotten"}, "ProposedToTwo", "VotesNotAbovePromise"
+    ),
     Mistake(
         "a promise falls",
         {"PromiseOnDisk": "PromiseForgotten"},
@@ -53,17 +58,43 @@ MISTAKES = (
         properties="PROPERTY PromisesNeverFall",
     ),
     Mistake("a vote is not persisted", {"VotesOnDisk": "VotesForgotten"}, "ChosenByTwo", "NoLeaderIsSurprised"),
-    Mistake("a round is not persisted", {"RoundOnDisk": "RoundForgotten"}, "ProposedToTwo", "OneValuePerBallot", commands='"x", "y"'),
-    Mistake("a vote below the promise", {"MayVote": "VotesForAnything", "Raised": "PromiseStays"}, "ProposedToTwo", "NoLeaderIsSurprised"),
-    Mistake("a vote that does not raise the promise", {"Raised": "PromiseNotRaised"}, "ProposedToTwo", "VotesNotAbovePromise"),
-    Mistake("ballots of one round are taken for equal", {"Below": "BelowByRound"}, "ProposedToTwo", "NoLeaderIsSurprised"),
+    Mistake(
+        "a round is not persisted",
+        {"RoundOnDisk": "RoundForgotten"},
+        "ProposedToTwo",
+        "OneValuePerBallot",
+        commands='"x", "y"',
+    ),
+    Mistake(
+        "a vote below the promise",
+        {"MayVote": "VotesForAnything", "Raised": "PromiseStays"},
+        "ProposedToTwo",
+        "NoLeaderIsSurprised",
+    ),
+    Mistake(
+        "a vote that does not raise the promise",
+        {"Raised": "PromiseNotRaised"},
+        "ProposedToTwo",
+        "VotesNotAbovePromise",
+    ),
+    Mistake(
+        "ballots of one round are taken for equal", {"Below": "BelowByRound"}, "ProposedToTwo", "NoLeaderIsSurprised"
+    ),
     Mistake("the highest vote is not kept", {"Keeps": "FirstIsKept"}, "TwoVotes", "ChosenForEver", max_round=2),
     Mistake("no vote is kept", {"Keeps": "NoneIsKept"}, "ChosenByTwo", "NoLeaderIsSurprised"),
-    Mistake("a quorum by the count of messages", {"Prepared": "PreparedByMessages"}, "ChosenByTwo", "NoLeaderIsSurprised"),
+    Mistake(
+        "a quorum by the count of messages", {"Prepared": "PreparedByMessages"}, "ChosenByTwo", "NoLeaderIsSurprised"
+    ),
     Mistake("votes of different ballots add up", {"Voters": "VotersAtAnyBallot"}, "ProposedToTwo", "Agreement"),
     Mistake("one vote is believed", {"Accepted": "OneVoterIsEnough"}, "ProposedToTwo", "NoLeaderIsSurprised"),
     Mistake("quorums that need not meet", {}, "ProposedToTwo", "NoLeaderIsSurprised", accept_count=1),
-    Mistake("anybody begins without phase 1", {"MayProposeFirst": "AnybodyProposesFirst"}, "Nothing", "NoLeaderIsSurprised", first_owner=1),
+    Mistake(
+        "anybody begins without phase 1",
+        {"MayProposeFirst": "AnybodyProposesFirst"},
+        "Nothing",
+        "NoLeaderIsSurprised",
+        first_owner=1,
+    ),
     Mistake(
         "a first ballot is used again",
         {"RoundAfterFirst": "RoundNotWritten"},
@@ -72,7 +103,9 @@ MISTAKES = (
         first_owner=1,
         commands='"x", "y"',
     ),
-    Mistake("gaps are counted over", {"FreeSlot": "FreeSlotByCount"}, "ChosenAfterAGap", "NoLeaderIsSurprised", max_slot=1),
+    Mistake(
+        "gaps are counted over", {"FreeSlot": "FreeSlotByCount"}, "ChosenAfterAGap", "NoLeaderIsSurprised", max_slot=1
+    ),
     Mistake(
         "a page that leaves votes out",
         {"IsGapless": "AnyPageIsGapless"},

@@ -28,7 +28,9 @@ _DISTINCT_COUNTS = {
 
 
 @pytest.mark.parametrize("name", _DISTINCT_COUNTS)
-def test_what_paxos_promises_holds_in_every_state_of_the_model(name: str, record_property: Callable[[str, object], None]) -> None:
+def test_what_paxos_promises_holds_in_every_state_of_the_model(
+    name: str, record_property: Callable[[str, object], None]
+) -> None:
     verdict = check(_MODULES[name], (SPEC / f"{name}.cfg").read_text(encoding="utf-8"), timeout_seconds=500)
     record_property("distinct_states", verdict.distinct_count)
     assert verdict.violated == "", verdict.output[-3000:]
@@ -40,7 +42,9 @@ def test_what_paxos_promises_holds_in_every_state_of_the_model(name: str, record
     ["EndSlot <- ExecutedEnd", "MayConfirm <- ConfirmsAnything", "Counts <- AnyRoundCounts"],
 )
 def test_tlc_finds_a_mistake_about_fresh_reads(mistake: str) -> None:
-    config = (SPEC / "FreshReads.cfg").read_text(encoding="utf-8").replace("MaxReads = 1", f"MaxReads = 2\n    {mistake}")
+    config = (
+        (SPEC / "FreshReads.cfg").read_text(encoding="utf-8").replace("MaxReads = 1", f"MaxReads = 2\n    {mistake}")
+    )
     assert check("FreshReads", config).violated == "ReadsAreFresh"
 
 
@@ -55,7 +59,9 @@ def test_tlc_finds_a_mistake_about_fresh_reads(mistake: str) -> None:
     ],
 )
 def test_tlc_finds_a_mistake_about_members(mistake: str) -> None:
-    config = (SPEC / "Members.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+    config = (
+        (SPEC / "Members.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+    )
     assert check("Members", config).violated == "ChosenForEver"
 
 
@@ -71,7 +77,9 @@ def test_tlc_finds_a_mistake_about_members(mistake: str) -> None:
     ],
 )
 def test_tlc_finds_a_mistake_about_removals_and_names_that_return(case: str, mistake: str, violated: str) -> None:
-    config = (SPEC / f"{case}.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+    config = (
+        (SPEC / f"{case}.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+    )
     assert check("Members", config).violated == violated
 
 
@@ -85,5 +93,7 @@ def test_tlc_finds_a_mistake_about_removals_and_names_that_return(case: str, mis
     ],
 )
 def test_tlc_finds_a_mistake_about_old_copies(mistake: str, violated: str) -> None:
-    config = (SPEC / "Lineage.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+    config = (
+        (SPEC / "Lineage.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+    )
     assert check("Lineage", config).violated == violated

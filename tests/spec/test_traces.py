@@ -1,7 +1,8 @@
-"""The code and the model are the same protocol: what nodes said in simulated runs, and in a real one, is a behaviour of the model.
+"""The code and the model are the same protocol: what nodes said in simulated runs, and in a real one, is a behaviour of
+the model.
 
-And the model can refuse: a trace that was tampered with, or that comes from actors with a mistake, is none. `make slow` tries one simulated
-run and what it is with each kind of tampering.
+And the model can refuse: a trace that was tampered with, or that comes from actors with a mistake, is none. `make slow`
+tries one simulated run and what it is with each kind of tampering.
 """
 
 from collections.abc import Iterator
@@ -61,7 +62,7 @@ def test_simulated_runs_are_behaviours_of_the_model() -> None:
     assert refusals(_SHAPE, traces) == []
 
 
-# ---- what the model refuses ------------------------------------------------------------------------------------------------------
+# ---- what the model refuses ------------------------------------------------------------------------------------------
 
 
 def _without_the_cause(events: list[Event]) -> list[Event]:
@@ -103,7 +104,10 @@ def _with_a_stolen_ballot(events: list[Event]) -> list[Event]:
 def _with_an_invention(events: list[Event]) -> list[Event]:
     """A learner calls chosen what nobody proposed."""
     value = encode_batch(Ballot(1, events[0].node), (Command("invented", b"1"),))
-    return [*events, Event("Chosen", next(event.node for event in events if event.kind == "Prepare"), {"slot": 0, "value": value})]
+    return [
+        *events,
+        Event("Chosen", next(event.node for event in events if event.kind == "Prepare"), {"slot": 0, "value": value}),
+    ]
 
 
 def _with_a_hasty_decision(events: list[Event]) -> list[Event]:
@@ -115,8 +119,14 @@ def _with_a_hasty_decision(events: list[Event]) -> list[Event]:
 
 def _with_a_decision_too_far(events: list[Event]) -> list[Event]:
     """A leader says that one slot more was decided than was."""
-    last = max((event for event in events if event.kind == "Decided"), key=lambda event: (event.fields["ballot"], event.fields["slot"]))
-    return [*events, replace(last, fields=last.fields | {"slot": max(event.fields.get("slot", 0) for event in events) + 1})]
+    last = max(
+        (event for event in events if event.kind == "Decided"),
+        key=lambda event: (event.fields["ballot"], event.fields["slot"]),
+    )
+    return [
+        *events,
+        replace(last, fields=last.fields | {"slot": max(event.fields.get("slot", 0) for event in events) + 1}),
+    ]
 
 
 def _with_a_decision_of_another_value(events: list[Event]) -> list[Event]:
@@ -179,7 +189,7 @@ def test_a_run_of_actors_with_a_mistake_is_refused(mistake: str) -> None:
     assert refusals(_SHAPE, sorted(traces, key=len)[:_MISTAKEN_TRACE_COUNT]) != []
 
 
-# ---- a real run ------------------------------------------------------------------------------------------------------------------
+# ---- a real run ------------------------------------------------------------------------------------------------------
 
 
 class Recorder:

@@ -23,7 +23,9 @@ _CHECKPOINT_MINUTES = 5
 
 _VIOLATED = re.compile(r"Error: (?:Invariant (\w+) is violated|Action property (\w+) is violated)")
 _FOUND = re.compile(r"([\d,]+) states generated, ([\d,]+) distinct states found, ([\d,]+) states left on queue")
-_FAILED = re.compile(r"Error: (?!Invariant|Action property|The behavior up to this point is|The following behavior)(.*)")
+_FAILED = re.compile(
+    r"Error: (?!Invariant|Action property|The behavior up to this point is|The following behavior)(.*)"
+)
 
 
 class TLCError(Exception):
@@ -53,7 +55,8 @@ def check(
 ) -> Verdict:
     """Check a module of docs/spec/, or one of `modules` (a text for each name), under a configuration.
 
-    `heard` gets each line of TLC's. In `kept` it leaves a checkpoint every few minutes, and goes on from there if it was stopped.
+    `heard` gets each line of TLC's. In `kept` it leaves a checkpoint every few minutes, and goes on from there if it
+    was stopped.
     """
     with tempfile.TemporaryDirectory(prefix="tlc-") as name:
         directory = Path(name)
@@ -62,21 +65,33 @@ def check(
         for other, text in (modules or {}).items():
             (directory / f"{other}.tla").write_text(text, encoding="utf-8")
         (directory / f"{module}.cfg").write_text(config, encoding="utf-8")
-        output = _run(_command(directory, module, java, kept or directory / "states"), directory, timeout_seconds, heard)
+        output = _run(
+            _command(directory, module, java, kept or directory / "states"), directory, timeout_seconds, heard
+        )
     return _read(output)
 
 
 def _command(directory: Path, module: str, java: Sequence[str], states: Path) -> list[str]:
     # TLC unpacks its standard modules into the temporary directory, where two runs must not meet.
     command = ["java", *java, "-Xmx2g", f"-Djava.io.tmpdir={directory}", "-cp", str(_jar()), "tlc2.TLC"]
-    command += ["-deadlock", "-workers", str(core_count()), "-metadir", str(states), "-checkpoint", str(_CHECKPOINT_MINUTES)]
+    command += [
+        "-deadlock",
+        "-workers",
+        str(core_count()),
+        "-metadir",
+        str(states),
+        "-checkpoint",
+        str(_CHECKPOINT_MINUTES),
+    ]
     checkpoints = sorted({path.parent for path in states.glob("*/*.chkpt")})
     return [*command, *(["-recover", str(checkpoints[-1])] if checkpoints else []), module]
 
 
 def _run(command: Sequence[str], directory: Path, timeout_seconds: float, heard: Callable[[str], None]) -> str:
     lines = []
-    with subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as process:
+    with subprocess.Popen(
+        command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+    ) as process:
         alarm = threading.Timer(timeout_seconds, process.kill)
         alarm.start()
         try:

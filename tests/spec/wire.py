@@ -1,8 +1,9 @@
-"""From frames to the events of docs/spec/RedPaxosTrace.tla: what actors said about one group, in the order in which they did it.
+"""From frames to the events of docs/spec/RedPaxosTrace.tla: what actors said about one group, in the order in which
+they did it.
 
-An actor publishes what it did in one drain audience by audience, so its frames may be out of its own order. The order is mended by
-what never falls: the ballots of a proposer and the promises of an acceptor. An event is only ever moved to before what its own actor
-said; TLC then finds out whether all that led to it had been said by then.
+An actor publishes what it did in one drain audience by audience, so its frames may be out of its own order. The order
+is mended by what never falls: the ballots of a proposer and the promises of an acceptor. An event is only ever moved to
+before what its own actor said; TLC then finds out whether all that led to it had been said by then.
 """
 
 from collections.abc import Iterable
@@ -13,7 +14,17 @@ from msgspec import Struct
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Accept, Accepted, ChosenPage, Decided, Nack, Prepare, Promise, VotesPage, WireMessage
+from redpaxos.paxos.messages.wire import (
+    Accept,
+    Accepted,
+    ChosenPage,
+    Decided,
+    Nack,
+    Prepare,
+    Promise,
+    VotesPage,
+    WireMessage,
+)
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 
 _EVER = 10**9
@@ -85,7 +96,7 @@ def _note_what_is_kept(events: list[Event]) -> None:
                 pass
 
 
-# ---- order ----------------------------------------------------------------------------------------------------------------------
+# ---- order -----------------------------------------------------------------------------------------------------------
 
 
 def _in_order(events: list[Event]) -> list[Event]:
@@ -139,7 +150,11 @@ def _orders(event: Event, votes: dict[tuple[str, Ballot, int], int]) -> tuple[Or
             place = (fields["ballot"], float(votes[event.node, fields["ballot"], fields["slot"]]))
             return place, place
         case "Promise":
-            told = [votes.get((event.node, vote.ballot, vote.slot), 0) for vote in fields["votes"] if vote.ballot == fields["ballot"]]
+            told = [
+                votes.get((event.node, vote.ballot, vote.slot), 0)
+                for vote in fields["votes"]
+                if vote.ballot == fields["ballot"]
+            ]
             place = (fields["ballot"], max(told, default=0) + 0.5)
             return place, place
         case "Nack":
@@ -148,11 +163,13 @@ def _orders(event: Event, votes: dict[tuple[str, Ballot, int], int]) -> tuple[Or
             return None, None
 
 
-# ---- as text --------------------------------------------------------------------------------------------------------------------
+# ---- as text ---------------------------------------------------------------------------------------------------------
 
 
 class Names:
-    """How the model calls what a run calls otherwise: proposers by number, END_SLOT by the model's own, values by what they carry."""
+    """How the model calls what a run calls otherwise: proposers by number, END_SLOT by the model's own, values by what
+    they carry.
+    """
 
     def __init__(self, nodes: Iterable[str], max_slot: int) -> None:
         # The ballot below all others is nobody's.
@@ -174,7 +191,9 @@ class Names:
                 return self._value(value)
             case "votes":
                 votes = (
-                    f"[slot |-> {vote.slot}, ballot |-> {self._ballot(vote.ballot)}, value |-> {self._value(vote.value)}]" for vote in value
+                    f"[slot |-> {vote.slot}, ballot |-> {self._ballot(vote.ballot)}, "
+                    f"value |-> {self._value(vote.value)}]"
+                    for vote in value
                 )
                 return f"{{{', '.join(votes)}}}"
             case "end":

@@ -23,10 +23,15 @@ def store_kind(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def open_store(tmp_path: Path, store_kind: str) -> Iterator[OpenStore]:
-    """Yield a function that opens a store of node n1, in this test's directory by default. Close all stores after the test."""
+    """Yield a function that opens a store of node n1, in this test's directory by default.
+
+    Close all stores after the test.
+    """
     opened: list[SqliteStorage] = []
 
-    def open_one(path: Path = tmp_path / "acceptor.sqlite3", *, cluster: str = "demo", node: str = "n1") -> SqliteStorage:
+    def open_one(
+        path: Path = tmp_path / "acceptor.sqlite3", *, cluster: str = "demo", node: str = "n1"
+    ) -> SqliteStorage:
         opened.append(ON_DISK[store_kind](path, cluster=cluster, node=node))
         return opened[-1]
 
@@ -62,6 +67,8 @@ def let_permissions_count(quick_path: Path) -> Iterator[Callable[[], None]]:
 def store(request: pytest.FixtureRequest, quick_path: Path) -> Iterator[Storage]:
     """Yield an empty store of each kind."""
     open_one = ON_DISK.get(request.param)
-    empty: Storage = open_one(quick_path / "store.sqlite3", cluster="demo", node="n1") if open_one else MemoryStorage("demo", "n1")
+    empty: Storage = (
+        open_one(quick_path / "store.sqlite3", cluster="demo", node="n1") if open_one else MemoryStorage("demo", "n1")
+    )
     yield empty
     empty.close()

@@ -10,5 +10,8 @@ OpenStore = Callable[..., SqliteStorage]
 
 JOURNAL_BYTES = 64 * 1024
 
-ON_DISK: dict[str, OpenStore] = {"journal": partial(JournalStorage.open, journal_bytes=JOURNAL_BYTES), "sqlite": SqliteStorage.open}
+ON_DISK: dict[str, OpenStore] = {
+    "journal": partial(JournalStorage.open, journal_bytes=JOURNAL_BYTES),
+    "sqlite": SqliteStorage.open,
+}
 """How to open each kind of store on disk. The journal is so small that tests fill it."""

@@ -23,12 +23,16 @@ def vote(slot: int, value: bytes = b"v", *, group: str = "log", at: int = 1) -> 
 def learned(slot: int, first_revision: int, *ids: str, group: str = "log", value: bytes | None = None) -> Learned:
     """Return a learned slot whose commands have these ids, and were all executed for the first time."""
     new_ids = tuple((name, first_revision + index) for index, name in enumerate(ids))
-    return Learned(group, slot, ballot(1), b"value %d" % slot if value is None else value, first_revision, len(ids), new_ids)
+    return Learned(
+        group, slot, ballot(1), b"value %d" % slot if value is None else value, first_revision, len(ids), new_ids
+    )
 
 
 def bare(record: Learned) -> Learned:
     """Return the record as a store reads it back."""
-    return Learned(record.group, record.slot, record.ballot, record.value, record.first_revision, record.command_count, ())
+    return Learned(
+        record.group, record.slot, record.ballot, record.value, record.first_revision, record.command_count, ()
+    )
 
 
 def some_of_each(number: int) -> list[Record]:

@@ -8,10 +8,34 @@ from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.storage.reader import AcceptorState
-from redpaxos.paxos.storage.records import KnownChosen, Learned, Mark, Marked, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.records import (
+    KnownChosen,
+    Learned,
+    Mark,
+    Marked,
+    PeerStore,
+    Promised,
+    Record,
+    RoundUsed,
+    Truncated,
+    Voted,
+)
 from tests.storage.samples import PAGE, ballot, bare, contents, learned, some_of_each, vote
 
-GROUPS = ["", "log", "lo", "log2", "LOG", "decree/1", "Grüße 東京 🚀", "a\x00b", "a\x00", "'; DROP TABLE voted; --", "%", "x" * 1000]
+GROUPS = [
+    "",
+    "log",
+    "lo",
+    "log2",
+    "LOG",
+    "decree/1",
+    "Grüße 東京 🚀",
+    "a\x00b",
+    "a\x00",
+    "'; DROP TABLE voted; --",
+    "%",
+    "x" * 1000,
+]
 
 
 def put(store: Storage, *records: Record) -> None:
@@ -65,7 +89,9 @@ def test_a_vote_replaces_the_one_before_for_its_slot_only(store: Storage) -> Non
 
 
 @pytest.mark.parametrize(("promised", "voted", "found"), [((), 3, 3), ((2,), 3, 3), ((3,), 2, 3)])
-def test_a_vote_is_a_promise_and_takes_none_back(store: Storage, promised: tuple[int, ...], voted: int, found: int) -> None:
+def test_a_vote_is_a_promise_and_takes_none_back(
+    store: Storage, promised: tuple[int, ...], voted: int, found: int
+) -> None:
     put(store, *(Promised("log", ballot(number)) for number in promised), vote(0, at=voted))
     assert store.acceptor_state("log").promised == ballot(found)
 
@@ -78,7 +104,13 @@ def test_slot_zero_and_any_value_are_stored_as_they_are(store: Storage, value: b
 
 
 def test_the_greatest_slots_rounds_and_revisions_are_stored_as_they_are(store: Storage) -> None:
-    put(store, vote(END_SLOT, at=END_SLOT), RoundUsed("log", END_SLOT), KnownChosen("log", END_SLOT), learned(END_SLOT - 1, END_SLOT, "id"))
+    put(
+        store,
+        vote(END_SLOT, at=END_SLOT),
+        RoundUsed("log", END_SLOT),
+        KnownChosen("log", END_SLOT),
+        learned(END_SLOT - 1, END_SLOT, "id"),
+    )
     assert store.acceptor_state("log") == AcceptorState(ballot(END_SLOT), END_SLOT, (vote(END_SLOT, at=END_SLOT),))
     assert store.round_used("log") == END_SLOT
     assert store.learned_end("log") == (END_SLOT, END_SLOT + 1)
@@ -99,7 +131,11 @@ def test_a_watermark_and_a_round_never_fall(store: Storage) -> None:
 
 
 def test_truncation_removes_votes_and_slots_without_entries(store: Storage) -> None:
-    put(store, *(vote(slot) for slot in range(6)), *(learned(slot, 1 + (slot > 2), *(["id"] if slot == 2 else [])) for slot in range(6)))
+    put(
+        store,
+        *(vote(slot) for slot in range(6)),
+        *(learned(slot, 1 + (slot > 2), *(["id"] if slot == 2 else [])) for slot in range(6)),
+    )
     put(store, Truncated("log", 5), vote(4, b"late"))
     assert [record.slot for record in store.votes("log", 0, 9, PAGE)] == [5]
     assert [record.slot for record in store.learned("log", 0, PAGE)] == [2, 5]
@@ -143,8 +179,14 @@ def test_votes_are_read_within_both_bounds_inclusive_and_in_slot_order(store: St
 
 
 @pytest.mark.parametrize(("limit_bytes", "count"), [(0, 1), (1, 1), (327, 1), (328, 2), (491, 2), (492, 3), (PAGE, 5)])
-def test_a_page_is_cut_where_it_exceeds_the_limit_but_has_at_least_one_record(store: Storage, limit_bytes: int, count: int) -> None:
-    put(store, *(vote(slot, b"x" * 100) for slot in range(5)), *(learned(slot, slot + 1, value=b"x" * 100) for slot in range(5)))
+def test_a_page_is_cut_where_it_exceeds_the_limit_but_has_at_least_one_record(
+    store: Storage, limit_bytes: int, count: int
+) -> None:
+    put(
+        store,
+        *(vote(slot, b"x" * 100) for slot in range(5)),
+        *(learned(slot, slot + 1, value=b"x" * 100) for slot in range(5)),
+    )
     assert [record.slot for record in store.votes("log", 0, 4, limit_bytes)] == list(range(count))
     assert [record.slot for record in store.learned("log", 0, limit_bytes)] == list(range(count))
 
@@ -226,16 +268,27 @@ def test_marks_replace_the_earlier_ones_of_their_store(store: Storage) -> None:
 
 def test_groups_are_told_apart_by_every_character(store: Storage) -> None:
     for number, group in enumerate(GROUPS):
-        put(store, Promised(group, ballot(1 + number)), vote(0, b"%d" % number, group=group), learned(0, 1 + number, "id", group=group))
+        put(
+            store,
+            Promised(group, ballot(1 + number)),
+            vote(0, b"%d" % number, group=group),
+            learned(0, 1 + number, "id", group=group),
+        )
     for number, group in enumerate(GROUPS):
-        assert store.acceptor_state(group) == AcceptorState(ballot(1 + number), 0, (vote(0, b"%d" % number, group=group),))
+        assert store.acceptor_state(group) == AcceptorState(
+            ballot(1 + number), 0, (vote(0, b"%d" % number, group=group),)
+        )
         assert store.learned_end(group) == (1, 2 + number)
         assert store.revision_of(group, "id") == 1 + number
 
 
 def test_thousands_of_groups_fit_one_batch(store: Storage) -> None:
     names = [f"decree/{number}" for number in range(3000)]
-    put(store, *(vote(0, name.encode(), group=name) for name in names), *(learned(0, 1, name, group=name) for name in names))
+    put(
+        store,
+        *(vote(0, name.encode(), group=name) for name in names),
+        *(learned(0, 1, name, group=name) for name in names),
+    )
     assert all(store.acceptor_state(name).votes[0].value == name.encode() for name in names)
     assert all(store.revision_of(name, name) == 1 for name in names)
 
@@ -257,7 +310,9 @@ def test_a_group_that_is_only_learned_is_found(store: Storage) -> None:
 
 def test_groups_are_found_in_the_order_of_their_names(store: Storage) -> None:
     assert store.next_group("") == ""
-    put(store, *(Promised(group, ballot(1)) for group in GROUPS), vote(0, group="only voted"), RoundUsed("only used", 1))
+    put(
+        store, *(Promised(group, ballot(1)) for group in GROUPS), vote(0, group="only voted"), RoundUsed("only used", 1)
+    )
     found, group = [], ""
     while group := store.next_group(group):
         found.append(group)

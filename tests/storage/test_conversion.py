@@ -15,7 +15,10 @@ JOURNAL = f"{NAME}-frames"
 
 
 def left_by_a_kill(directory: Path, target: Path, kind: str) -> list[object]:
-    """Open a store, write to it, and copy its files as the death of the process would leave them. Return all its answers."""
+    """Open a store, write to it, and copy its files as the death of the process would leave them.
+
+    Return all its answers.
+    """
     store = ON_DISK[kind](directory / NAME, cluster="demo", node="n1")
     first = store.round_used("log") + 1
     for number in range(first, first + 6):

@@ -27,7 +27,10 @@ def test_after_any_call_of_a_run_the_power_may_fail(quick_path: Path, run: str) 
 
 @pytest.mark.parametrize(
     ("run", "stride"),
-    [("small-journal", 2999), *(pytest.param(run, 211, marks=pytest.mark.slow) for run in ("small-journal", "small-sqlite"))],
+    [
+        ("small-journal", 2999),
+        *(pytest.param(run, 211, marks=pytest.mark.slow) for run in ("small-journal", "small-sqlite")),
+    ],
 )
 def test_damage_is_refused_or_harmless_and_never_believed(quick_path: Path, run: str, stride: int) -> None:
     """This takes some seconds, because it opens hundreds of stores."""

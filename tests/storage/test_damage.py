@@ -1,6 +1,7 @@
 """A store finds damage or is not affected by it: it answers what was written, or it raises StoreDamagedError.
 
-Each test damages a copy of a store's files, either after a clean close, or after the death of the process, with a write-ahead log.
+Each test damages a copy of a store's files, either after a clean close, or after the death of the process, with a
+write-ahead log.
 """
 
 import contextlib
@@ -98,7 +99,9 @@ def test_a_flip_in_the_database_is_found_or_harmless(sample: Sample, directory: 
 
 
 @pytest.mark.parametrize("offsets", [range(60), range(64, 100), range(2400, 4096, 17)], ids=str)
-def test_a_flip_in_the_header_or_the_schema_is_found_or_harmless(sample: Sample, directory: Path, offsets: range) -> None:
+def test_a_flip_in_the_header_or_the_schema_is_found_or_harmless(
+    sample: Sample, directory: Path, offsets: range
+) -> None:
     assert check_flips(sample, directory, sample.closed, DATABASE, offsets) > 0
 
 
@@ -122,12 +125,16 @@ def test_every_flip_in_the_guard_is_found(sample: Sample, directory: Path) -> No
 def test_a_database_that_was_cut_is_found(sample: Sample, directory: Path) -> None:
     content = sample.closed[DATABASE]
     for cut in (0, 1, 99, 100, 4095, *range(4096, len(content), 4096), len(content) - 4097):
-        assert answers_of(directory, sample.closed | {DATABASE: content[:cut]}) is None, f"the database cut to {cut} bytes"
+        assert answers_of(directory, sample.closed | {DATABASE: content[:cut]}) is None, (
+            f"the database cut to {cut} bytes"
+        )
 
 
 def test_a_guard_that_was_cut_is_found(sample: Sample, directory: Path) -> None:
     for cut in range(len(sample.closed[GUARD])):
-        assert answers_of(directory, sample.closed | {GUARD: sample.closed[GUARD][:cut]}) is None, f"the guard cut to {cut} bytes"
+        assert answers_of(directory, sample.closed | {GUARD: sample.closed[GUARD][:cut]}) is None, (
+            f"the guard cut to {cut} bytes"
+        )
 
 
 def test_a_synced_log_that_was_cut_is_found(sample: Sample, directory: Path) -> None:
@@ -136,7 +143,9 @@ def test_a_synced_log_that_was_cut_is_found(sample: Sample, directory: Path) -> 
         assert answers_of(directory, sample.killed | {LOG: log[:cut]}) is None, f"the log cut to {cut} bytes"
 
 
-@pytest.mark.parametrize("lost", [{DATABASE}, {GUARD}, {LOG}, {DATABASE, LOG}, {LOG, GUARD}, {DATABASE, GUARD}], ids=sorted)
+@pytest.mark.parametrize(
+    "lost", [{DATABASE}, {GUARD}, {LOG}, {DATABASE, LOG}, {LOG, GUARD}, {DATABASE, GUARD}], ids=sorted
+)
 def test_a_file_that_is_gone_is_found(sample: Sample, directory: Path, lost: set[str]) -> None:
     files = {name: content for name, content in sample.killed.items() if name not in lost}
     assert answers_of(directory, files) is None
@@ -184,9 +193,18 @@ def test_a_store_that_voted_before_its_first_close_never_comes_back_empty(direct
 
 
 @pytest.mark.parametrize("has_journal", [False, True])
-def test_a_log_that_was_cut_after_its_checkpoint_is_found_at_each_opening(directory: Path, tmp_path: Path, has_journal: bool) -> None:
-    """The rest of the log would hide newer pages of the database. No write was synced, so the guard's count cannot show it."""
-    store = JournalStorage.open(tmp_path / NAME, cluster="demo", node="n1", journal_bytes=1 << 16) if has_journal else open_at(tmp_path)
+def test_a_log_that_was_cut_after_its_checkpoint_is_found_at_each_opening(
+    directory: Path, tmp_path: Path, has_journal: bool
+) -> None:
+    """The rest of the log would hide newer pages of the database.
+
+    No write was synced, so the guard's count cannot show it.
+    """
+    store = (
+        JournalStorage.open(tmp_path / NAME, cluster="demo", node="n1", journal_bytes=1 << 16)
+        if has_journal
+        else open_at(tmp_path)
+    )
     with contextlib.closing(store):
         store.write([vote(0)], sync=False)
         # Reading moves the journal's records into the log.

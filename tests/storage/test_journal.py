@@ -129,7 +129,9 @@ def test_a_missing_synced_frame_is_damage_if_a_later_one_shows_it(path: Path) ->
         read_journal(path, STORE, 0)
 
 
-@pytest.mark.parametrize("size", [0, 1, 71, SECTOR_BYTES, (SECTOR_COUNT - 1) * SECTOR_BYTES, SECTOR_COUNT * SECTOR_BYTES - 1])
+@pytest.mark.parametrize(
+    "size", [0, 1, 71, SECTOR_BYTES, (SECTOR_COUNT - 1) * SECTOR_BYTES, SECTOR_COUNT * SECTOR_BYTES - 1]
+)
 def test_a_journal_that_was_cut_is_damaged(path: Path, size: int) -> None:
     with path.open("r+b") as file:
         file.truncate(size)

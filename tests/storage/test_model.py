@@ -13,7 +13,16 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.records import (
+    KnownChosen,
+    Learned,
+    PeerStore,
+    Promised,
+    Record,
+    RoundUsed,
+    Truncated,
+    Voted,
+)
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import PAGE, contents
 
@@ -32,7 +41,9 @@ def learnings(draw: st.DrawFn) -> Learned:
     """Draw a slot whose first revision grows with the slot, as learners write them."""
     slot, count = draw(small), draw(st.integers(0, 3))
     value = draw(st.sampled_from([b"%d" % slot, b"%d" % slot, b"other"]))
-    ids = tuple((name, 1 + 3 * slot + index) for index, name in enumerate(draw(st.lists(names, max_size=count, unique=True))))
+    ids = tuple(
+        (name, 1 + 3 * slot + index) for index, name in enumerate(draw(st.lists(names, max_size=count, unique=True)))
+    )
     return Learned(draw(groups), slot, draw(ballots), value, 1 + 3 * slot, count, ids)
 
 
@@ -86,7 +97,9 @@ class Comparison(RuleBasedStateMachine):
 
     @rule(group=groups, first_slot=small, last_slot=small, limit_bytes=st.sampled_from([0, 200, 6000, PAGE]))
     def page(self, group: str, first_slot: int, last_slot: int, limit_bytes: int) -> None:
-        assert self.store.votes(group, first_slot, last_slot, limit_bytes) == self.model.votes(group, first_slot, last_slot, limit_bytes)
+        assert self.store.votes(group, first_slot, last_slot, limit_bytes) == self.model.votes(
+            group, first_slot, last_slot, limit_bytes
+        )
         assert self.store.learned(group, first_slot, limit_bytes) == self.model.learned(group, first_slot, limit_bytes)
 
     @invariant()

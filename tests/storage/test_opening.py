@@ -63,7 +63,9 @@ def test_an_unsynced_write_is_lost_with_all_later_ones_even_if_openings_are_inte
         for _ in range(2):
             with pytest.raises(KeyboardInterrupt):
                 JournalStorage.open(image, cluster="demo", node="n1")
-    assert [record.slot for record in JournalStorage.open(image, cluster="demo", node="n1").learned("log", 0, 1000)] == [0]
+    assert [
+        record.slot for record in JournalStorage.open(image, cluster="demo", node="n1").learned("log", 0, 1000)
+    ] == [0]
 
 
 def test_each_opening_counts_and_keeps_the_id(open_store: OpenStore) -> None:
@@ -128,12 +130,18 @@ def test_the_format_of_a_later_version_is_refused(open_store: OpenStore, tmp_pat
     with (tmp_path / "acceptor.sqlite3").open("r+b") as file:
         file.seek(63)
         file.write(b"\x15")
-    with pytest.raises(StoreMismatchError, match="has format 21: release 6 of redpaxos wrote it, and this is release 5"):
+    with pytest.raises(
+        StoreMismatchError, match="has format 21: release 6 of redpaxos wrote it, and this is release 5"
+    ):
         open_store()
 
 
-@pytest.mark.parametrize("content", [b"", b"x", b"SQLite format 3\0", b"all my photographs" * 1000, bytes(8192)], ids=len)
-def test_a_file_that_is_no_store_is_refused_and_left_alone(open_store: OpenStore, tmp_path: Path, content: bytes) -> None:
+@pytest.mark.parametrize(
+    "content", [b"", b"x", b"SQLite format 3\0", b"all my photographs" * 1000, bytes(8192)], ids=len
+)
+def test_a_file_that_is_no_store_is_refused_and_left_alone(
+    open_store: OpenStore, tmp_path: Path, content: bytes
+) -> None:
     path = tmp_path / "acceptor.sqlite3"
     path.write_bytes(content)
     with pytest.raises(StoreDamagedError, match=r"acceptor\.sqlite3 is damaged: found .*, expected "):
@@ -142,7 +150,9 @@ def test_a_file_that_is_no_store_is_refused_and_left_alone(open_store: OpenStore
 
 
 @pytest.mark.parametrize("suffix", ["-wal", "-journal"])
-def test_a_log_without_its_database_is_refused_and_left_alone(open_store: OpenStore, tmp_path: Path, suffix: str) -> None:
+def test_a_log_without_its_database_is_refused_and_left_alone(
+    open_store: OpenStore, tmp_path: Path, suffix: str
+) -> None:
     (tmp_path / f"acceptor.sqlite3{suffix}").write_bytes(b"log")
     with pytest.raises(StoreDamagedError, match=f"found no database file beside acceptor.sqlite3{suffix}"):
         open_store()
@@ -154,7 +164,10 @@ def test_a_moved_store_that_lacks_files_is_refused_until_they_are_there(open_sto
     moved = tmp_path / "moved" / "acceptor.sqlite3"
     moved.parent.mkdir()
     shutil.copy(tmp_path / moved.name, moved)
-    with pytest.raises(StoreDamagedError, match="; if the directory was moved, move all its files; if they are gone, never use this store"):
+    with pytest.raises(
+        StoreDamagedError,
+        match="; if the directory was moved, move all its files; if they are gone, never use this store",
+    ):
         open_store(moved)
     for file in tmp_path.glob(f"{moved.name}*"):
         shutil.copy(file, moved.parent)
@@ -188,7 +201,9 @@ def test_a_store_that_may_only_be_read_is_refused_for_its_permissions(
     open_store(path).close()
     path.chmod(0o444)
     let_permissions_count()
-    with pytest.raises(StorageError, match=r"acceptor\.sqlite3 cannot be read and written \(Permission denied\): check"):
+    with pytest.raises(
+        StorageError, match=r"acceptor\.sqlite3 cannot be read and written \(Permission denied\): check"
+    ):
         open_store(path)
 
 
@@ -268,7 +283,9 @@ def test_a_store_that_this_process_has_checked_is_not_checked_again(
     again.close()
 
 
-def test_a_store_that_was_opened_by_another_process_since_is_checked_again(open_store: OpenStore, tmp_path: Path) -> None:
+def test_a_store_that_was_opened_by_another_process_since_is_checked_again(
+    open_store: OpenStore, tmp_path: Path
+) -> None:
     former = open_store()
     former.close()
     other = open_store()

@@ -29,7 +29,9 @@ def path(tmp_path: Path) -> Path:
 def start(kind: str, path: Path, what: str, *arguments: str, under: tuple[str, ...] = ()) -> "subprocess.Popen[str]":
     """Start tests/storage/writer.py as a process, through the command `under` if there is one."""
     command = [*under, sys.executable, "-m", "tests.storage.writer", kind, what, str(path), *arguments]
-    return subprocess.Popen(command, cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    return subprocess.Popen(
+        command, cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    )
 
 
 @pytest.fixture
@@ -56,7 +58,9 @@ def check_acknowledged(open_store: OpenStore, lines: list[str]) -> None:
     """Check that every vote that was reported as synced is there, and every vote written before it."""
     last = max(int(line) for line in lines if line.isdecimal())
     votes = open_store().votes("log", 0, last, PAGE)
-    assert [(vote.slot, vote.value) for vote in votes] == [(slot, b"%d" % (slot // 2) * VALUE_BYTES) for slot in range(last + 1)]
+    assert [(vote.slot, vote.value) for vote in votes] == [
+        (slot, b"%d" % (slot // 2) * VALUE_BYTES) for slot in range(last + 1)
+    ]
 
 
 def test_a_second_process_is_refused_until_the_first_is_dead(start_writer: StartWriter, open_store: OpenStore) -> None:
@@ -79,7 +83,9 @@ def test_a_refused_second_opening_does_not_unlock_the_store(start_writer: StartW
 
 
 @pytest.mark.parametrize("count", [1, 100])
-def test_every_acknowledged_write_survives_the_death_of_the_process(start_writer: StartWriter, open_store: OpenStore, count: int) -> None:
+def test_every_acknowledged_write_survives_the_death_of_the_process(
+    start_writer: StartWriter, open_store: OpenStore, count: int
+) -> None:
     process = start_writer("loop")
     lines = [output_of(process).readline().strip() for _ in range(count)]
     process.kill()
@@ -93,7 +99,8 @@ def test_a_store_that_ran_out_of_room_refuses_all_writes_and_keeps_acknowledged_
 ) -> None:
     lines = output_of(start_writer("loop", "400000")).read().splitlines()
     assert re.fullmatch(
-        r"refused: \S+acceptor\.sqlite3 (failed with SQLITE_IOERR|has no room left).*: .* then start the node again", lines[-2]
+        r"refused: \S+acceptor\.sqlite3 (failed with SQLITE_IOERR|has no room left).*: .* then start the node again",
+        lines[-2],
     )
     assert lines[-1].removeprefix("again: ") == lines[-2].removeprefix("refused: ")
     check_acknowledged(open_store, lines)
@@ -104,15 +111,31 @@ def test_a_full_disk_is_called_a_full_disk(start_writer: StartWriter, path: Path
     mount = f'mount -t tmpfs -o size=1m tmpfs {path.parent} && exec "$@"'
     in_small_disk = ("unshare", "--map-root-user", "--mount", "sh", "-c", mount, "sh")
     lines = output_of(start_writer("loop", under=in_small_disk)).read().splitlines()
-    assert re.fullmatch(r"refused: \S+ has no room left \(.+\): free space on its disk, then start the node again", lines[-2])
+    assert re.fullmatch(
+        r"refused: \S+ has no room left \(.+\): free space on its disk, then start the node again", lines[-2]
+    )
     assert lines[-1].removeprefix("again: ") == lines[-2].removeprefix("refused: ")
 
 
 @pytest.mark.needs("strace")
-def test_after_a_failed_sync_nothing_is_acknowledged_any_more(start_writer: StartWriter, open_store: OpenStore, path: Path) -> None:
-    failing = ("strace", "-f", "-o", str(path.with_name("trace")), "-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO:when=20")
+def test_after_a_failed_sync_nothing_is_acknowledged_any_more(
+    start_writer: StartWriter, open_store: OpenStore, path: Path
+) -> None:
+    failing = (
+        "strace",
+        "-f",
+        "-o",
+        str(path.with_name("trace")),
+        "-e",
+        "trace=fdatasync",
+        "-e",
+        "inject=fdatasync:error=EIO:when=20",
+    )
     lines = output_of(start_writer("loop", under=failing)).read().splitlines()
-    assert re.search(r"failed with SQLITE_IOERR_FSYNC \(disk I/O error\): check the disk|cannot be .* \(Input/output error\)", lines[-2])
+    assert re.search(
+        r"failed with SQLITE_IOERR_FSYNC \(disk I/O error\): check the disk|cannot be .* \(Input/output error\)",
+        lines[-2],
+    )
     assert lines[-1].removeprefix("again: ") == lines[-2].removeprefix("refused: ")
     check_acknowledged(open_store, lines)
 
@@ -135,14 +158,19 @@ def test_a_sync_that_fails_while_a_store_is_opened_is_explained(path: Path, stor
 
 @pytest.fixture(scope="module")
 def trace_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], list[str]]:
-    """Return a function that traces `writer KIND sequence`. It returns `begin 0`, `end 0`, or `sync -wal` with the file name's suffix."""
+    """Return a function that traces `writer KIND sequence`.
+
+    It returns `begin 0`, `end 0`, or `sync -wal` with the file name's suffix.
+    """
 
     @functools.cache
     def trace_one(kind: str) -> list[str]:
         path = tmp_path_factory.mktemp("traced") / "acceptor.sqlite3"
         trace = path.with_name("trace")
         calls = "trace=write,pwrite64,pwritev2,fsync,fdatasync,rename,renameat,renameat2"
-        with start(kind, path, "sequence", under=("strace", "-f", "-y", "-s", "300", "-o", str(trace), "-e", calls)) as process:
+        with start(
+            kind, path, "sequence", under=("strace", "-f", "-y", "-s", "300", "-o", str(trace), "-e", calls)
+        ) as process:
             assert process.wait(30) == 0
         return [call for call in map(read_call, trace.read_text().splitlines()) if call]
 
@@ -172,7 +200,9 @@ def between(calls: list[str], number: int) -> list[str]:
 
 
 @pytest.mark.needs("strace")
-def test_with_a_journal_a_synced_write_is_one_write_and_one_sync_and_then_marks_the_guard(trace_of: Callable[[str], list[str]]) -> None:
+def test_with_a_journal_a_synced_write_is_one_write_and_one_sync_and_then_marks_the_guard(
+    trace_of: Callable[[str], list[str]],
+) -> None:
     for number in (0, 3):
         assert between(trace_of("journal"), number) == ["write -frames", "sync -frames", "write -guard"]
 
@@ -185,7 +215,9 @@ def test_with_a_journal_an_unsynced_write_is_one_write(trace_of: Callable[[str],
 
 
 @pytest.mark.needs("strace")
-def test_a_journal_is_whole_before_it_has_its_name_and_the_database_says_so_after(trace_of: Callable[[str], list[str]]) -> None:
+def test_a_journal_is_whole_before_it_has_its_name_and_the_database_says_so_after(
+    trace_of: Callable[[str], list[str]],
+) -> None:
     calls = trace_of("journal")
     place = calls.index("sync -frames-new")
     assert set(calls[:place]) & {"write -frames-new", "write -frames"} == {"write -frames-new"}
@@ -195,7 +227,9 @@ def test_a_journal_is_whole_before_it_has_its_name_and_the_database_says_so_afte
 
 
 @pytest.mark.needs("strace")
-def test_a_synced_write_syncs_the_log_before_it_marks_the_guard_and_returns(trace_of: Callable[[str], list[str]]) -> None:
+def test_a_synced_write_syncs_the_log_before_it_marks_the_guard_and_returns(
+    trace_of: Callable[[str], list[str]],
+) -> None:
     system_calls = trace_of("sqlite")
     # The first write to an empty log syncs the log's header as well.
     assert between(system_calls, 0)[:2] == ["write -wal", "sync -wal"]
@@ -206,7 +240,9 @@ def test_a_synced_write_syncs_the_log_before_it_marks_the_guard_and_returns(trac
 
 
 @pytest.mark.needs("strace")
-def test_an_unsynced_write_syncs_nothing_and_the_next_synced_one_covers_it(trace_of: Callable[[str], list[str]]) -> None:
+def test_an_unsynced_write_syncs_nothing_and_the_next_synced_one_covers_it(
+    trace_of: Callable[[str], list[str]],
+) -> None:
     for number in (1, 2):
         assert set(between(trace_of("sqlite"), number)) == {"write -wal"}
     # The log is one file, so the sync of write 3 covers all of it.

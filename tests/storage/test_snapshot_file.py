@@ -99,7 +99,9 @@ def test_a_complete_snapshot_is_durable_and_a_draft_is_not(snapshot_file: Snapsh
     assert snapshot_file.durable_slot == SLOT
 
 
-def test_a_snapshot_that_is_still_being_synced_does_not_count_yet(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_that_is_still_being_synced_does_not_count_yet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     is_synced = threading.Event()
 
     def move(draft: Path, path: Path) -> None:
@@ -156,7 +158,9 @@ def test_a_snapshot_file_that_cannot_be_written_is_a_storage_error(tmp_path: Pat
         DiskSnapshotFile(tmp_path / "gone" / "log.sqlite3").save(SnapshotPart(SLOT, 0, b""))
 
 
-def test_a_snapshot_without_read_permission_is_not_treated_as_missing(quick_path: Path, let_permissions_count: Callable[[], None]) -> None:
+def test_a_snapshot_without_read_permission_is_not_treated_as_missing(
+    quick_path: Path, let_permissions_count: Callable[[], None]
+) -> None:
     save(DiskSnapshotFile(quick_path / "log.sqlite3"), parts_of(SLOT, b"a"))
     (quick_path / "log.sqlite3-snapshot").chmod(0)
     let_permissions_count()

@@ -1,4 +1,6 @@
-"""Every kind of store keeps how far the log is trimmed, lets slots go, and changes its format before it has such records."""
+"""Every kind of store keeps how far the log is trimmed, lets slots go, and changes its format before it has such
+records.
+"""
 
 import pytest
 
@@ -39,11 +41,17 @@ def test_slots_are_purged_and_removed_and_only_an_expired_id_is_used_again(reope
     store = reopen()
     assert store.horizon(LOG) == Horizon(LOG)
     store.write([slot(0, "a"), slot(1, "b"), slot(2, "c")], sync=False)
-    store.write([Horizon(LOG, 3, 4, 3), slot(3, "b"), slot(4, "c"), Purged(LOG, 2, b"digest"), Purged(LOG, 9, b"")], sync=True)
+    store.write(
+        [Horizon(LOG, 3, 4, 3), slot(3, "b"), slot(4, "c"), Purged(LOG, 2, b"digest"), Purged(LOG, 9, b"")], sync=True
+    )
     store.write([Removed(LOG, 0, 1, 2, ("a",)), Removed(LOG, 1, 2, 3, ("b",)), Horizon(LOG, removed_slot=2)], sync=True)
     for _ in range(2):
         assert store.horizon(LOG) == Horizon(LOG, 3, 4, 3, 0, 2)
-        assert [(one.slot, one.value) for one in store.learned(LOG, 0, 1000)] == [(2, b"digest"), (3, b"value"), (4, b"value")]
+        assert [(one.slot, one.value) for one in store.learned(LOG, 0, 1000)] == [
+            (2, b"digest"),
+            (3, b"value"),
+            (4, b"value"),
+        ]
         assert [store.revision_of(LOG, name) for name in "abc"] == [None, 4, 3]
         assert (store.learned_at_revision(LOG, 2), store.learned_end(LOG)) == (None, (5, 6))
         store = reopen()

@@ -47,7 +47,9 @@ def test_only_what_was_synced_is_called_durable(database: Database) -> None:
     write_behind.close()
 
 
-def test_after_an_error_nothing_more_is_moved_and_every_call_raises_it(database: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_after_an_error_nothing_more_is_moved_and_every_call_raises_it(
+    database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
     write_behind = WriteBehind(database)
     opened = database.owner.write_count
     with monkeypatch.context() as patch:
@@ -90,7 +92,9 @@ def test_a_store_that_failed_unexpectedly_loses_nothing_when_it_is_closed(tmp_pa
     again.close()
 
 
-def test_a_truncation_does_not_make_the_owner_wait_for_the_database(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_truncation_does_not_make_the_owner_wait_for_the_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with closing(JournalStorage.open(tmp_path / "a.sqlite3", cluster="demo", node="n1")) as store:
         store.write([learned(slot, 1) for slot in range(4)], sync=False)
         assert store.learned_end("log") == (4, 1)

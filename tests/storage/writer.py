@@ -1,10 +1,11 @@
 """Open a store in a process and write to it, for tests that kill it or trace its system calls.
 
     python -m tests.storage.writer KIND hold PATH       opens, prints "open", and waits for the end of its input
-    python -m tests.storage.writer KIND loop PATH       writes votes for slots 0, 1, 2, ... and prints each slot once its vote is synced
-    python -m tests.storage.writer KIND sequence PATH   writes synced, unsynced and synced again, and prints a line before and after each
+    python -m tests.storage.writer KIND loop PATH       writes votes for slots 0, 1, 2, ... and prints each synced slot
+    python -m tests.storage.writer KIND sequence PATH   writes synced, unsynced, synced; prints a line around each
 
-KIND is `journal` or `sqlite`. `loop` has a last, optional argument: the most bytes that a file of this process may have.
+KIND is `journal` or `sqlite`. `loop` has a last, optional argument: the most bytes that a file of this process may
+have.
 """
 
 import itertools

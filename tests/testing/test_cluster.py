@@ -27,7 +27,9 @@ class Total:
 
 @pytest.fixture(params=["fakeredis", "memory", pytest.param("server", marks=pytest.mark.server)])
 def anywhere(request):
-    with LocalCluster(request.getfixturevalue("redis_server").url if request.param == "server" else request.param) as nodes:
+    with LocalCluster(
+        request.getfixturevalue("redis_server").url if request.param == "server" else request.param
+    ) as nodes:
         yield nodes
 
 

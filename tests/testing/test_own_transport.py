@@ -71,7 +71,9 @@ def test_the_transport_of_the_manual_passes_the_contract_as_the_page_runs_it(tmp
     (tmp_path / "bus.py").write_text(bus.text, encoding="utf-8")
     (tmp_path / "test_bus.py").write_text(contract.text, encoding="utf-8")
     environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    run = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    run = subprocess.run(
+        [sys.executable, "-m", "pytest"], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+    )
     assert run.returncode == 0, run.stdout
 
 
@@ -127,7 +129,10 @@ def test_subscribers_that_publish_on_two_threads_do_not_wait_for_each_other():
     a.subscribe("to a", lambda *_: a.publish("answers", b"of a"))
     b.subscribe("to b", lambda *_: b.publish("answers", b"of b"))
     a.subscribe("answers", lambda _, payload: heard.append(payload))
-    threads = [threading.Thread(target=one.publish, args=(channel, b"ping"), daemon=True) for one, channel in ((a, "to b"), (b, "to a"))]
+    threads = [
+        threading.Thread(target=one.publish, args=(channel, b"ping"), daemon=True)
+        for one, channel in ((a, "to b"), (b, "to a"))
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -168,7 +173,11 @@ class Odd:
     [
         (Mute(), "Mute is not a transport: it lacks publish(channel, payload); it lacks close()"),
         (Mute, "Mute is not a transport: it lacks publish(channel, payload); it lacks close()"),
-        (Odd(), "Odd is not a transport: its subscribe cannot be called as subscribe(channel, deliver); its publish must not be async"),
+        (
+            Odd(),
+            "Odd is not a transport: its subscribe cannot be called as subscribe(channel, "
+            "deliver); its publish must not be async",
+        ),
         (Bus, "Bus needs arguments to open a transport: pass a function without any, as lambda: Bus(…)"),
     ],
 )

@@ -65,7 +65,11 @@ def prepare(server, number, secret=b""):
     ],
 )
 def test_it_shows_a_put_and_the_election_after_a_kill(tmp_path, request, options, release):
-    with RedisServer(*options) as server, tracing(server) as (process, output, errors), Cluster(server, tmp_path) as cluster:
+    with (
+        RedisServer(*options) as server,
+        tracing(server) as (process, output, errors),
+        Cluster(server, tmp_path) as cluster,
+    ):
         cluster.start(release=release and request.getfixturevalue("releases")[release])
         with cluster.client() as client:
             client.kv.put("shop", "open", timeout=20)
@@ -75,13 +79,21 @@ def test_it_shows_a_put_and_the_election_after_a_kill(tmp_path, request, options
         process.send_signal(signal.SIGINT)
         assert process.wait(DEADLINE_SECONDS) == 130
     kinds = [line.split()[4] for line in output.read_text().splitlines() if line.split()[5] == ballot]
-    assert [kind for kind in dict.fromkeys(kinds) if kind != "refused"] == ["prepare", "promise", "accept", "accepted", "chosen"]
+    assert [kind for kind in dict.fromkeys(kinds) if kind != "refused"] == [
+        "prepare",
+        "promise",
+        "accept",
+        "accepted",
+        "chosen",
+    ]
     assert "heartbeat" not in output.read_text()
     assert "skipping" not in errors.read_text()
     assert release is None or "inferred" not in output.read_text()
 
 
-@pytest.mark.parametrize("options", [(), ("--rename-command", "PSUBSCRIBE", "")], ids=["with patterns", "without patterns"])
+@pytest.mark.parametrize(
+    "options", [(), ("--rename-command", "PSUBSCRIBE", "")], ids=["with patterns", "without patterns"]
+)
 def test_it_shows_a_proposal_to_a_partner(tmp_path, options):
     pattern = re.compile(r"n\d +-> n\d +accept .*put shop open")
 
@@ -100,7 +112,10 @@ def test_it_shows_a_proposal_to_a_partner(tmp_path, options):
 def test_it_writes_json_or_a_ladder_ends_after_a_count_and_publishes_nothing_to_the_cluster():
     with RedisServer() as server:
         server.cli("ACL", "SETUSER", "default", "-publish", "(+publish &redpaxos:heartbeat:*)")
-        with tracing(server, "-o", "json", "--count", "1") as (first, records, _), tracing(server, "--ladder") as (_, ladder, _):
+        with (
+            tracing(server, "-o", "json", "--count", "1") as (first, records, _),
+            tracing(server, "--ladder") as (_, ladder, _),
+        ):
             assert server.cli("ACL", "LOG") == []
             server.cli("ACL", "SETUSER", "default", "+publish")
             prepare(server, 1)
@@ -108,7 +123,15 @@ def test_it_writes_json_or_a_ladder_ends_after_a_count_and_publishes_nothing_to_
             ladder.await_text("* prepare 1.n1 from slot 0")
     record = json.loads(records.read_text())
     assert record.pop("time") > 0
-    assert record == {"kind": "prepare", "from": "n1", "to": "acceptors", "group": "log", "ballot": [1, "n1"], "slot": 0, "inferred": False}
+    assert record == {
+        "kind": "prepare",
+        "from": "n1",
+        "to": "acceptors",
+        "group": "log",
+        "ballot": [1, "n1"],
+        "slot": 0,
+        "inferred": False,
+    }
 
 
 def test_it_says_once_that_the_secret_is_wrong_and_goes_on_after_a_restart_of_the_server(tmp_path):
@@ -142,6 +165,8 @@ def test_it_ends_when_its_reader_does_even_if_nothing_happens(redis_server):
     ],
 )
 def test_what_cannot_work_is_refused_in_one_line(tmp_path, options, code, text):
-    result = CliRunner().invoke(cli, ["trace", "--cluster", "test", "--redis", f"unix://{tmp_path}/none", *options.split()])
+    result = CliRunner().invoke(
+        cli, ["trace", "--cluster", "test", "--redis", f"unix://{tmp_path}/none", *options.split()]
+    )
     (line,) = result.stderr.splitlines()
     assert (result.exit_code, text in line) == (code, True)

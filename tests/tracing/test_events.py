@@ -36,13 +36,23 @@ class Wire:
 
     def __init__(self, secret=b"", cluster_id=""):
         self.transport = MemoryTransport(MemoryHub())
-        self.listener = listening.Listener(self.transport, CHANNELS, EventDecoder("c", secret, cluster_id, describe_operation))
+        self.listener = listening.Listener(
+            self.transport, CHANNELS, EventDecoder("c", secret, cluster_id, describe_operation)
+        )
         self._numbers = itertools.count(1)
 
     def send(self, source, target, message, *, group="log", secret=b"", release=4, times=1, **fields):
         store = "acceptor" if target.endswith("/desk") else "log"
         envelope = Envelope(
-            "c", source, store, source + store, 1, next(self._numbers), (Letter(group, message),), release=release, **fields
+            "c",
+            source,
+            store,
+            source + store,
+            1,
+            next(self._numbers),
+            (Letter(group, message),),
+            release=release,
+            **fields,
         )
         channel = CHANNELS.outgoing(target, source)
         self.transport.publish_together([(channel, Codec("c", secret).encode(envelope, channel))] * times)
@@ -88,7 +98,10 @@ def test_a_leaders_own_promise_and_vote_are_inferred_once_from_its_next_step(wir
     ]
     wire.send("n1", "learners", Decided(FIRST, 0, RED))
     wire.send("n1", "learners", Decided(FIRST, 0, RED))
-    assert wire.lines() == ["n1 -> n1 accepted 1.n1 slot 0 (inferred)", *['n1 -> learners chosen 1.n1 slot 0 "red"'] * 2]
+    assert wire.lines() == [
+        "n1 -> n1 accepted 1.n1 slot 0 (inferred)",
+        *['n1 -> learners chosen 1.n1 slot 0 "red"'] * 2,
+    ]
 
 
 def test_each_proposal_to_a_partner_is_shown_and_the_own_vote_is_inferred_once(wire):
@@ -114,7 +127,12 @@ def test_a_vote_is_inferred_from_the_promise_that_reports_it(wire):
     wire.send("n1", OTHER_ACCEPTORS, Accept(FIRST, 0, RED, 0))
     wire.send("n1", "n2/desk", Promise(SECOND, 0, END_SLOT, (Vote(0, FIRST, RED),)))
     wire.send("n1", "learners", Decided(FIRST, 0, RED))
-    assert [event.kind + "?" * event.inferred for event in wire.events()] == ["accept", "accepted?", "promise", "chosen"]
+    assert [event.kind + "?" * event.inferred for event in wire.events()] == [
+        "accept",
+        "accepted?",
+        "promise",
+        "chosen",
+    ]
 
 
 def test_a_call_of_a_replicated_class_is_shown_as_a_call_and_other_bytes_as_base64(wire):
@@ -135,10 +153,14 @@ def test_the_manual_shows_the_lines_of_an_election_and_a_put(wire):
     wire.send("n3", "n2/desk", Accepted(SECOND, 7, 7))
     wire.send("n2", "learners", Decided(SECOND, 7, put))
     shown = [block.text for block in blocks("docs/command-line.md") if block.argument.endswith("an_election_and_a_put")]
-    assert [line[12:] for text in shown for line in text.splitlines()[2:]] == [event.line()[12:] for event in wire.events()[1:]]
+    assert [line[12:] for text in shown for line in text.splitlines()[2:]] == [
+        event.line()[12:] for event in wire.events()[1:]
+    ]
 
 
-@pytest.mark.parametrize(("release", "acceptor"), [(3, "n1"), (4, "n3")], ids=["older release", "proposer without an acceptor"])
+@pytest.mark.parametrize(
+    ("release", "acceptor"), [(3, "n1"), (4, "n3")], ids=["older release", "proposer without an acceptor"]
+)
 def test_nothing_is_inferred_where_every_answer_is_published(wire, release, acceptor):
     wire.send(acceptor, "n2/desk", Echo(Ballot(0, "n2")), release=release)
     for target, message in (

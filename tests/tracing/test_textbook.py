@@ -9,7 +9,9 @@ from redpaxos import AddressError
 from redpaxos.textbook import Acceptor, Learner, Proposer, memory_network, redis_network
 
 
-@pytest.mark.parametrize("make_network", [memory_network, lambda: redis_network(fakeredis.FakeRedis())], ids=["memory", "fakeredis"])
+@pytest.mark.parametrize(
+    "make_network", [memory_network, lambda: redis_network(fakeredis.FakeRedis())], ids=["memory", "fakeredis"]
+)
 def test_numbered_actors_decide_a_value_and_the_recording_shows_both_phases(make_network):
     network = make_network()
     with ExitStack() as running, network.record() as recording:

@@ -142,7 +142,9 @@ def the_highest_vote_is_kept() -> ScriptedCluster:
 
 
 def a_vote_keeps_its_ballot() -> ScriptedCluster:
-    """An acceptor that voted long ago promises a higher ballot to somebody who is gone; its old vote is no newer for that."""
+    """An acceptor that voted long ago promises a higher ballot to somebody who is gone; its old vote is no newer for
+    that.
+    """
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Prepare 1.p1")

@@ -98,7 +98,9 @@ def two_leaders_at_once() -> ScriptedCluster:
 
 
 def a_leader_learns_what_another_decided() -> ScriptedCluster:
-    """A leader that does not know of the other hears what that one got chosen, in a slot for which it proposed something else."""
+    """A leader that does not know of the other hears what that one got chosen, in a slot for which it proposed
+    something else.
+    """
     cluster = ScriptedCluster(LOG)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     elect(cluster, "p2", "a2", "a3", ballot="1.p2")
@@ -154,7 +156,9 @@ def a_leader_that_missed_a_value_finds_it() -> ScriptedCluster:
 
 
 def a_majority_that_has_a_value_has_not_chosen_it() -> ScriptedCluster:
-    """Three of five acceptors end up with the same value, but not at one ballot, and another value wins (Raft's figure 8)."""
+    """Three of five acceptors end up with the same value, but not at one ballot, and another value wins (Raft's figure
+    8).
+    """
     cluster = ScriptedCluster(LOG, acceptors=5)
     elect(cluster, "p1", "a1", "a2", "a3", ballot="1.p1")
     cluster.propose("p1", "red")
@@ -183,7 +187,9 @@ def a_majority_that_has_a_value_has_not_chosen_it() -> ScriptedCluster:
 
 
 def an_empty_disk_is_not_admitted() -> ScriptedCluster:
-    """Two acceptors start without the third; one of them loses its disk; then only the third, which never heard it before, is there."""
+    """Two acceptors start without the third; one of them loses its disk; then only the third, which never heard it
+    before, is there.
+    """
     cluster = ScriptedCluster(LOG, is_first_start=True)
     cluster.begin("a1", "a2")
     cluster.lose("a1 a2 -> a3: RegisterStore")

@@ -1,4 +1,6 @@
-"""Scripted schedules of the key-value store: who reads or writes through a leader that is none any more, or under a lock that it lost."""
+"""Scripted schedules of the key-value store: who reads or writes through a leader that is none any more, or under a
+lock that it lost.
+"""
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import CompareAndSet, Condition, Delete, Put, Subject, Transaction
@@ -26,7 +28,9 @@ def _read(cluster: ScriptedCluster, client: str, leader: str, ballot: str, *acce
 
 
 def a_deposed_leader_answers_no_fresh_read() -> ScriptedCluster:
-    """A leader does not know that another was elected, and that a value which it has is old; then it is asked for it."""
+    """A leader does not know that another was elected, and that a value which it has is old; then it is
+    asked for it.
+    """
     cluster = ScriptedCluster(LOG, learners=0)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     _write(cluster, "c1", "p1", "red")
@@ -50,7 +54,9 @@ def a_deposed_leader_answers_no_fresh_read() -> ScriptedCluster:
 
 
 def who_lost_a_lock_writes_nothing() -> ScriptedCluster:
-    """The holder of a lock stands still for so long that another takes the lock over, and writes on as if nothing had happened."""
+    """The holder of a lock stands still for so long that another takes the lock over, and writes on as if nothing had
+    happened.
+    """
     cluster = ScriptedCluster(LOG, proposers=1, learners=0)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     cluster.operate("c1", "p1", CompareAndSet("lock", 0, b"c1"), "takes the lock: revision 1")

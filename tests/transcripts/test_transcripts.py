@@ -1,7 +1,8 @@
-"""Each known mistake of the field in one readable schedule: the real roles get through, and mistaken ones do not (tests/planted).
+"""Each known mistake of the field in one readable schedule: the real roles get through, and mistaken ones do not
+(tests/planted).
 
-The ladder that a script draws is kept beside it, under ladders/, for people to read; `python -m tests.transcripts.write` draws them
-again after a change.
+The ladder that a script draws is kept beside it, under ladders/, for people to read; `python -m
+tests.transcripts.write` draws them again after a change.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,6 @@
-"""Make endpoints of every transport, so that one contract suite runs over all of them, and servers that a test may break."""
+"""Make endpoints of every transport, so that one contract suite runs over all of them, and servers that a test may
+break.
+"""
 
 import fakeredis
 import pytest

@@ -1,4 +1,6 @@
-"""Test logins from a file, a command and a credential provider, against a server whose users come and go as tokens do."""
+"""Test logins from a file, a command and a credential provider, against a server whose users come and go as
+tokens do.
+"""
 
 import threading
 from contextlib import closing
@@ -51,7 +53,11 @@ class Tokens(redis.CredentialProvider):
         """Return what to open a transport with."""
         if kind == "provider":
             return redis.Redis(host="127.0.0.1", port=self.server.port, credential_provider=self)
-        return WithLogin(self.server.url, file=str(self.file)) if kind == "file" else WithLogin(self.server.url, command=("cat", self.file))
+        return (
+            WithLogin(self.server.url, file=str(self.file))
+            if kind == "file"
+            else WithLogin(self.server.url, command=("cat", self.file))
+        )
 
 
 @pytest.fixture
@@ -181,7 +187,9 @@ def test_a_source_that_fails_later_leaves_its_last_answer_in_use_and_is_logged_o
     assert caplog.text.count(f"{file}: No such file or directory; the last login stays in use") == 1
 
 
-@pytest.mark.parametrize("trouble", ["it fails", "its answers are refused", "publishing is refused", "the server is away"])
+@pytest.mark.parametrize(
+    "trouble", ["it fails", "its answers are refused", "publishing is refused", "the server is away"]
+)
 def test_attempts_that_fail_do_not_make_a_source_run_for_each(trouble, server, monkeypatch):
     monkeypatch.setattr(credentials, "_RETRY_SECONDS", 3600)
     monkeypatch.setattr(credentials, "_REST_SECONDS", 3600)
@@ -262,11 +270,15 @@ def test_the_text_of_a_providers_error_is_in_no_message_and_a_mistake_in_it_is_r
             problem_of(client)
     else:
         assert "hush" not in problem_of(client)
-    wait_until(lambda: f"the credential provider Vault raised {kind.__name__}" in caplog.text, "it is logged", LONG_SECONDS)
+    wait_until(
+        lambda: f"the credential provider Vault raised {kind.__name__}" in caplog.text, "it is logged", LONG_SECONDS
+    )
     assert "hush" not in caplog.text
 
 
-def test_a_new_login_that_the_server_refuses_is_logged_while_the_old_one_still_works(tokens, start, monkeypatch, caplog):
+def test_a_new_login_that_the_server_refuses_is_logged_while_the_old_one_still_works(
+    tokens, start, monkeypatch, caplog
+):
     monkeypatch.setattr(ThreadedTransport, "server_check_seconds", 0.1)
     start(tokens.source("file"))
     tokens.file.with_suffix(".new").write_text("u1\nhush, misspelt\n")

@@ -39,7 +39,9 @@ class Guest:
 
 @pytest.fixture
 def host(redis_server, monkeypatch):
-    monkeypatch.setattr("redpaxos.transport.redis.heartbeat.BEAT_SECONDS", 3600.0)  # No heartbeat gives a pass by chance.
+    monkeypatch.setattr(
+        "redpaxos.transport.redis.heartbeat.BEAT_SECONDS", 3600.0
+    )  # No heartbeat gives a pass by chance.
     transport = open_transport(redis_server.url)
     assert isinstance(transport, HostingTransport)
     yield transport

@@ -46,7 +46,9 @@ def test_opening_waits_as_long_as_it_is_told_for_a_connection_that_is_under_way(
 def test_a_time_out_says_how_to_allow_more(server):
     server.freeze()
     with closing(open_transport(server.url)) as transport:
-        wait_until(lambda: "allow more seconds with ?socket_timeout=10" in transport.stats().problem, "it gives up", 20.0)
+        wait_until(
+            lambda: "allow more seconds with ?socket_timeout=10" in transport.stats().problem, "it gives up", 20.0
+        )
 
 
 @pytest.mark.parametrize("free_count", [0, 1])

@@ -1,4 +1,6 @@
-"""The polled transport's short ways for one payload: it offers what it has read alone, and publishes without a batch."""
+"""The polled transport's short ways for one payload: it offers what it has read alone, and publishes
+without a batch.
+"""
 
 import time
 
@@ -52,7 +54,10 @@ def receiver(redis_server):
 
 
 def publish_until_offered(receiver, channel, payload):
-    """Return whether a payload is offered. One may be read together with the echoes of heartbeats, and is then delivered."""
+    """Return whether a payload is offered.
+
+    One may be read together with the echoes of heartbeats, and is then delivered.
+    """
     for _ in range(10):
         receiver.transport.publish(channel, payload)
         ((way, *frame),) = receiver.take(1)
@@ -75,7 +80,9 @@ def test_a_lone_payload_is_offered_also_without_patterns():
 
 def test_payloads_that_come_together_are_delivered_in_order(receiver, redis_server):
     payloads = [b"%d" % number for number in range(3)]
-    redis_server.cli("EVAL", "for _, payload in ipairs(ARGV) do redis.call('PUBLISH', KEYS[1], payload) end", 1, CHANNEL, *payloads)
+    redis_server.cli(
+        "EVAL", "for _, payload in ipairs(ARGV) do redis.call('PUBLISH', KEYS[1], payload) end", 1, CHANNEL, *payloads
+    )
     assert receiver.take(3) == [("delivered", CHANNEL, payload) for payload in payloads]
 
 

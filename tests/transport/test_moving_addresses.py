@@ -1,4 +1,6 @@
-"""Test that a transport follows a Redis Cluster to new nodes, honours the settings of a user's client, and takes Valkey's names."""
+"""Test that a transport follows a Redis Cluster to new nodes, honours the settings of a user's client, and takes
+Valkey's names.
+"""
 
 from contextlib import ExitStack, closing
 
@@ -36,7 +38,9 @@ def assert_carries(transport):
 
 def cluster_node(stack):
     bus = free_port()
-    node = stack.enter_context(RedisServer("--cluster-enabled", "yes", "--cluster-port", str(bus), "--cluster-announce-ip", "127.0.0.1"))
+    node = stack.enter_context(
+        RedisServer("--cluster-enabled", "yes", "--cluster-port", str(bus), "--cluster-announce-ip", "127.0.0.1")
+    )
     node.bus = bus
     return node
 
@@ -78,7 +82,9 @@ def test_the_address_remap_of_a_cluster_client_also_holds_after_a_reconnect(stac
     node = with_all_slots(cluster_node(stack))
     proxy = stack.enter_context(Proxy(node))
     port = int(proxy.url.rpartition(":")[2])
-    transport = opened(stack, stack.enter_context(redis.RedisCluster("127.0.0.1", port, address_remap=lambda _: ("127.0.0.1", port))))
+    transport = opened(
+        stack, stack.enter_context(redis.RedisCluster("127.0.0.1", port, address_remap=lambda _: ("127.0.0.1", port)))
+    )
     proxy.drop(silently=False)
     wait_until(lambda: transport.stats().reconnects and transport.stats().connected, "it reconnects", 30.0)
     assert address_in_use(transport) == [f"127.0.0.1:{port}"]
@@ -86,11 +92,18 @@ def test_the_address_remap_of_a_cluster_client_also_holds_after_a_reconnect(stac
 
 def test_the_settings_of_a_sentinel_client_count_and_an_error_names_the_primary(stack):
     primary = stack.enter_context(RedisServer(address="127.0.0.2"))
-    sentinels = [("127.0.0.1", stack.enter_context(Sentinel(primary.port)).port)]  # It names the primary's port on 127.0.0.1.
-    assert f"its primary 127.0.0.1:{primary.port}: cannot" in opened(stack, redis.Sentinel(sentinels).master_for("main")).stats().problem
+    sentinels = [
+        ("127.0.0.1", stack.enter_context(Sentinel(primary.port)).port)
+    ]  # It names the primary's port on 127.0.0.1.
+    assert (
+        f"its primary 127.0.0.1:{primary.port}: cannot"
+        in opened(stack, redis.Sentinel(sentinels).master_for("main")).stats().problem
+    )
     assert_carries(opened(stack, redis.Sentinel(sentinels, force_master_ip="127.0.0.2").master_for("main")))
     doubting = redis.Sentinel(sentinels, force_master_ip="127.0.0.2", min_other_sentinels=1)
-    assert "fewer other Sentinels than min_other_sentinels=1" in opened(stack, doubting.master_for("main")).stats().problem
+    assert (
+        "fewer other Sentinels than min_other_sentinels=1" in opened(stack, doubting.master_for("main")).stats().problem
+    )
 
 
 def test_the_urls_and_clients_of_valkey_work(stack, server):
@@ -103,7 +116,9 @@ def test_the_urls_and_clients_of_valkey_work(stack, server):
 
     for given in (
         f"valkey://app:word@127.0.0.1:{server.port}/0",
-        valkey.Valkey("127.0.0.1", server.port, username="app", password="word", decode_responses=True, valkey_connect_func=log_in),
+        valkey.Valkey(
+            "127.0.0.1", server.port, username="app", password="word", decode_responses=True, valkey_connect_func=log_in
+        ),
         valkey.Valkey(unix_socket_path=server.path),
         valkey.Sentinel([("127.0.0.1", sentinel.port)]).master_for("main"),
     ):

@@ -18,7 +18,9 @@ from redpaxos.transport.redis.urls import parse_url
 
 
 def test_without_hiredis_replies_are_parsed_alike_however_they_are_cut(monkeypatch):
-    stream = bytearray(b"*3\r\n$9\r\nsubscribe\r\n$0\r\n\r\n:1\r\n-NOPERM no\r\n*3\r\n$7\r\nmessage\r\n$1\r\nx\r\n$2\r\n\r\n\r\n")
+    stream = bytearray(
+        b"*3\r\n$9\r\nsubscribe\r\n$0\r\n\r\n:1\r\n-NOPERM no\r\n*3\r\n$7\r\nmessage\r\n$1\r\nx\r\n$2\r\n\r\n\r\n"
+    )
     fast = make_parser()
     monkeypatch.setitem(sys.modules, "hiredis", None)
     plain = make_parser()
@@ -59,7 +61,11 @@ def test_too_few_file_descriptors_are_named(monkeypatch):
 
 def parsers():
     """Return all parsers of redis-py in memory, also those of closed connections."""
-    return [one for one in gc.get_objects() if type(one).__name__.endswith("Parser") and type(one).__module__.startswith("redis.")]
+    return [
+        one
+        for one in gc.get_objects()
+        if type(one).__name__.endswith("Parser") and type(one).__module__.startswith("redis.")
+    ]
 
 
 def test_failed_connections_leave_no_buffers_for_the_garbage_collector():
@@ -73,6 +79,10 @@ def test_failed_connections_leave_no_buffers_for_the_garbage_collector():
             with pytest.raises(TransportDownError):
                 connect(address)
         # Some releases of redis-py leave the empty parsers themselves behind.
-        assert [vars(parser) for parser in parsers() if all(parser is not other for other in others) and any(vars(parser).values())] == []
+        assert [
+            vars(parser)
+            for parser in parsers()
+            if all(parser is not other for other in others) and any(vars(parser).values())
+        ] == []
     finally:
         gc.enable()

@@ -48,7 +48,12 @@ def test_heartbeats_and_searches_go_over_all_servers(paths, target):
 
 def test_now_and_then_a_payload_probes_the_other_servers(paths):
     hear(paths, "n2", BOTH)
-    assert [paths.servers_for(TO_N2, b"", share * PROBE_SECONDS) for share in (0, 0.9, 1, 1.1)] == [BOTH, (A,), BOTH, (A,)]
+    assert [paths.servers_for(TO_N2, b"", share * PROBE_SECONDS) for share in (0, 0.9, 1, 1.1)] == [
+        BOTH,
+        (A,),
+        BOTH,
+        (A,),
+    ]
 
 
 def test_large_payloads_are_probes_less_often(paths):

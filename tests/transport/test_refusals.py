@@ -17,8 +17,14 @@ pytestmark = pytest.mark.server
 @pytest.mark.parametrize(
     ("reply", "reason"),
     [
-        (b"-ERR max number of clients reached", r"max number of clients reached: the server is out of connections \(maxclients\); .*"),
-        (b"-DENIED Redis is running in protected mode because protected mode is enabled. In this mode", "protected mode is enabled"),
+        (
+            b"-ERR max number of clients reached",
+            r"max number of clients reached: the server is out of connections \(maxclients\); .*",
+        ),
+        (
+            b"-DENIED Redis is running in protected mode because protected mode is enabled. In this mode",
+            "protected mode is enabled",
+        ),
     ],
 )
 def test_the_error_says_why_a_server_rejects_every_client(connect, reply, reason):
@@ -52,7 +58,18 @@ def test_a_wrong_password_is_logged_once_and_tried_until_it_is_right(server, con
 
 
 def test_a_subscription_that_the_acl_refuses_is_an_error_and_harms_no_other(server, connect):
-    server.cli("ACL", "SETUSER", "node", "on", ">pw", "allcommands", "resetchannels", "&open", "&open:*", "&redpaxos:heartbeat:*")
+    server.cli(
+        "ACL",
+        "SETUSER",
+        "node",
+        "on",
+        ">pw",
+        "allcommands",
+        "resetchannels",
+        "&open",
+        "&open:*",
+        "&redpaxos:heartbeat:*",
+    )
     inbox, transport = Inbox(), connect(server.url.replace("://", "://node:pw@"))
     with pytest.raises(TransportError, match=r"refuses the subscription to 'secret'.*permissions"):
         transport.subscribe("secret", inbox.deliver)
@@ -101,8 +118,13 @@ def test_the_replies_of_a_server_that_cannot_be_told_to_send_none_are_discarded(
     transport = connect(server.unix_url.replace("://", "://node:pw@"))
     for _ in range(10):
         transport.publish_together([("x", b"")] * 10_000)  # The replies to all of them are more than a socket holds.
-    wait_until(lambda: server.cli("INFO", "commandstats")["cmdstat_publish"]["calls"] > 100_000, "the server has received all")
-    wait_until(lambda: all("omem=0 " in client for client in server.cli("CLIENT", "LIST").decode().splitlines()), "no reply waits there")
+    wait_until(
+        lambda: server.cli("INFO", "commandstats")["cmdstat_publish"]["calls"] > 100_000, "the server has received all"
+    )
+    wait_until(
+        lambda: all("omem=0 " in client for client in server.cli("CLIENT", "LIST").decode().splitlines()),
+        "no reply waits there",
+    )
     assert transport.stats().reconnects == 0
 
 
@@ -140,5 +162,7 @@ def test_a_server_that_is_out_of_memory_is_named(server, connect, caplog, monkey
     monkeypatch.setattr(subscriptions, "request", lambda _, key: b"SET %b 1\r\n" % key)
     server.cli("CONFIG", "SET", "maxmemory", 1)
     transport = connect(server.url)
-    wait_until(lambda: "the server is out of memory (maxmemory)" in transport.stats().problem, "the limit is named", 20.0)
+    wait_until(
+        lambda: "the server is out of memory (maxmemory)" in transport.stats().problem, "the limit is named", 20.0
+    )
     assert "PSUBSCRIBE" not in caplog.text

@@ -43,7 +43,9 @@ def check_count(server):
     return server.cli("INFO", "commandstats").get("cmdstat_subscribe", {"calls": 0})["calls"]
 
 
-def test_a_transport_on_a_former_primary_reconnects_to_the_new_one_and_stays_there(server, connect, monkeypatch, tmp_path):
+def test_a_transport_on_a_former_primary_reconnects_to_the_new_one_and_stays_there(
+    server, connect, monkeypatch, tmp_path
+):
     check_often(monkeypatch)
     with RedisServer() as successor:
         address = Address(tmp_path / "s", server)
@@ -71,7 +73,9 @@ def test_the_first_transport_to_notice_a_server_change_tells_the_others(server, 
         wait_until(lambda: follower.stats().reconnects == 1, "the other follows")
 
 
-def test_a_full_server_is_asked_for_no_further_connection_until_it_becomes_a_replica(server, connect, monkeypatch, tmp_path):
+def test_a_full_server_is_asked_for_no_further_connection_until_it_becomes_a_replica(
+    server, connect, monkeypatch, tmp_path
+):
     check_often(monkeypatch)
     with RedisServer() as successor, redis.Redis.from_url(server.unix_url, single_connection_client=True) as other:
         other.config_set("maxclients", 3)
@@ -81,7 +85,10 @@ def test_a_full_server_is_asked_for_no_further_connection_until_it_becomes_a_rep
         other.config_resetstat()
         looks = []
         wait_until(
-            lambda: looks.append(0) or other.info("commandstats").get("cmdstat_info", {"calls": 0})["calls"] > len(looks), "it checks"
+            lambda: (
+                looks.append(0) or other.info("commandstats").get("cmdstat_info", {"calls": 0})["calls"] > len(looks)
+            ),
+            "it checks",
         )
         assert other.info("stats")["rejected_connections"] == 0
         address.lead_to(successor)

@@ -63,7 +63,9 @@ def test_without_any_server_the_error_names_each(stack, tmp_path):
 def test_a_users_client_gives_its_settings_and_stays_as_it_is(stack, server):
     server.cli("ACL", "SETUSER", "app", "on", ">pw", "allcommands", "allchannels", "allkeys")
     server.cli("ACL", "SETUSER", "default", "off")
-    with redis.Redis("127.0.0.1", server.port, 3, username="app", password="pw", decode_responses=True, protocol=3) as client:
+    with redis.Redis(
+        "127.0.0.1", server.port, 3, username="app", password="pw", decode_responses=True, protocol=3
+    ) as client:
         client.set("mine", "kept")
         settings = dict(client.connection_pool.connection_kwargs)
         transport, inbox = listening(stack, client)
@@ -83,7 +85,9 @@ def test_a_url_and_a_users_client_follow_a_fail_over_of_sentinel(stack, how):
     for each, user in ((primary, "app"), (replica, "app"), (sentinel, "watcher")):
         each.cli("ACL", "SETUSER", user, "on", f">{user}#pw", "allcommands", "allchannels")
     hosts = f"127.0.0.1:{free_port()},127.0.0.1:{sentinel.port}"
-    _, inbox = listening(stack, f"sentinel://app:app%23pw@{hosts}/main?sentinel_username=watcher&sentinel_password=watcher%23pw")
+    _, inbox = listening(
+        stack, f"sentinel://app:app%23pw@{hosts}/main?sentinel_username=watcher&sentinel_password=watcher%23pw"
+    )
     transport, _ = listening(stack, redis.Sentinel([("127.0.0.1", sentinel.port)]).master_for("main"))
     wait_until(sentinel.knows_replica, "Sentinel knows the replica", 20.0)
     if how == "killed":
@@ -103,7 +107,10 @@ def test_what_a_sentinel_refuses_is_explained_without_a_password(stack, redis_se
     sentinel = stack.enter_context(Sentinel(redis_server.port))
     for rest, told in (
         (f"{sentinel.port}/other", "it knows no service 'other'"),
-        (f"{sentinel.port}/main?sentinel_username=u&sentinel_password=S3cret", "; check sentinel_username and sentinel_password"),
+        (
+            f"{sentinel.port}/main?sentinel_username=u&sentinel_password=S3cret",
+            "; check sentinel_username and sentinel_password",
+        ),
         (f"{redis_server.port}/main", "the server has no command SENTINEL, which redpaxos needs"),
     ):
         with closing(open_transport(f"sentinel://:S3cret@127.0.0.1:{rest}")) as transport:
@@ -118,7 +125,9 @@ def test_a_redis_cluster_delivers_once_and_survives_the_loss_of_a_node(stack):
     for node, slots in zip(nodes, ((0, 8191), (8192, 16383)), strict=True):
         node.cli("CLUSTER", "ADDSLOTSRANGE", *slots)
     nodes[0].cli("CLUSTER", "MEET", "127.0.0.1", nodes[1].port, buses[1])
-    wait_until(lambda: all(b"slots_ok:16384" in node.cli("CLUSTER", "INFO") for node in nodes), "the nodes have met", 30.0)
+    wait_until(
+        lambda: all(b"slots_ok:16384" in node.cli("CLUSTER", "INFO") for node in nodes), "the nodes have met", 30.0
+    )
     first, second = sorted(nodes, key=lambda node: node.port)
     transport, inbox = listening(stack, stack.enter_context(redis.RedisCluster("127.0.0.1", second.port)))
     _, other_inbox = listening(stack, second.url)

@@ -1,4 +1,7 @@
-"""Test TLS with real certificates, and what is said where it fails. A proxy speaks TLS for the server, or the server does so itself."""
+"""Test TLS with real certificates, and what is said where it fails.
+
+A proxy speaks TLS for the server, or the server does so itself.
+"""
 
 from contextlib import contextmanager
 from ipaddress import ip_address
@@ -26,9 +29,13 @@ def files(tmp_path_factory):
     return directory
 
 
-@pytest.fixture(scope="module", params=["proxy", pytest.param("server", marks=pytest.mark.needs("redis-server with TLS"))])
+@pytest.fixture(
+    scope="module", params=["proxy", pytest.param("server", marks=pytest.mark.needs("redis-server with TLS"))]
+)
 def start(request, files):
-    """Return a context manager that runs a server with a certificate, or a Sentinel of a primary, and gives its port for TLS."""
+    """Return a context manager that runs a server with a certificate, or a Sentinel of a primary, and gives its port
+    for TLS.
+    """
 
     @contextmanager
     def behind_proxy(name, *, checks_clients=False, primary_port=None):
@@ -39,7 +46,14 @@ def start(request, files):
     @contextmanager
     def by_itself(name, *, checks_clients=False, primary_port=None):
         port = free_port()
-        words = ["--tls-port", str(port), "--tls-cert-file", f"{files}/{name}.pem", "--tls-key-file", f"{files}/{name}.key"]
+        words = [
+            "--tls-port",
+            str(port),
+            "--tls-cert-file",
+            f"{files}/{name}.pem",
+            "--tls-key-file",
+            f"{files}/{name}.key",
+        ]
         words += ["--tls-ca-cert-file", f"{files}/here.pem", "--tls-auth-clients", "yes" if checks_clients else "no"]
         with Sentinel(primary_port, "--tls-replication", "yes", *words) if primary_port else RedisServer(*words):
             yield port
@@ -104,11 +118,17 @@ def test_a_certificate_for_another_host_is_refused(files, start):
 def test_a_server_that_wants_certificates_of_its_clients_is_explained(files, start):
     with start("here", checks_clients=True) as port:
         url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={files}/here.pem"
-        assert why_not(url).endswith("; if it wants a certificate of each client, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE")
-        connect_to_publish(parse_url(f"{url}&ssl_certfile={files}/here.pem&ssl_keyfile={files}/here.key"), b"").disconnect()
+        assert why_not(url).endswith(
+            "; if it wants a certificate of each client, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE"
+        )
+        connect_to_publish(
+            parse_url(f"{url}&ssl_certfile={files}/here.pem&ssl_keyfile={files}/here.key"), b""
+        ).disconnect()
 
 
 @pytest.mark.parametrize("login", ["", ":password@"])
 def test_the_error_names_the_scheme_that_fits_the_port(redis_server, tls_port, login):
     assert why_not(f"redis://{login}127.0.0.1:{tls_port}").endswith("; if it speaks TLS, use rediss://")
-    assert why_not(f"rediss://{login}127.0.0.1:{redis_server.port}").endswith("; if it does not speak TLS, use redis://")
+    assert why_not(f"rediss://{login}127.0.0.1:{redis_server.port}").endswith(
+        "; if it does not speak TLS, use redis://"
+    )

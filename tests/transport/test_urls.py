@@ -73,7 +73,10 @@ def test_a_password_may_have_any_character_in_its_percent_encoding():
         ("rediss://h?ssl_keyfile=key.pem", "cannot use rediss://h: ssl_keyfile needs ssl_certfile"),
         ([], "the list of servers is empty: give a URL such as redis://localhost:6379"),
         (["redis://h", ""], f"cannot use an empty URL: {SCHEMES}"),
-        ("redis://:hunter2@h/0 redis://h:6379/1", "the server h:6379 is named twice; pub/sub is the same in all its databases"),
+        (
+            "redis://:hunter2@h/0 redis://h:6379/1",
+            "the server h:6379 is named twice; pub/sub is the same in all its databases",
+        ),
         ("redis://:hunter2@a,redis://:hunter2@b", SEVERAL),
         ("redis://a?password=hunter2, redis://b", SEVERAL),
         ("redis://a:1,b:2", SEVERAL),
@@ -103,7 +106,9 @@ def test_the_cause_is_named(url, told):
     assert "hunter2" not in shown
 
 
-@pytest.mark.parametrize("url", ["redis://h/1", "redis://h/", "redis://h?db=7", "rediss://h/3", "unix:///run/user@host/redis.sock?db=2"])
+@pytest.mark.parametrize(
+    "url", ["redis://h/1", "redis://h/", "redis://h?db=7", "rediss://h/3", "unix:///run/user@host/redis.sock?db=2"]
+)
 def test_the_number_of_a_database_is_never_selected(url):
     assert parse_url(url).settings["db"] == 0
 
@@ -111,7 +116,9 @@ def test_the_number_of_a_database_is_never_selected(url):
 @pytest.mark.parametrize("source", [redis.ConnectionPool(), b"redis://h", None, 6379])
 def test_an_object_in_the_place_of_a_url_is_named_by_its_type(source):
     name = type(source).__name__
-    assert refusal(source).endswith(f"expected a URL such as redis://localhost:6379 or a redis.Redis, found an object of type {name}")
+    assert refusal(source).endswith(
+        f"expected a URL such as redis://localhost:6379 or a redis.Redis, found an object of type {name}"
+    )
 
 
 def test_an_address_has_no_credentials():
@@ -121,7 +128,12 @@ def test_an_address_has_no_credentials():
 
 @pytest.mark.parametrize(
     ("options", "is_checked"),
-    [("", True), ("?ssl_cert_reqs=none", False), ("?ssl_check_hostname=false", False), ("?ssl_cert_reqs=optional", True)],
+    [
+        ("", True),
+        ("?ssl_cert_reqs=none", False),
+        ("?ssl_check_hostname=false", False),
+        ("?ssl_cert_reqs=optional", True),
+    ],
 )
 def test_a_certificate_has_to_be_for_the_host_with_every_release_of_redis_py(options, is_checked):
     address = parse_url(f"rediss://h{options}")
@@ -136,5 +148,11 @@ def test_a_configuration_file_with_a_wrong_list_of_urls_is_refused_without_showi
 
 
 def test_spaces_separate_urls_but_may_be_in_a_password_or_a_path():
-    first, second, third = find_addresses(" redis://:two words@a\n unix:///my files/s sentinel://b,[::1]:1,[::2]:2/main ")
-    assert (first.settings["password"], second.name, third.name) == ("two words", "/my files/s", "b:26379,::1:1,::2:2/main")
+    first, second, third = find_addresses(
+        " redis://:two words@a\n unix:///my files/s sentinel://b,[::1]:1,[::2]:2/main "
+    )
+    assert (first.settings["password"], second.name, third.name) == (
+        "two words",
+        "/my files/s",
+        "b:26379,::1:1,::2:2/main",
+    )

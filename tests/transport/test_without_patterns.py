@@ -44,7 +44,9 @@ def listening(stack, servers, name):
 
 
 @pytest.mark.parametrize("how", ["no command", "an ACL"])
-def test_payloads_arrive_unchanged_under_their_senders_names_also_after_a_reconnect(request, connect, caplog, monkeypatch, how):
+def test_payloads_arrive_unchanged_under_their_senders_names_also_after_a_reconnect(
+    request, connect, caplog, monkeypatch, how
+):
     monkeypatch.setattr(contact, "_warned", {})  # An earlier server may have had this port.
     server = request.getfixturevalue("lacking" if how == "no command" else "server")
     url = server.url if how == "no command" else forbidden(server)
@@ -76,7 +78,9 @@ def test_each_of_several_servers_is_used_as_it_allows(stack, server, lacking):
         name = f"client-{number}"
         client, answers = listening(stack, servers, name)
         publish_until_received(client, CHANNELS.outgoing("n1", name), inbox)
-        wait_until(lambda name=name: inbox.deliveries[-1][0] == CHANNELS.outgoing("n1", name), "the node hears this client")
+        wait_until(
+            lambda name=name: inbox.deliveries[-1][0] == CHANNELS.outgoing("n1", name), "the node hears this client"
+        )
         publish_until_received(node, CHANNELS.outgoing(name, "n1"), answers)
     server.cli("PUBLISH", "redpaxos:{end", "")
     seen = list(iter(lambda: spy.get_message(timeout=20)["channel"], b"redpaxos:{end"))
@@ -85,7 +89,10 @@ def test_each_of_several_servers_is_used_as_it_allows(stack, server, lacking):
 
 
 def test_a_client_without_patterns_is_answered_by_a_node_that_has_them(stack, server):
-    (node, inbox), (client, answers) = listening(stack, server.url, "n1"), listening(stack, forbidden(server), "client-1")
+    (node, inbox), (client, answers) = (
+        listening(stack, server.url, "n1"),
+        listening(stack, forbidden(server), "client-1"),
+    )
     client.publish(CHANNELS.outgoing("n1", "client-1"), b"question")
     assert inbox.wait_for(1) == [(CHANNELS.outgoing("n1", "client-1"), b"question")]
     node.publish(CHANNELS.outgoing("client-1", "n1"), b"answer")
@@ -110,7 +117,12 @@ def test_an_acceptor_hears_a_member_that_it_names_with_or_without_patterns(stack
 def test_a_channel_that_an_acl_allows_for_one_sender_is_never_unfolded_and_bad_frames_are_dropped(stack, server):
     node, inbox = listening(stack, server.url, "n1")
     of_a_client = CHANNELS.outgoing("n1", "client-1:from:")
-    for channel, payload in ((FOLDED, b""), (FOLDED, b"no sender"), (FOLDED, b"\nempty sender"), (of_a_client, b"n2\nvote")):
+    for channel, payload in (
+        (FOLDED, b""),
+        (FOLDED, b"no sender"),
+        (FOLDED, b"\nempty sender"),
+        (of_a_client, b"n2\nvote"),
+    ):
         server.cli("PUBLISH", channel, payload)
     assert inbox.wait_for(1) == [(of_a_client, b"n2\nvote")]
     assert node.stats().reconnects == 0

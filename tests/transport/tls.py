@@ -18,9 +18,15 @@ _READ_BYTES = 65536
 
 def write_certificate(stem, host):
     """Write a self-signed certificate for a host to STEM.pem, and its key to STEM.key."""
-    key, name, now = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=redis"), datetime.now(UTC)
+    key, name, now = (
+        ec.generate_private_key(ec.SECP256R1()),
+        x509.Name.from_rfc4514_string("CN=redis"),
+        datetime.now(UTC),
+    )
     certificate = (
-        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), now - timedelta(1), now + timedelta(1))
+        x509.CertificateBuilder(
+            name, name, key.public_key(), x509.random_serial_number(), now - timedelta(1), now + timedelta(1)
+        )
         .add_extension(x509.SubjectAlternativeName([host]), critical=False)
         .sign(key, SHA256())
     )
@@ -30,7 +36,10 @@ def write_certificate(stem, host):
 
 @contextmanager
 def tls_proxy(server_port, stem, clients=None):
-    """Yield a port that shows the certificate STEM.pem and leads to a server. With `clients`, each client has to show that certificate."""
+    """Yield a port that shows the certificate STEM.pem and leads to a server.
+
+    With `clients`, each client has to show that certificate.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(stem.with_suffix(".pem"), stem.with_suffix(".key"))
     if clients is not None:

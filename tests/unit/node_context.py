@@ -55,7 +55,9 @@ def context(
 ) -> NodeContext:
     """Return the context of a node in a cluster of these members, or with this membership."""
     voting = membership or first_members(members)
-    return NodeContext(node, voting.quorum, settings, incarnation, priority=priority, membership=voting, time=time or CycleTime())
+    return NodeContext(
+        node, voting.quorum, settings, incarnation, priority=priority, membership=voting, time=time or CycleTime()
+    )
 
 
 def empty_store(node: str = "p1") -> MemoryStorage:

@@ -75,7 +75,10 @@ def persisted(effects: Effects) -> set[str]:
 def test_a_role_group_persists_only_records_of_its_own_group(group: str) -> None:
     store_reader = empty_store()
     assert persisted(assemble_acceptor(context("a1"), group, store_reader).handle("p1", Prepare(FIRST, 0))) == {group}
-    for role_group in (assemble_learner(context("l1"), group, store_reader), assemble_proposer(context(), group, store_reader)):
+    for role_group in (
+        assemble_learner(context("l1"), group, store_reader),
+        assemble_proposer(context(), group, store_reader),
+    ):
         assert persisted(role_group.handle("p2", Decided(RIVAL, 0, batch(BLUE)))) == {group}
     assert persisted(assemble_proposer(context(), group, store_reader).handle("p1", StartCampaign(ZERO))) == {group}
 
@@ -99,7 +102,9 @@ def test_local_messages_have_the_node_as_their_source(group: str, monkeypatch: p
 def test_only_a_log_has_machines() -> None:
     found = {}
     for group in (LOG, DECREE):
-        (replica,) = (role for role in assemble_proposer(context(), group, empty_store()).roles if isinstance(role, Replica))
+        (replica,) = (
+            role for role in assemble_proposer(context(), group, empty_store()).roles if isinstance(role, Replica)
+        )
         found[group] = list(replica.executor.machines)
     assert found == {LOG: [KEY_VALUE], DECREE: []}
 
@@ -152,7 +157,13 @@ def test_the_command_handler_takes_a_command_and_returns_its_outcome() -> None:
 
 def test_only_the_logs_acceptor_has_an_election_responder() -> None:
     role_group = assemble_acceptor(context("a1"), LOG, empty_store())
-    assert [type(role) for role in role_group.roles] == [Acceptor, ElectionResponder, StateSource, DecreeLister, DecreeSource]
+    assert [type(role) for role in role_group.roles] == [
+        Acceptor,
+        ElectionResponder,
+        StateSource,
+        DecreeLister,
+        DecreeSource,
+    ]
     assert role_group.handle("p1", Heartbeat(FIRST, 0)).timers
     assert [type(role) for role in assemble_acceptor(context("a1"), DECREE, empty_store()).roles] == [Acceptor]
 
@@ -237,7 +248,9 @@ def test_a_rejection_on_the_json_channel_names_the_decree() -> None:
 
 def test_a_restarted_transferee_that_has_learned_all_slots_is_ready() -> None:
     role_group = assemble_proposer(context(), LOG, restarted_store())
-    (probe,) = (send.message for send in role_group.handle("p2", AskReady(RIVAL, 1)).send if isinstance(send.message, Probe))
+    (probe,) = (
+        send.message for send in role_group.handle("p2", AskReady(RIVAL, 1)).send if isinstance(send.message, Probe)
+    )
     replies = [role_group.handle(acceptor, ProbeReply(probe.number, True, RIVAL, 1)) for acceptor in ("a1", "a2")]
     assert replies[1].send == (Send("p2", Ready(RIVAL, 1)),)
 
@@ -279,14 +292,17 @@ def test_a_decree_learned_in_an_earlier_cycle_is_answered_by_roles_made_later() 
     (send,) = role_group.handle("c", Submit((RED,), 1, 1)).send
     assert isinstance(send.message, Outcome)
     assert send.message.kind is OutcomeKind.DONE
-    assert [type(role) for role in role_group.roles] == [type(role) for role in assemble_proposer(context(), DECREE, empty_store()).roles]
+    assert [type(role) for role in role_group.roles] == [
+        type(role) for role in assemble_proposer(context(), DECREE, empty_store()).roles
+    ]
 
 
 def test_a_machine_without_a_required_method_is_refused_before_its_first_command() -> None:
     nothing: Any = object
     unfinished = replace(context(), machines=(("votes", nothing),))
     with pytest.raises(
-        ConfigurationError, match="state machine 'votes' needs the methods execute, query, digest, snapshot, restore, waiter: "
+        ConfigurationError,
+        match="state machine 'votes' needs the methods execute, query, digest, snapshot, restore, waiter: ",
     ):
         assemble_learner(unfinished, LOG, empty_store())
 
@@ -299,7 +315,9 @@ class Hashed(Echoes):
 
 
 def test_a_machine_with_a_digest_that_cannot_be_saved_is_refused_before_its_first_command() -> None:
-    with pytest.raises(ConfigurationError, match="'votes' has the digest 18446744073709551616, expected a number of 64 bits"):
+    with pytest.raises(
+        ConfigurationError, match="'votes' has the digest 18446744073709551616, expected a number of 64 bits"
+    ):
         assemble_learner(replace(context(), machines=(("votes", Hashed),)), LOG, empty_store())
 
 

@@ -63,4 +63,7 @@ def test_log_lines_about_leaders_are_plain_sentences() -> None:
     ]
     assert str(ReplicaStarted(5, "")) == "executes the log from slot 5 on: its snapshot has the state before that"
     assert str(ReplicaStarted(0, "it is damaged")) == "executes the log from slot 0 on: it is damaged"
-    assert [str(Admitted(by)) for by in ((), ("n1", "n2"))] == ["is admitted by itself, the only member", "is admitted by n1, n2"]
+    assert [str(Admitted(by)) for by in ((), ("n1", "n2"))] == [
+        "is admitted by itself, the only member",
+        "is admitted by n1, n2",
+    ]

@@ -13,21 +13,29 @@ HUGE = Command("huge", b'"' + b"x" * 1_000_000 + b'"')
 
 
 @pytest.mark.parametrize(
-    "commands", [(), (BLUE,), (BLUE, RED, GREEN), (Command("", b"null"),), (Command("0", b""),), (Command("", b"0"),), (HUGE,)]
+    "commands",
+    [(), (BLUE,), (BLUE, RED, GREEN), (Command("", b"null"),), (Command("0", b""),), (Command("", b"0"),), (HUGE,)],
 )
 def test_commands_come_back_as_they_were(commands: tuple[Command, ...]) -> None:
     assert decode_batch(encode_batch(FIRST, commands)) == Batch(FIRST, commands)
 
 
-@pytest.mark.parametrize("value", [b"", b"\xc0", b"\x90", batch(BLUE)[:-1], b"\x92\x92\x01\xa1\xff\x90", batch(BLUE) + b"\x00"])
+@pytest.mark.parametrize(
+    "value", [b"", b"\xc0", b"\x90", batch(BLUE)[:-1], b"\x92\x92\x01\xa1\xff\x90", batch(BLUE) + b"\x00"]
+)
 def test_a_chosen_value_that_is_no_batch_stops_the_node(value: bytes) -> None:
     with pytest.raises(InvariantViolation, match="is not a batch"):
         decode_batch(value)
 
 
 def test_the_entries_of_a_slot_have_consecutive_revisions_and_the_ballot_that_first_proposed_them() -> None:
-    learned = Learned(LOG, 4, FIRST.above("p2"), batch(BLUE, GREEN), first_revision=9, command_count=2, new_ids=(("id-blue", 9),))
-    assert entries_of(learned, empty_store()) == (Entry(9, 4, FIRST, BLUE.id, BLUE.value), Entry(10, 4, FIRST, "", GREEN.value))
+    learned = Learned(
+        LOG, 4, FIRST.above("p2"), batch(BLUE, GREEN), first_revision=9, command_count=2, new_ids=(("id-blue", 9),)
+    )
+    assert entries_of(learned, empty_store()) == (
+        Entry(9, 4, FIRST, BLUE.id, BLUE.value),
+        Entry(10, 4, FIRST, "", GREEN.value),
+    )
 
 
 def test_a_command_that_repeated_an_id_has_no_entry_when_it_is_read_back() -> None:
@@ -35,7 +43,10 @@ def test_a_command_that_repeated_an_id_has_no_entry_when_it_is_read_back() -> No
     store_reader.write((Learned(LOG, 0, FIRST, batch(BLUE), 1, 1, (("id-blue", 1),)),), sync=True)
     store_reader.write((Learned(LOG, 1, FIRST, batch(BLUE, RED, RED, GREEN), 2, 2, (("id-red", 2),)),), sync=True)
     (learned,) = store_reader.learned(LOG, 1, 1000)
-    assert entries_of(learned, store_reader) == (Entry(2, 1, FIRST, RED.id, RED.value), Entry(3, 1, FIRST, "", GREEN.value))
+    assert entries_of(learned, store_reader) == (
+        Entry(2, 1, FIRST, RED.id, RED.value),
+        Entry(3, 1, FIRST, "", GREEN.value),
+    )
 
 
 def test_the_size_of_an_action_grows_with_what_it_carries() -> None:
@@ -48,7 +59,8 @@ def test_the_size_of_an_action_grows_with_what_it_carries() -> None:
 def test_an_entry_is_found_by_its_revision() -> None:
     store_reader = empty_store()
     store_reader.write(
-        (Learned(LOG, 0, FIRST, batch(), 1, 0, ()), Learned(LOG, 1, FIRST, batch(BLUE, RED), 1, 2, (("id-blue", 1),))), sync=True
+        (Learned(LOG, 0, FIRST, batch(), 1, 0, ()), Learned(LOG, 1, FIRST, batch(BLUE, RED), 1, 2, (("id-blue", 1),))),
+        sync=True,
     )
     assert entry_at(LOG, 2, store_reader) == Entry(2, 1, FIRST, RED.id, RED.value)
     assert entry_at(LOG, 3, store_reader) is None
@@ -63,4 +75,9 @@ def test_an_entry_after_a_repeated_command_is_found_by_its_revision() -> None:
 
 
 def test_a_page_takes_what_fits_and_a_larger_thing_is_a_page_of_its_own():
-    assert list(in_pages(["a", "bb", "c", "large", "dd", "e"], len, 3)) == [("a", "bb"), ("c",), ("large",), ("dd", "e")]
+    assert list(in_pages(["a", "bb", "c", "large", "dd", "e"], len, 3)) == [
+        ("a", "bb"),
+        ("c",),
+        ("large",),
+        ("dd", "e"),
+    ]

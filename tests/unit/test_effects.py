@@ -27,9 +27,15 @@ def test_effects_with_the_same_content_are_equal() -> None:
 
 
 def test_effects_add_up_in_order() -> None:
-    first = Effects((RoundUsed("log", 1),), (Send("a", PREPARE),), (CancelTimer("t"),), (Begin(),), (Announcement("chosen", b"1"),))
+    first = Effects(
+        (RoundUsed("log", 1),), (Send("a", PREPARE),), (CancelTimer("t"),), (Begin(),), (Announcement("chosen", b"1"),)
+    )
     second = Effects(
-        (RoundUsed("log", 2),), (Send("b", PREPARE),), (StartTimer("t", 1.0),), (FindDecision(),), (Announcement("chosen", b"2"),)
+        (RoundUsed("log", 2),),
+        (Send("b", PREPARE),),
+        (StartTimer("t", 1.0),),
+        (FindDecision(),),
+        (Announcement("chosen", b"2"),),
     )
     assert first + second == Effects(
         (RoundUsed("log", 1), RoundUsed("log", 2)),

@@ -18,7 +18,9 @@ def test_a_new_member_replaces_a_lost_one() -> None:
     members = FOUNDERS.joined("n4", "store-4", 1, lost="n2")
     assert members == Membership(1, ("n1", "n3", "n4"), (("n4", "store-4"),), ("n2",))
     assert (members.store_of("n4"), members.store_of("n1"), members.shown) == ("store-4", "", "n1,n3,n4")
-    assert members.joined("n5", "store-5", 2, lost="n4") == Membership(2, ("n1", "n3", "n5"), (("n5", "store-5"),), ("n2", "n4"))
+    assert members.joined("n5", "store-5", 2, lost="n4") == Membership(
+        2, ("n1", "n3", "n5"), (("n5", "store-5"),), ("n2", "n4")
+    )
 
 
 def test_a_new_member_can_join_without_replacing_another() -> None:
@@ -66,15 +68,32 @@ def test_a_name_that_returns_gets_a_new_seat_each_time_with_rounds_above_all_bef
     once = FOUNDERS.joined("n3", "second", 1, lost="n3")
     twice = once.joined("n3", "third", 2, lost="n3")
     after_removal = FOUNDERS.without("n3", 1).joined("n3", "second", 2)
-    assert [members.seat_of("n3") for members in (FOUNDERS, once, twice, after_removal)] == ["n3", "n3+1", "n3+2", "n3+1"]
+    assert [members.seat_of("n3") for members in (FOUNDERS, once, twice, after_removal)] == [
+        "n3",
+        "n3+1",
+        "n3+2",
+        "n3+1",
+    ]
     assert [members.used_round("n3") for members in (FOUNDERS, once, twice)] == [0, 10**9, 2 * 10**9]
-    assert (twice.members, twice.newcomers, twice.seat_of("n1"), twice.used_round("n1")) == (FOUNDERS.members, (("n3", "third"),), "n1", 0)
+    assert (twice.members, twice.newcomers, twice.seat_of("n1"), twice.used_round("n1")) == (
+        FOUNDERS.members,
+        (("n3", "third"),),
+        "n1",
+        0,
+    )
     assert [once.succeeds(FOUNDERS), twice.succeeds(once), twice.succeeds(FOUNDERS)] == [True, True, False]
 
 
 def test_the_stores_of_a_former_seat_are_not_those_of_the_present_one() -> None:
     members = FOUNDERS.joined("n3", "second", 1, lost="n3")
-    recorded = {"n1/log": "kept", "n3/acceptor": "first", "n3/introduced": "first", "n3/log": "old", "n3+1/log": "new", "n30/log": "other"}
+    recorded = {
+        "n1/log": "kept",
+        "n3/acceptor": "first",
+        "n3/introduced": "first",
+        "n3/log": "old",
+        "n3+1/log": "new",
+        "n30/log": "other",
+    }
     present = members.present_stores("n1", recorded)
     assert [present.get(name) for name in recorded] == ["kept", "second", None, "new", "new", "other"]
     assert members.present_stores("n3", recorded) == recorded
@@ -83,14 +102,24 @@ def test_the_stores_of_a_former_seat_are_not_those_of_the_present_one() -> None:
 def test_a_member_is_removed_unless_it_is_the_only_one_or_none() -> None:
     four = FOUNDERS.joined("n4", "store", 1)
     assert four.without("n4", 2) == Membership(2, FOUNDERS.members, (), ("n4",), has_shrunk=True)
-    assert [four.without("n4", 2).succeeds(four), four.without("n4", 2).without("n3", 3).succeeds(four)] == [True, False]
-    for members, reason in ((FOUNDERS, "n4 is no member, so it cannot be removed"), (first_members(("n4",)), "n4 is the only member")):
+    assert [four.without("n4", 2).succeeds(four), four.without("n4", 2).without("n3", 3).succeeds(four)] == [
+        True,
+        False,
+    ]
+    for members, reason in (
+        (FOUNDERS, "n4 is no member, so it cannot be removed"),
+        (first_members(("n4",)), "n4 is the only member"),
+    ):
         with pytest.raises(ConfigurationError, match=reason):
             members.without("n4", 1)
 
 
 def test_only_removals_and_names_that_return_need_release_3() -> None:
-    changes = (FOUNDERS.joined("n4", "store", 1, lost="n3"), FOUNDERS.joined("n3", "store", 1, lost="n3"), FOUNDERS.without("n3", 1))
+    changes = (
+        FOUNDERS.joined("n4", "store", 1, lost="n3"),
+        FOUNDERS.joined("n3", "store", 1, lost="n3"),
+        FOUNDERS.without("n3", 1),
+    )
     assert [members.needed_release for members in changes] == [1, 3, 3]
 
 
@@ -102,7 +131,9 @@ def test_a_decree_changes_the_members_only_under_their_own_number() -> None:
 def test_an_encoded_membership_is_decoded_and_other_text_gives_none() -> None:
     members = FOUNDERS.joined("n4", "store-4", 1, lost="n2")
     assert decode_members(encode_members(members)) == members
-    assert [decode_members(text) for text in (b'"blue"', "{}", b"[", b'{"number": -1, "members": ["n1"]}')] == [None] * 4
+    assert [decode_members(text) for text in (b'"blue"', "{}", b"[", b'{"number": -1, "members": ["n1"]}')] == [
+        None
+    ] * 4
 
 
 def test_the_same_names_with_another_number_have_another_fingerprint() -> None:
@@ -154,7 +185,9 @@ def test_no_quorum_misses_what_was_chosen_however_members_change(size: int) -> N
 
 
 def after_removal(counts: Counts) -> Iterator[tuple[Counts, bool]]:
-    """Return the counts while the members refresh, each with whether a quorum may have refreshed, so that the next change may come."""
+    """Return the counts while the members refresh, each with whether a quorum may have refreshed, so that the next
+    change may come.
+    """
     for place in (place for place, count in enumerate(counts) if count and sum(counts) > 1):
         knowing, ignorant, waiting = (count - (index == place) for index, count in enumerate(counts))
         members = Membership(1, tuple(map(str, range(sum(counts) - 1))), has_shrunk=True)

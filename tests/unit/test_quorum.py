@@ -1,4 +1,6 @@
-"""Quorums. "Paxos Made Simple", section 2.2: any two majorities have an acceptor in common; "Flexible Paxos" for the rest."""
+"""Quorums. "Paxos Made Simple", section 2.2: any two majorities have an acceptor in common; "Flexible Paxos" for the
+rest.
+"""
 
 import pytest
 

@@ -57,7 +57,9 @@ class RecordingRole:
 
 
 def test_local_messages_reach_all_roles_that_handle_them_in_order() -> None:
-    first = RecordingRole({Begin: sending_local(FindDecision(), Following("x")), FindDecision: sending_local(Undecided())})
+    first = RecordingRole(
+        {Begin: sending_local(FindDecision(), Following("x")), FindDecision: sending_local(Undecided())}
+    )
     second = RecordingRole({Begin: sending_local(Deposed(FIRST))})
     effects = RoleGroup("n1", [first, second]).handle("n9", Begin())
     handled = [("n9", Begin()), ("n1", FindDecision()), ("n1", Deposed(FIRST)), ("n1", Undecided())]
@@ -93,7 +95,9 @@ def test_a_flush_returns_what_every_role_held_back() -> None:
 def test_local_messages_of_a_flush_are_handled_before_the_next_role_is_flushed() -> None:
     first, last = RecordingRole({}, sending_local(FindDecision())), RecordingRole({})
     last.flush = lambda: Effects(persist=tuple(RoundUsed(LOG, 1) for _ in last.handled))  # type: ignore[method-assign]
-    assert RoleGroup("n1", [first, last]).flush() == sending_local(FindDecision()) + Effects(persist=(RoundUsed(LOG, 1),))
+    assert RoleGroup("n1", [first, last]).flush() == sending_local(FindDecision()) + Effects(
+        persist=(RoundUsed(LOG, 1),)
+    )
 
 
 class WorkingRole(RecordingRole):
@@ -126,7 +130,13 @@ def kinds(role_group: RoleGroup) -> list[type]:
 
 def test_only_the_log_has_roles_for_elections() -> None:
     learning = [CatchingUpLearner, Replica, LogPageHandler]
-    assert kinds(assemble_acceptor(context(), LOG, empty_store())) == [Acceptor, ElectionResponder, StateSource, DecreeLister, DecreeSource]
+    assert kinds(assemble_acceptor(context(), LOG, empty_store())) == [
+        Acceptor,
+        ElectionResponder,
+        StateSource,
+        DecreeLister,
+        DecreeSource,
+    ]
     assert kinds(assemble_acceptor(context(), DECREE, empty_store())) == [Acceptor]
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
         *learning,

@@ -14,7 +14,10 @@ def test_the_same_text_is_read_from_each_encoding(encoding):
 
 @pytest.mark.parametrize(
     ("content", "cause"),
-    [("grün".encode("utf-16-le"), "zero bytes, like UTF-16 without a byte order mark"), (b"one\ntw\xf6", "line 2 is not UTF-8")],
+    [
+        ("grün".encode("utf-16-le"), "zero bytes, like UTF-16 without a byte order mark"),
+        (b"one\ntw\xf6", "line 2 is not UTF-8"),
+    ],
 )
 def test_content_that_cannot_be_read_is_refused_with_the_cause(content, cause):
     with pytest.raises(ValueError, match=cause):

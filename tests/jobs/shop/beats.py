@@ -1,4 +1,7 @@
-"""The application of a beat in a ledger test. Each host that gets the lock brings a batch of tasks, each of which is due once."""
+"""The application of a beat in a ledger test.
+
+Each host that gets the lock brings a batch of tasks, each of which is due once.
+"""
 
 import os
 import select
@@ -28,7 +31,11 @@ app = Celery("shop", broker=os.environ["SHOP_BROKER"])
 app.conf.update(beat_max_loop_interval=0.1, result_expires=None)
 if "DJANGO_SETTINGS_MODULE" not in os.environ:
     for name in (name for ready in ledger.entries("ready") for name in batch_of(ready.host)):
-        app.conf.beat_schedule[name] = {"task": name, "schedule": timedelta(days=1), "last_run_at": datetime.now(UTC) - timedelta(days=2)}
+        app.conf.beat_schedule[name] = {
+            "task": name,
+            "schedule": timedelta(days=1),
+            "last_run_at": datetime.now(UTC) - timedelta(days=2),
+        }
     app.conf.beat_schedule["never"] = {"task": "never", "schedule": Broken(60)}
 
 
@@ -39,7 +46,10 @@ def tell_scheduler(sender, **_):
 
 @signals.before_task_publish.connect
 def ask_for_trouble(sender, **_):
-    """Ask for a fault at the worst moment, between a task's note and the broker. Most hosts wait there for the signal."""
+    """Ask for a fault at the worst moment, between a task's note and the broker.
+
+    Most hosts wait there for the signal.
+    """
     if next(numbers) != troubled_number:
         return
     woken, waking = os.pipe2(os.O_NONBLOCK)

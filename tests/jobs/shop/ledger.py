@@ -8,7 +8,10 @@ from types import SimpleNamespace
 
 
 class Ledger:
-    """Lines of JSON in the order in which they were recorded. Each is one write, so a process that is killed or frozen blocks no other."""
+    """Lines of JSON in the order in which they were recorded.
+
+    Each is one write, so a process that is killed or frozen blocks no other.
+    """
 
     def __init__(self, path):
         self._path = Path(path)
@@ -20,7 +23,10 @@ class Ledger:
             file.write(json.dumps({"kind": kind, "time": time.time(), "pid": os.getpid(), **facts}).encode() + b"\n")
 
     def entries(self, *kinds, **facts):
-        """Return the entries of these kinds, or of all, that have these facts. Each has its position in the file as `number`."""
+        """Return the entries of these kinds, or of all, that have these facts.
+
+        Each has its position in the file as `number`.
+        """
         with self._path.open("a+b") as file:
             file.seek(self._read_bytes)
             for line in file:
@@ -28,7 +34,11 @@ class Ledger:
                     break  # It is being written.
                 self._entries.append(SimpleNamespace(**{**json.loads(line), "number": len(self._entries)}))
                 self._read_bytes += len(line)
-        return [entry for entry in self._entries if (not kinds or entry.kind in kinds) and facts.items() <= vars(entry).items()]
+        return [
+            entry
+            for entry in self._entries
+            if (not kinds or entry.kind in kinds) and facts.items() <= vars(entry).items()
+        ]
 
 
 def record(kind, **facts):

@@ -5,7 +5,9 @@ import os
 _OPTIONS = {"init_command": "PRAGMA journal_mode=WAL", "transaction_mode": "IMMEDIATE", "timeout": 60}
 
 INSTALLED_APPS = ["django_celery_beat"]
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ["SHOP_DATABASE"], "OPTIONS": _OPTIONS}}
+DATABASES = {
+    "default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ["SHOP_DATABASE"], "OPTIONS": _OPTIONS}
+}
 MIGRATION_MODULES = {"django_celery_beat": None}
 TIME_ZONE = CELERY_TIMEZONE = "Europe/Berlin"
 

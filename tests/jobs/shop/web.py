@@ -1,4 +1,7 @@
-"""A web worker with an APScheduler. It adds its jobs at each start, as applications do, and records each reservation and each run."""
+"""A web worker with an APScheduler.
+
+It adds its jobs at each start, as applications do, and records each reservation and each run.
+"""
 
 import atexit
 import os

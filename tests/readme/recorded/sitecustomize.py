@@ -1,4 +1,6 @@
-"""Python reads this wherever a block of the README starts it: all clients are recorded, and leave a history as they end."""
+"""Python reads this wherever a block of the README starts it: all clients are recorded, and leave a history as they
+end.
+"""
 
 import atexit
 import os

@@ -1,8 +1,8 @@
 """Find every state of a single actor in an exhaustive search, and give it a number.
 
-The state of an actor is the shortest list of events that leads to it. The next step replays these events on new roles. So no private state
-is copied or set, and any class of role can be searched. Each step from a state is computed only once. After that a step of the whole system
-is a look-up in a table.
+The state of an actor is the shortest list of events that leads to it. The next step replays these events on new roles.
+So no private state is copied or set, and any class of role can be searched. Each step from a state is computed only
+once. After that a step of the whole system is a look-up in a table.
 """
 
 from collections.abc import Iterable, Iterator
@@ -108,7 +108,9 @@ class Actors:
         if key not in self._renamed:
             actor_state = self.actor_states[state]
             new_names = dict(zip(self.case.acceptors, order, strict=True))
-            self._renamed[key] = self._replay(actor_state.kind, tuple(_rename(event, new_names) for event in actor_state.path))
+            self._renamed[key] = self._replay(
+                actor_state.kind, tuple(_rename(event, new_names) for event in actor_state.path)
+            )
         return self._renamed[key]
 
     def event(self, event: Event) -> int:
@@ -118,7 +120,7 @@ class Actors:
             self.events.append(event)
         return self._event_numbers[event]
 
-    # ---- replaying ---------------------------------------------------------------------------------------------------------------
+    # ---- replaying ---------------------------------------------------------------------------------------------------
 
     def _replay(self, kind: str, path: tuple[Event, ...]) -> State:
         """Return the number of the state after these events, or -1 if it is outside of the bounds."""
@@ -198,9 +200,11 @@ class _History:
         public = self._actors.alike(sent, facts, self._violation)
         verdict = self._actors.alike(facts, ballots, self._violation)
         own = () if self._violation or self._has_stopped else tuple(self._own_events())
-        return ActorState(self._kind, path, sent, facts, ballots, public, verdict, self._violation, own, self._crash_events())
+        return ActorState(
+            self._kind, path, sent, facts, ballots, public, verdict, self._violation, own, self._crash_events()
+        )
 
-    # ---- effects -----------------------------------------------------------------------------------------------------------------
+    # ---- effects -----------------------------------------------------------------------------------------------------
 
     def _hear(self, event: Heard) -> None:
         message = event.message
@@ -237,10 +241,12 @@ class _History:
         if check in self._case.checks and not self._violation:
             self._violation = f"{check}: {what}"
 
-    # ---- next events -------------------------------------------------------------------------------------------------------------
+    # ---- next events -------------------------------------------------------------------------------------------------
 
     def _own_events(self) -> Iterator[Event]:
-        """Yield events without a message from another actor: timers expire, and commands and campaigns begin, at any time."""
+        """Yield events without a message from another actor: timers expire, and commands and campaigns begin, at any
+        time.
+        """
         here = self._case.node_of(self._kind)
         for timer in sorted(self._driver.timers & self._case.timers):
             yield Heard(here, Expired(timer))

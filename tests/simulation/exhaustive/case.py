@@ -26,7 +26,10 @@ CHECKS = frozenset(("agreement", "validity", "one value a ballot", "promise"))
 
 
 class Case(Struct, frozen=True):
-    """A small system and its bounds. It has the real roles of paxos/assembly.py, without elections and client requests."""
+    """A small system and its bounds.
+
+    It has the real roles of paxos/assembly.py, without elections and client requests.
+    """
 
     group: str = decree_group("case")
     acceptors: tuple[str, ...] = ("a1", "a2", "a3")
@@ -64,7 +67,11 @@ class Case(Struct, frozen=True):
 
     def kinds(self) -> tuple[str, ...]:
         """Return one kind for all acceptors, which are interchangeable, and one for each other actor."""
-        return ("acceptor", *(f"proposer {name}" for name in self.proposers), *(f"learner {name}" for name in self.learners))
+        return (
+            "acceptor",
+            *(f"proposer {name}" for name in self.proposers),
+            *(f"learner {name}" for name in self.learners),
+        )
 
     def kind_of(self, name: str) -> str:
         """Return the kind of this actor."""
@@ -92,7 +99,9 @@ class Case(Struct, frozen=True):
     def _has_part(self, kind: str, role: Role) -> bool:
         if not kind.startswith("proposer"):
             return isinstance(role, Acceptor | Learner | Replica)
-        return isinstance(role, Replica | Proposer) or (self.proposers_learn and isinstance(role, Learner | DecisionBroadcaster))
+        return isinstance(role, Replica | Proposer) or (
+            self.proposers_learn and isinstance(role, Learner | DecisionBroadcaster)
+        )
 
     def command(self, proposer: str, incarnation: int) -> Command:
         """Return the command that a client sends to this proposer in this incarnation."""
@@ -104,14 +113,23 @@ class Case(Struct, frozen=True):
             actions = decode_batch(value).actions
         except InvariantViolation:
             return False
-        asked = {self.command(name, incarnation) for name in self.proposers for incarnation in range(1, self.crashes + 2)}
+        asked = {
+            self.command(name, incarnation) for name in self.proposers for incarnation in range(1, self.crashes + 2)
+        }
         return asked.issuperset(actions)
 
 
 DECREE = Case()
 """Two proposers compete for one slot."""
 
-FORGETFUL = Case(first_owners=("p1",), forgetful=("p1",), proposers_learn=True, rounds=1, crashes=2, checks=CHECKS - {"one value a ballot"})
+FORGETFUL = Case(
+    first_owners=("p1",),
+    forgetful=("p1",),
+    proposers_learn=True,
+    rounds=1,
+    crashes=2,
+    checks=CHECKS - {"one value a ballot"},
+)
 """A proposer may use its first ballot without phase 1, forget that, and use it again for another value."""
 
 LOG_OF_TWO = Case(group=LOG, slots=2)

@@ -33,6 +33,8 @@ def _row(actor: str, event: Event) -> Row:
         case StartCampaign():
             return ActorEvent(actor, "told to lead")
         case message if event.source == actor:
-            return ActorEvent(actor, describe(message) if not hasattr(message, "ballot") else f"hears its own {describe(message)}")
+            return ActorEvent(
+                actor, describe(message) if not hasattr(message, "ballot") else f"hears its own {describe(message)}"
+            )
         case message:
             return Arrow(event.source, (actor,), describe(message))

@@ -1,11 +1,11 @@
 """The network of an exhaustive search: the messages that an actor may receive next.
 
-An actor may receive everything that was ever sent to it, any number of times. Two kinds of message are generated instead of stored, which
-saves many states:
-- A proposer may get a Nack at each of its ballots from each acceptor that has used a higher ballot. Acceptors do send these, and a Nack
-  does not change the acceptor.
-- A proposer may learn a chosen value at any time, as from a learner that has counted the votes. Learners that count are actors of their
-  own.
+An actor may receive everything that was ever sent to it, any number of times. Two kinds of message are generated
+instead of stored, which saves many states:
+- A proposer may get a Nack at each of its ballots from each acceptor that has used a higher ballot. Acceptors do send
+  these, and a Nack does not change the acceptor.
+- A proposer may learn a chosen value at any time, as from a learner that has counted the votes. Learners that count are
+  actors of their own.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -63,7 +63,9 @@ class Network:
         acceptors = system[: len(self._case.acceptors)]
         key = (name, actor_states[system[position]].ballots, *[actor_states[state].verdict for state in acceptors])
         if key not in self._derived_events:
-            self._derived_events[key] = tuple(map(self._actors.event, self._work_out(name, system[position], acceptors)))
+            self._derived_events[key] = tuple(
+                map(self._actors.event, self._work_out(name, system[position], acceptors))
+            )
         return self._derived_events[key]
 
     def _work_out(self, name: str, state: State, acceptors: Sequence[State]) -> Iterator[Event]:

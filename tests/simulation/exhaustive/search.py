@@ -1,16 +1,16 @@
 """Search every schedule of a small system with the real code of the roles.
 
-The network is the set of all messages ever sent. Messages may be lost, repeated and delivered in any order. Timers may expire whenever they
-run, and actors may crash and restart from their disks at any time, within the bounds of the case. Every state is checked. The first
-violation gives a counterexample with the fewest events.
+The network is the set of all messages ever sent. Messages may be lost, repeated and delivered in any order. Timers may
+expire whenever they run, and actors may crash and restart from their disks at any time, within the bounds of the case.
+Every state is checked. The first violation gives a counterexample with the fewest events.
 
 These reductions make the search fast without hiding a violation:
 - Each state of an actor has a number, and each step from it is computed once (actors.py).
-- An event is unobserved if the actor sends no new message, votes for nothing and learns nothing. It commutes with all events of other
-  actors, because messages never leave the network. So it is delayed until just before the actor's next observed event, and both form one
-  move.
-- Acceptors differ only in their names, so only one of their permutations is kept. Proposers are not interchangeable, since their names
-  order their ballots.
+- An event is unobserved if the actor sends no new message, votes for nothing and learns nothing. It commutes with all
+  events of other actors, because messages never leave the network. So it is delayed until just before the actor's next
+  observed event, and both form one move.
+- Acceptors differ only in their names, so only one of their permutations is kept. Proposers are not interchangeable,
+  since their names order their ballots.
 - Nacks and chosen values are generated instead of stored (network.py).
 """
 
@@ -121,7 +121,9 @@ class _Search:
             self._parents[child] = parent
             layers.setdefault(depth, []).append(child)
 
-    def _result(self, depth: int, broken: System | None = None, violation: str = "", *, exhausted: bool = False) -> Result:
+    def _result(
+        self, depth: int, broken: System | None = None, violation: str = "", *, exhausted: bool = False
+    ) -> Result:
         story = None if broken is None else self._make_counterexample(broken, violation)
         return Result(self._checked_count, depth, exhausted, self._count_public() if exhausted else 0, story)
 
@@ -131,7 +133,7 @@ class _Search:
         publics = ([actor_states[state].public for state in system[:-1]] for system in self._parents)
         return len({(*sorted(public[:count]), *public[count:]) for public in publics})
 
-    # ---- moves -------------------------------------------------------------------------------------------------------------------
+    # ---- moves -------------------------------------------------------------------------------------------------------
 
     def _children(self, system: System) -> Iterator[tuple[System, int]]:
         """Yield every system after one move, and its number of events."""
@@ -145,7 +147,9 @@ class _Search:
         key = (system[position], self._network.waiting(system, position), system[-1])
         moves = self._moves.get(key)
         if moves is None:
-            moves = self._moves[key] = list(self._explore(system[position], self._network.deliveries(key[1]), system[-1]))
+            moves = self._moves[key] = list(
+                self._explore(system[position], self._network.deliveries(key[1]), system[-1])
+            )
         return moves
 
     def _explore(self, start: State, deliveries: Sequence[int], crashes: int) -> Iterator[Move]:
@@ -154,14 +158,18 @@ class _Search:
             if self._actors.actor_states[found].public != self._actors.actor_states[start].public:
                 yield Move(found, len(path), crashes - left)
 
-    def _walk(self, start: State, deliveries: Sequence[int], crashes: int) -> Iterator[tuple[State, tuple[int, ...], int]]:
+    def _walk(
+        self, start: State, deliveries: Sequence[int], crashes: int
+    ) -> Iterator[tuple[State, tuple[int, ...], int]]:
         """Yield the states that the actor can reach, each with its events and the crashes left."""
         actor_states = self._actors.actor_states
         seen = {(start, crashes)}
         reached: list[tuple[State, tuple[int, ...], int]] = [(start, (), crashes)]
         for state, path, left in reached:
             if len(path) == _LONGEST_MOVE:
-                raise EndlessError(f"{actor_states[start].kind}: {len(path)} events without any effect; does a counter never stop?")
+                raise EndlessError(
+                    f"{actor_states[start].kind}: {len(path)} events without any effect; does a counter never stop?"
+                )
             for event, cost in self._events(state, deliveries, left):
                 after = self._actors.step(state, event)
                 if after is None or (after, left - cost) in seen:
@@ -180,10 +188,12 @@ class _Search:
         if crashes:
             yield from ((self._actors.event(event), 1) for event in actor_state.crash_events)
 
-    # ---- symmetry ----------------------------------------------------------------------------------------------------------------
+    # ---- symmetry ----------------------------------------------------------------------------------------------------
 
     def _canonical(self, system: System) -> tuple[System, tuple[int, ...]]:
-        """Return the representative of all permutations of the acceptors, and the permutation: old positions in new order."""
+        """Return the representative of all permutations of the acceptors, and the permutation: old positions in new
+        order.
+        """
         acceptors = system[: self._acceptor_count]
         orders = self._orders.get(acceptors)
         if orders is None:
@@ -200,7 +210,7 @@ class _Search:
         others = [self._actors.renamed(state, names) for state in system[self._acceptor_count : -1]]
         return (*[system[old] for old in order], *others, system[-1])
 
-    # ---- checks ------------------------------------------------------------------------------------------------------------------
+    # ---- checks ------------------------------------------------------------------------------------------------------
 
     def _violation(self, system: System) -> str:
         """Return what is wrong in this system, or an empty string."""
@@ -208,10 +218,12 @@ class _Search:
         key = tuple([actor_state.verdict for actor_state in actor_states])
         if key not in self._verdicts:
             broken = next((actor_state.violation for actor_state in actor_states if actor_state.violation), "")
-            self._verdicts[key] = broken or judge(self._network.facts(system[:-1]), self._case.majority_count, self._case.checks)
+            self._verdicts[key] = broken or judge(
+                self._network.facts(system[:-1]), self._case.majority_count, self._case.checks
+            )
         return self._verdicts[key]
 
-    # ---- counterexamples ---------------------------------------------------------------------------------------------------------
+    # ---- counterexamples ---------------------------------------------------------------------------------------------
 
     def _make_counterexample(self, broken: System, violation: str) -> Counterexample:
         systems = [broken]
@@ -224,12 +236,18 @@ class _Search:
         for system, child in pairwise(systems):
             position, path, order = self._shortest_move(system, child)
             actor = self._actors.names[position]
-            happened += [Happened(called.get(actor, actor), _renamed(self._actors.events[event], called)) for event in path]
-            called = {name: called[self._case.acceptors[old]] for name, old in zip(self._case.acceptors, order, strict=True)}
+            happened += [
+                Happened(called.get(actor, actor), _renamed(self._actors.events[event], called)) for event in path
+            ]
+            called = {
+                name: called[self._case.acceptors[old]] for name, old in zip(self._case.acceptors, order, strict=True)
+            }
         return Counterexample(violation, len(happened), tell(self._actors.names, happened, violation))
 
     def _shortest_move(self, system: System, child: System) -> tuple[int, tuple[int, ...], tuple[int, ...]]:
-        """Return the shortest move between two systems: the actor's position, the events, and the permutation after them."""
+        """Return the shortest move between two systems: the actor's position, the events, and the permutation after
+        them.
+        """
         edges = []
         for position in range(len(system) - 1):
             deliveries = self._network.deliveries(self._network.waiting(system, position))

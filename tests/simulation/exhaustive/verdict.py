@@ -1,7 +1,7 @@
 """Check the state of a system: which values the votes have chosen, and whether all actors agree with them.
 
-A value is chosen for a slot when a majority of acceptors has voted for it at one ballot. This is counted from what the acceptors wrote, not
-from what learners believe. Lamport, "Paxos Made Simple", section 2.1.
+A value is chosen for a slot when a majority of acceptors has voted for it at one ballot. This is counted from what the
+acceptors wrote, not from what learners believe. Lamport, "Paxos Made Simple", section 2.1.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -20,16 +20,25 @@ def _findings(facts: list[tuple[str, Fact]], majority_count: int) -> Iterator[tu
     chosen = chosen_by_votes(facts, majority_count)
     for slot, values in chosen.items():
         if len(values) > 1:
-            told = " and ".join(f"{describe_value(value)} at {describe_ballot(ballot)}" for value, ballot in values.items())
+            told = " and ".join(
+                f"{describe_value(value)} at {describe_ballot(ballot)}" for value, ballot in values.items()
+            )
             yield "agreement", f"agreement: slot {slot} has two chosen values, {told}"
     for actor, fact in facts:
         if fact.kind == "learned" and fact.value not in chosen.get(fact.slot, {}):
-            yield "agreement", f"agreement: {actor} learned {describe_value(fact.value)} for slot {fact.slot}, which no majority voted for"
+            yield (
+                "agreement",
+                f"agreement: {actor} learned {describe_value(fact.value)} for slot {fact.slot}, "
+                "which no majority voted for",
+            )
     values_of: dict[tuple[int, Ballot], bytes] = {}
     for _, fact in facts:
         if fact.kind != "learned" and values_of.setdefault((fact.slot, fact.ballot), fact.value) != fact.value:
             two = f"{describe_value(values_of[fact.slot, fact.ballot])} and {describe_value(fact.value)}"
-            yield "one value a ballot", f"one value a ballot: {two} at {describe_ballot(fact.ballot)} in slot {fact.slot}"
+            yield (
+                "one value a ballot",
+                f"one value a ballot: {two} at {describe_ballot(fact.ballot)} in slot {fact.slot}",
+            )
 
 
 def chosen_by_votes(facts: Iterable[tuple[str, Fact]], majority_count: int) -> dict[int, dict[bytes, Ballot]]:

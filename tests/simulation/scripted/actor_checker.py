@@ -1,8 +1,8 @@
 """Check what a single actor says: whether an acceptor keeps its promises.
 
-After an acceptor has promised or voted at a ballot, it never answers at a lower one, and its promise never falls, not even in a restart.
-Lamport, "Paxos Made Simple", section 2.2, P1a. tests/simulation/exhaustive/verdict.py checks what several actors do together, with the
-facts from here.
+After an acceptor has promised or voted at a ballot, it never answers at a lower one, and its promise never falls, not
+even in a restart. Lamport, "Paxos Made Simple", section 2.2, P1a. tests/simulation/exhaustive/verdict.py checks what
+several actors do together, with the facts from here.
 """
 
 from msgspec import Struct
@@ -49,7 +49,9 @@ class ActorChecker:
     def inspect(self, acceptor: Acceptor) -> None:
         """Compare what an acceptor remembers with what it has said."""
         if acceptor.promised < self.highest_ballot:
-            self._break(f"the promise fell from {describe_ballot(self.highest_ballot)} to {describe_ballot(acceptor.promised)}")
+            self._break(
+                f"the promise fell from {describe_ballot(self.highest_ballot)} to {describe_ballot(acceptor.promised)}"
+            )
         for vote in acceptor.votes.latest.values():
             if vote.ballot > acceptor.promised:
                 self._break(f"a vote at {describe_ballot(vote.ballot)} above the promise")

@@ -1,7 +1,8 @@
 """Run the roles of one actor step by step, on a disk that survives crashes.
 
-The driver does what the actor does in a cycle with one message: the roles handle the message, their records are written, and only then
-their messages are returned. A crash drops the roles, and builds new ones from the disk. It may also lose unsynced records.
+The driver does what the actor does in a cycle with one message: the roles handle the message, their records are
+written, and only then their messages are returned. A crash drops the roles, and builds new ones from the disk. It may
+also lose unsynced records.
 """
 
 from collections.abc import Callable
@@ -21,7 +22,10 @@ from redpaxos.paxos.storage.records import LAZY, Record
 AnyRole = TypeVar("AnyRole")
 
 DELAYS = frozenset(("_refusal_count", "_resend_count"))
-"""Counters that only decide the length of the next timer. A snapshot leaves them out, since they would make it endless."""
+"""Counters that only decide the length of the next timer.
+
+A snapshot leaves them out, since they would make it endless.
+"""
 
 
 class FirstOwner(FirstBallots):
@@ -94,7 +98,11 @@ class RoleDriver:
     def _state(self, role: object) -> dict[str, Any]:
         """Return what a role remembers, without references to other roles."""
         roles = self.role_group.roles
-        return {name: value for name, value in vars(role).items() if name not in DELAYS and not any(value is other for other in roles)}
+        return {
+            name: value
+            for name, value in vars(role).items()
+            if name not in DELAYS and not any(value is other for other in roles)
+        }
 
     def _load(self) -> None:
         self._storage = MemoryStorage(cluster="simulation", node="player", store_id="store")
@@ -110,7 +118,10 @@ class RoleDriver:
 
 
 def freeze(thing: Any, hiding: object = None) -> Any:
-    """Return a hashable value for a tree of data and objects. Mappings and sets lose their order, and `hiding` is left out."""
+    """Return a hashable value for a tree of data and objects.
+
+    Mappings and sets lose their order, and `hiding` is left out.
+    """
     if thing is hiding:
         return None
     if isinstance(thing, dict):
@@ -138,5 +149,7 @@ def _freeze_object(thing: Any, hiding: object) -> Any:
 
 
 def _latest(records: list[Record]) -> frozenset[Record]:
-    """Return the records that count: the last promise, round and watermark, and the last vote and value of each slot."""
+    """Return the records that count: the last promise, round and watermark, and the last vote and value of
+    each slot.
+    """
     return frozenset({(type(record), getattr(record, "slot", None)): record for record in records}.values())

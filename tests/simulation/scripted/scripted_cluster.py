@@ -7,9 +7,9 @@
     cluster.lose("p1 -> a3: Accept")
     cluster.crash("a1")
 
-Only what the script says happens. A message is named by its sender, its receivers, its kind, and more words from its description in the
-ladder. An actor receives its own messages at once. All facts are checked after every event. If a rule of Paxos is broken, the script ends
-with Violation and the ladder.
+Only what the script says happens. A message is named by its sender, its receivers, its kind, and more words from its
+description in the ladder. An actor receives its own messages at once. All facts are checked after every event. If a
+rule of Paxos is broken, the script ends with Violation and the ladder.
 """
 
 from collections import Counter
@@ -101,7 +101,8 @@ class ScriptedCluster:
         self._answers: list[tuple[str, Outcome]] = []
         # The answers to each client's reads; None if the node could not answer.
         self._readings: dict[str, list[str | None]] = {}
-        # The number of operations in each client's session, with the one that opens it. Sessions are numbered in the order of opening.
+        # The number of operations in each client's session, with the one that opens it. Sessions are numbered in the
+        # order of opening.
         self._operation_counts: dict[str, int] = {}
         # The values of commands in the order in which each actor executed them.
         self._executed: dict[str, list[str]] = {name: [] for name in self.actors}
@@ -110,7 +111,7 @@ class ScriptedCluster:
         """Return the ladder of everything so far."""
         return draw(self.actors, self._rows)
 
-    # ---- steps of a script -------------------------------------------------------------------------------------------------------
+    # ---- steps of a script -------------------------------------------------------------------------------------------
 
     def propose(self, proposer: str, value: str, *, command_id: str = "") -> None:
         """Let a proposer propose a value."""
@@ -125,7 +126,9 @@ class ScriptedCluster:
     def submit(self, client: str, proposer: str, value: str) -> None:
         """Let a client submit a command to a proposer."""
         self._rows.append(ActorEvent(proposer, f"{client} submits {value}"))
-        self._hear(proposer, client, Submit((Command(f"{client}-id", value.encode()),), 1, self._context(proposer).incarnation))
+        self._hear(
+            proposer, client, Submit((Command(f"{client}-id", value.encode()),), 1, self._context(proposer).incarnation)
+        )
 
     def operate(self, client: str, proposer: str, command: KeyValueCommand, text: str) -> None:
         """Propose an operation of a client's session on the key-value store, as the operation handler does."""
@@ -200,7 +203,7 @@ class ScriptedCluster:
         """Add a line of text to the ladder."""
         self._rows.append(Remark(text))
 
-    # ---- expectations ------------------------------------------------------------------------------------------------------------
+    # ---- expectations ------------------------------------------------------------------------------------------------
 
     def expect_chosen(self, value: str, slot: int = 0) -> None:
         """Expect that a majority has voted for this value at one ballot."""
@@ -212,7 +215,9 @@ class ScriptedCluster:
 
     def expect_learned(self, actor: str, *values: str) -> None:
         """Expect that the actor has learned exactly these values, in the order of slots."""
-        learned = sorted((fact for fact in self._checkers[actor].facts if fact.kind == "learned"), key=lambda fact: fact.slot)
+        learned = sorted(
+            (fact for fact in self._checkers[actor].facts if fact.kind == "learned"), key=lambda fact: fact.slot
+        )
         self._expect([describe_value(fact.value) for fact in learned], list(values), f"learned by {actor}")
 
     def expect_executed(self, actor: str, *values: str) -> None:
@@ -221,7 +226,9 @@ class ScriptedCluster:
 
     def expect_answers(self, client: str, *kinds: OutcomeKind) -> None:
         """Expect that the client got exactly these answers."""
-        self._expect([outcome.kind for name, outcome in self._answers if name == client], list(kinds), f"answered to {client}")
+        self._expect(
+            [outcome.kind for name, outcome in self._answers if name == client], list(kinds), f"answered to {client}"
+        )
 
     def expect_read(self, client: str, *values: str | None) -> None:
         """Expect that the client has read these values; None if the node could not answer."""
@@ -237,7 +244,7 @@ class ScriptedCluster:
         found = self._found(what, lambda letter: True)
         self._expect([letter is not None for letter in found], [False] * len(found), f"sent as {what!r}")
 
-    # ---- actors ------------------------------------------------------------------------------------------------------------------
+    # ---- actors ------------------------------------------------------------------------------------------------------
 
     def _session(self, client: str) -> int:
         return list(self._operation_counts).index(client) + 1
@@ -250,7 +257,12 @@ class ScriptedCluster:
             return RoleDriver(partial(self._make_unadmitted, name))
         if name == self._first_owner:
             return RoleDriver(
-                partial(assembly.assemble_proposer, self._context(name), self.group, first_ballots=FirstOwner(self._context(name)))
+                partial(
+                    assembly.assemble_proposer,
+                    self._context(name),
+                    self.group,
+                    first_ballots=FirstOwner(self._context(name)),
+                )
             )
         return RoleDriver(partial(getattr(assembly, _MAKERS[name[0]]), self._context(name), self.group))
 
@@ -267,7 +279,9 @@ class ScriptedCluster:
         self._checkers[actor].observe(message, effects)
         self._record_effects(actor, effects)
         self._judge(actor)
-        own = [letter for letter in self._letters if letter.source == letter.target == actor and not letter.delivered_count]
+        own = [
+            letter for letter in self._letters if letter.source == letter.target == actor and not letter.delivered_count
+        ]
         for letter in own:
             letter.delivered_count += 1
             self._hear(actor, actor, letter.message)
@@ -280,22 +294,30 @@ class ScriptedCluster:
             if isinstance(send.message, Answer):
                 value = _value_read(send.message)
                 self._readings[send.target].append(value)
-                self._rows.append(ActorEvent(actor, f"cannot tell {send.target}" if value is None else f"tells {send.target}: {value}"))
+                self._rows.append(
+                    ActorEvent(
+                        actor, f"cannot tell {send.target}" if value is None else f"tells {send.target}: {value}"
+                    )
+                )
         for told in effects.send_local:
             if isinstance(told, Executed):
                 self._executed[actor] += (entry.value.decode() for entry in told.entries)
 
     def _targets(self, send: Send) -> Iterator[str]:
         for name in self._audiences.get(send.target, (send.target,)):
-            if name in self._drivers and any(type(send.message) in role.handles for role in self._drivers[name].role_group.roles):
+            if name in self._drivers and any(
+                type(send.message) in role.handles for role in self._drivers[name].role_group.roles
+            ):
                 yield name
 
-    # ---- messages ----------------------------------------------------------------------------------------------------------------
+    # ---- messages ----------------------------------------------------------------------------------------------------
 
     def _named(self, what: str, fits: Fits, wanted: str) -> list[Letter]:
         letters = self._found(what, fits)
         if None in letters:
-            raise Violation(f"no such message {wanted}: {what}\nunder way are:\n{self._pending_text()}\n{self.ladder()}")
+            raise Violation(
+                f"no such message {wanted}: {what}\nunder way are:\n{self._pending_text()}\n{self.ladder()}"
+            )
         return [letter for letter in letters if letter is not None]
 
     def _found(self, what: str, fits: Fits) -> list[Letter | None]:
@@ -305,7 +327,9 @@ class ScriptedCluster:
         names = [*sources.split(), *targets.split()]
         if not arrow or not colon or not all(name in self._drivers for name in names):
             raise ScriptError(f"not of the form 'p1 -> a1 a2: Prepare 1.p1': {what}")
-        candidates = [letter for letter in self._letters if fits(letter) and _words(words) <= _words(describe(letter.message))]
+        candidates = [
+            letter for letter in self._letters if fits(letter) and _words(words) <= _words(describe(letter.message))
+        ]
         return [
             next((letter for letter in candidates if letter.source == source and letter.target == target), None)
             for source in sources.split()
@@ -329,7 +353,7 @@ class ScriptedCluster:
         waiting = (letter for letter in self._letters if _waits(letter))
         return "".join(f"  {letter.source} -> {letter.target}: {describe(letter.message)}\n" for letter in waiting)
 
-    # ---- checks ------------------------------------------------------------------------------------------------------------------
+    # ---- checks ------------------------------------------------------------------------------------------------------
 
     def _judge(self, actor: str) -> None:
         """Raise Violation if the last event broke a rule."""

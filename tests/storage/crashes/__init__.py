@@ -2,6 +2,7 @@
 
     python -m tests.storage.crashes 6 FILE
 
-`workload` writes, and `recording` traces it with strace. `disk` separates what was synced from what was not. `points` lists the crash
-points, `damage` flips bytes and cuts files, and `opening` opens the result. `planted` has mistakes that must be found.
+`workload` writes, and `recording` traces it with strace. `disk` separates what was synced from what was not. `points`
+lists the crash points, `damage` flips bytes and cuts files, and `opening` opens the result. `planted` has mistakes that
+must be found.
 """

@@ -15,7 +15,10 @@ from tests.storage.crashes.recording import record
 RUNS_FOR_POINTS = ("journal", "sqlite", "converted")
 RUNS_FOR_DAMAGE = ("small-journal", "small-sqlite")
 STRIDE = 99
-"""A part damages every 99th byte, so 99 parts damage all. It is odd, because even and odd bytes are flipped differently."""
+"""A part damages every 99th byte, so 99 parts damage all.
+
+It is odd, because even and odd bytes are flipped differently.
+"""
 
 
 def crash(run: str, seed: int) -> Ended:
@@ -56,9 +59,15 @@ def main() -> int:
     given = parse_arguments(parser, 1)
     seed, shifts = given.seed, range(min(given.percent, STRIDE))
     parts: dict[str, Part] = {
-        f"{run} {seed}, damage {shift}": partial(damage, run, seed, shift) for shift in shifts for run in RUNS_FOR_DAMAGE
+        f"{run} {seed}, damage {shift}": partial(damage, run, seed, shift)
+        for shift in shifts
+        for run in RUNS_FOR_DAMAGE
     }
-    parts |= {f"{run} {each}": partial(crash, run, each) for each in range(seed, seed + given.count) for run in RUNS_FOR_POINTS}
+    parts |= {
+        f"{run} {each}": partial(crash, run, each)
+        for each in range(seed, seed + given.count)
+        for run in RUNS_FOR_POINTS
+    }
     return int(work_off(parts, given.kept) > 0)
 
 

@@ -1,11 +1,11 @@
 """Damage a store by flipped bytes and cut files. It must answer what was written, or report the damage.
 
-Each incarnation leaves one store to damage: with a write-ahead log after the death of the process, without one after a clean close. The
-guard then knows every synced write, so none may be missing.
+Each incarnation leaves one store to damage: with a write-ahead log after the death of the process, without one after a
+clean close. The guard then knows every synced write, so none may be missing.
 
-A store with a journal whose process died is also tried with an old guard, because a power failure may lose the guard's last marks. Then the
-writes of the last sync may be lost, because they look like unsynced ones. SQLite treats any unreadable part of its log as unsynced, so this
-is not tried without a journal.
+A store with a journal whose process died is also tried with an old guard, because a power failure may lose the guard's
+last marks. Then the writes of the last sync may be lost, because they look like unsynced ones. SQLite treats any
+unreadable part of its log as unsynced, so this is not tried without a journal.
 """
 
 from collections.abc import Iterable, Iterator
@@ -89,7 +89,13 @@ def moments(events: list[Event], run: str) -> Iterator[Moment]:
                 files = disk.after_kill()
                 yield Moment(name, incarnation.kind, files, known.synced_count, known.begun_count)
                 if incarnation.kind == "journal" and not incarnation.is_closed:
-                    yield Moment(f"{name}, old guard", incarnation.kind, files | {_GUARD: old_guard}, settled_count, known.begun_count)
+                    yield Moment(
+                        f"{name}, old guard",
+                        incarnation.kind,
+                        files | {_GUARD: old_guard},
+                        settled_count,
+                        known.begun_count,
+                    )
             known = known._replace(incarnation=known.incarnation + (known.boot_count > 0))
 
 
@@ -102,7 +108,9 @@ def damages(files: Files, seed: int = 0, stride: int = 1) -> Iterator[Damage]:
             yield Damage(name, "cut", offset)
 
 
-def do_damage(moment: Moment, chosen: Iterable[Damage], run: str, seed: int, directory: Path, *, mistake: str = "") -> DamageReport:
+def do_damage(
+    moment: Moment, chosen: Iterable[Damage], run: str, seed: int, directory: Path, *, mistake: str = ""
+) -> DamageReport:
     """Open the store after each of these damages."""
     allowed = expected_answers(RUNS[run], seed)[moment.least : moment.most + 1]
     refused_count = harmless_count = 0

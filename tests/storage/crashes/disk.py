@@ -1,8 +1,8 @@
 """Model a disk that separates what was synced from what was not, to show what a power failure could leave.
 
-Each file has its synced content and the changes since, and so has the directory. A power failure may keep any unsynced change of a file, or
-some of its sectors, or nothing, in any order. Of the directory's changes it keeps the first ones. It keeps a sector of 512 bytes completely
-or not at all.
+Each file has its synced content and the changes since, and so has the directory. A power failure may keep any unsynced
+change of a file, or some of its sectors, or nothing, in any order. Of the directory's changes it keeps the first ones.
+It keeps a sector of 512 bytes completely or not at all.
 """
 
 from collections.abc import Callable, Iterator
@@ -100,7 +100,11 @@ def _torn(changes: list[Write | Cut], chance: Random, share: float) -> Iterator[
                 yield Write(change.name, first, change.content[first - change.offset : last - change.offset])
 
 
-STYLES: dict[str, Callable[[list[Write | Cut], Random, float], Iterator[Write | Cut]]] = {"lost": _first, "torn": _torn, "reordered": _any}
+STYLES: dict[str, Callable[[list[Write | Cut], Random, float], Iterator[Write | Cut]]] = {
+    "lost": _first,
+    "torn": _torn,
+    "reordered": _any,
+}
 """What a power failure may do to unsynced changes."""
 
 

@@ -36,7 +36,8 @@ class Opener:
         self._directory = directory
         self._run = run
         self._mistake = mistake
-        # By the content of the database. Opening moves all records there, so stores with equal databases give equal answers.
+        # By the content of the database. Opening moves all records there, so stores with equal databases give equal
+        # answers.
         self._answers: dict[bytes, bytes] = {}
 
     def open(self, files: Files, kind: str) -> Found:

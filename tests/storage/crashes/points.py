@@ -1,10 +1,10 @@
 """Let the power fail after every call of a recorded run, and open the store on what is left.
 
-Each crash point is tried with four states of the disk: all unsynced changes are lost, or the last ones are lost, torn or reordered. A state
-that was opened before is not opened again.
+Each crash point is tried with four states of the disk: all unsynced changes are lost, or the last ones are lost, torn
+or reordered. A state that was opened before is not opened again.
 
-The store must then answer as after some number of writes: at least all that were synced before the failure, and at most all that had begun.
-It must not refuse to open, because nothing was damaged.
+The store must then answer as after some number of writes: at least all that were synced before the failure, and at most
+all that had begun. It must not refuse to open, because nothing was damaged.
 """
 
 from collections.abc import Iterator
@@ -81,7 +81,14 @@ class Report(NamedTuple):
 
 
 def enumerate_points(
-    events: list[Event], run: str, seed: int, directory: Path, *, stride: int = 1, mistake: str = "", stop_after: int = 10
+    events: list[Event],
+    run: str,
+    seed: int,
+    directory: Path,
+    *,
+    stride: int = 1,
+    mistake: str = "",
+    stop_after: int = 10,
 ) -> Report:
     """Try every `stride`th call of a recording in every style, up to this many violations."""
     expected = expected_answers(RUNS[run], seed)

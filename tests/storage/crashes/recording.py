@@ -72,7 +72,15 @@ def record(directory: Path, run: str, seed: int, mistake: str = "") -> list[Even
     for number in range(len(RUNS[run].incarnations)):
         trace = directory / "trace"
         # The trace has the output too, so nothing has to read it.
-        command = [sys.executable, "-m", "tests.storage.crashes.workload", str(place), f"{run}/{number}", str(seed), mistake]
+        command = [
+            sys.executable,
+            "-m",
+            "tests.storage.crashes.workload",
+            str(place),
+            f"{run}/{number}",
+            str(seed),
+            mistake,
+        ]
         subprocess.run([*_STRACE, "-o", str(trace), *command], cwd=_REPOSITORY, check=True, stdout=subprocess.DEVNULL)
         events += [Printed(("incarnation", str(number))), *_read(trace, place)]
         trace.unlink()
@@ -90,7 +98,10 @@ def _read(trace: Path, place: Path) -> Iterator[Event]:
 
 
 def _whole(lines: Iterable[str]) -> Iterator[str]:
-    """Yield the calls in the order in which they ended, and join those that strace has split. No two threads write to one file."""
+    """Yield the calls in the order in which they ended, and join those that strace has split.
+
+    No two threads write to one file.
+    """
     begun: dict[str, str] = {}
     for line in lines:
         thread = line.split(maxsplit=1)[0]
@@ -108,7 +119,9 @@ def _event(call: str, arguments: str, place: Path, positions: dict[str, int]) ->
     if call == "write" and arguments.startswith("1<"):
         yield Printed(tuple(strings[0].decode().split()))
         return
-    paths = [found.decode() for found in (strings if call in ("openat", "rename", "unlink") else _descriptors(arguments))]
+    paths = [
+        found.decode() for found in (strings if call in ("openat", "rename", "unlink") else _descriptors(arguments))
+    ]
     names = [path.removeprefix(f"{place}/") for path in paths if path.startswith(f"{place}/")]
     if call in ("fsync", "fdatasync") and paths == [str(place)]:
         yield Sync("")
@@ -116,7 +129,9 @@ def _event(call: str, arguments: str, place: Path, positions: dict[str, int]) ->
         yield from _change(call, names, strings, arguments, positions)
 
 
-def _change(call: str, names: list[str], strings: list[bytes], arguments: str, positions: dict[str, int]) -> Iterator[Event]:
+def _change(
+    call: str, names: list[str], strings: list[bytes], arguments: str, positions: dict[str, int]
+) -> Iterator[Event]:
     name = names[0]
     match call:
         case "openat" if "O_CREAT" in arguments:

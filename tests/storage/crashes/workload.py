@@ -2,8 +2,8 @@
 
     python -m tests.storage.crashes.workload DIRECTORY RUN/INCARNATION SEED [MISTAKE]
 
-It prints a line when the store is open, and before and after each write. The seed and the write's number determine the records, so that the
-reader of a recording knows them too.
+It prints a line when the store is open, and before and after each write. The seed and the write's number determine the
+records, so that the reader of a recording knows them too.
 """
 
 import os
@@ -74,11 +74,16 @@ class Batch(NamedTuple):
 
 def _incarnations(kind: str, *ends: int) -> tuple[Incarnation, ...]:
     """Return incarnations that end at these writes. Every other one ends with a clean close."""
-    return tuple(Incarnation(kind, first, end, index % 2 == 1) for index, (first, end) in enumerate(pairwise((0, *ends))))
+    return tuple(
+        Incarnation(kind, first, end, index % 2 == 1) for index, (first, end) in enumerate(pairwise((0, *ends)))
+    )
 
 
 def _small(kind: str) -> Run:
-    """Return a run with a store of about ten thousand bytes. Its pages are so small that trees have branches and values overflow."""
+    """Return a run with a store of about ten thousand bytes.
+
+    Its pages are so small that trees have branches and values overflow.
+    """
     return Run(_incarnations(kind, 8, 10), 8 * 1024, 5 * 1024, value_bytes=(0, 10, 20, 50, 50, 200), page_bytes=512)
 
 
@@ -137,7 +142,11 @@ def answers(store: Storage) -> bytes:
     found: list[Any] = [store.peer_stores(), store.horizon("log")]
     for group in GROUPS:
         found += [store.acceptor_state(group), store.votes(group, 0, END_SLOT, END_SLOT), store.round_used(group)]
-    found += [store.learned("log", 0, END_SLOT), store.learned_end("log"), [store.learned_at_revision("log", number) for number in (1, 50)]]
+    found += [
+        store.learned("log", 0, END_SLOT),
+        store.learned_end("log"),
+        [store.learned_at_revision("log", number) for number in (1, 50)],
+    ]
     found += [store.revision_of("log", f"id {number}") for number in range(40)]
     return sha256(_encode(found)).digest()
 

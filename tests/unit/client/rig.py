@@ -25,7 +25,9 @@ class Rig:
     def __init__(self, only_node="", settings=CALL_SETTINGS):
         self.now, self.due = 1000.0, math.inf
         self.failure = None  # What publish() raises.
-        self.engine = Engine(self, "test", "client-1", codec=CODEC, random=Random(1), only_node=only_node, settings=settings)
+        self.engine = Engine(
+            self, "test", "client-1", codec=CODEC, random=Random(1), only_node=only_node, settings=settings
+        )
         self.engine.loop.on_failure = _raise
         self._sent, self._numbers = [], count(1)
 

@@ -1,4 +1,7 @@
-"""One session of a client, whose leader the test plays. Each verb returns the Calls that the client has sent because of it."""
+"""One session of a client, whose leader the test plays.
+
+Each verb returns the Calls that the client has sent because of it.
+"""
 
 from functools import partial
 from math import inf
@@ -41,7 +44,10 @@ class SessionRig(Rig):
         return self.calls()
 
     def open(self, *sessions):
-        self.hear("p1", Results(tuple(Result(number, self.nonce, ResultKind.OPENED, (b"",)) for number in sessions or [SESSION])))
+        self.hear(
+            "p1",
+            Results(tuple(Result(number, self.nonce, ResultKind.OPENED, (b"",)) for number in sessions or [SESSION])),
+        )
         return self.calls()
 
     def answer(self, *numbers, kind=ResultKind.DONE, session=SESSION):
@@ -64,7 +70,11 @@ class SessionRig(Rig):
 
     def outcomes(self):
         """Return the tickets that have ended since the last call, with the kind of their error."""
-        ended = [ticket for ticket, pending in self.operations.items() if pending.reply.done() and ticket not in self._reported]
+        ended = [
+            ticket
+            for ticket, pending in self.operations.items()
+            if pending.reply.done() and ticket not in self._reported
+        ]
         self._reported.update(ended)
         return [(ticket, type(self.error(ticket))) for ticket in ended]
 

@@ -4,7 +4,14 @@ import pytest
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.wire import FindLeader, LeadershipTransferred, Outcome, OutcomeKind, Query, TransferLeadership
+from redpaxos.paxos.messages.wire import (
+    FindLeader,
+    LeadershipTransferred,
+    Outcome,
+    OutcomeKind,
+    Query,
+    TransferLeadership,
+)
 from redpaxos.rpc.leaders import leads
 from tests.unit.client.rig import MEMBERS, SEARCH, Rig
 from tests.unit.client.test_request import DECREE, ENTRY

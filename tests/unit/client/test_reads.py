@@ -5,7 +5,10 @@ from tests.unit.client.rig import SEARCH, Rig
 
 
 def asked(rig, *names):
-    """Answer the next search, each name with a node and its leader. Return the node that is read from then, and the query."""
+    """Answer the next search, each name with a node and its leader.
+
+    Return the node that is read from then, and the query.
+    """
     rig.wait_to_send()
     assert rig.sent() == [SEARCH]
     for node, leader in names:

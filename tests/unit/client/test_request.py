@@ -44,7 +44,9 @@ class Call(Rig):
         return seconds
 
     def answer(self, node, kind, *attempts, reason=""):
-        self.hear(node, Outcome("r", kind, (ENTRY,) if kind is OutcomeKind.DONE else (), reason, "", attempts), self.group)
+        self.hear(
+            node, Outcome("r", kind, (ENTRY,) if kind is OutcomeKind.DONE else (), reason, "", attempts), self.group
+        )
 
     def error(self):
         """Return the class of the error with which it ends, at the latest when its time is over."""
@@ -206,7 +208,9 @@ def test_an_answer_to_none_of_its_attempts_is_ignored(kind):
     assert call.error() is OutcomeUnknownError
 
 
-@pytest.mark.parametrize(("kind", "error"), [(OutcomeKind.UNKNOWN, OutcomeUnknownError), (OutcomeKind.REDIRECT, NotDoneError)])
+@pytest.mark.parametrize(
+    ("kind", "error"), [(OutcomeKind.UNKNOWN, OutcomeUnknownError), (OutcomeKind.REDIRECT, NotDoneError)]
+)
 def test_an_unknown_attempt_stays_open_and_a_redirected_one_does_not(kind, error):
     call = Call()
     call.answer("n1", kind, call.asked("n1"))

@@ -1,4 +1,7 @@
-"""Client sessions: operations are sent together and repeated until answered. Each ends once, as done, not done or unknown."""
+"""Client sessions: operations are sent together and repeated until answered.
+
+Each ends once, as done, not done or unknown.
+"""
 
 from functools import partial
 from math import inf
@@ -54,7 +57,11 @@ def test_waiting_operations_are_sent_together_with_the_first_unanswered_number()
 
 
 def test_operations_for_another_machine_begin_another_run():
-    assert runs_in(idle().submit(2, 3, 4, 5, machines=("kv", "kv", "counter", "kv"))) == [("kv", 2, 2), ("counter", 4, 1), ("kv", 5, 1)]
+    assert runs_in(idle().submit(2, 3, 4, 5, machines=("kv", "kv", "counter", "kv"))) == [
+        ("kv", 2, 2),
+        ("counter", 4, 1),
+        ("kv", 5, 1),
+    ]
 
 
 def test_operations_that_are_sent_again_leave_out_those_that_have_an_answer():
@@ -136,7 +143,7 @@ def test_the_window_bounds_bytes_but_lets_a_single_larger_operation_pass():
     assert [numbers_in(rig.answer(number)) for number in (1, 2, 3)] == [[[3]], [], [[4]]]
 
 
-# ---- no answers -------------------------------------------------------------------------------------------------------------------
+# ---- no answers ------------------------------------------------------------------------------------------------------
 
 
 def test_without_any_answer_everything_is_sent_again_to_the_new_leader():
@@ -254,7 +261,7 @@ def test_not_done_has_no_reason_of_nodes_that_do_not_lead():
     assert str(rig.error(2)).startswith("no leader accepted it within 1.0 s")
 
 
-# ---- the session ------------------------------------------------------------------------------------------------------------------
+# ---- the session -----------------------------------------------------------------------------------------------------
 
 
 def test_close_ends_the_session_if_there_is_one():

@@ -1,4 +1,6 @@
-"""Calls that are declined or cannot be sent: the client repeats them after a pause, or reports that they are not done."""
+"""Calls that are declined or cannot be sent: the client repeats them after a pause, or reports that they
+are not done.
+"""
 
 from redpaxos.transport.base import TransportDownError
 from tests.unit.client.session_rig import DONE, NOT_DONE, SessionRig, idle, located, numbers_in

@@ -22,7 +22,9 @@ class Served(Rig):
 
     def submit(self, body=b"x", *, ttl=60.0, timeout=10.0, keeps=False):
         reply = Reply()
-        self.run_pass(lambda: self.engine.sessions.submit(ttl, PendingOperation("kv", body, bytes, reply, timeout, keeps)))
+        self.run_pass(
+            lambda: self.engine.sessions.submit(ttl, PendingOperation("kv", body, bytes, reply, timeout, keeps))
+        )
         return reply
 
     def serve(self):
@@ -127,7 +129,9 @@ def test_what_waits_in_one_session_still_counts_after_a_pass_for_another(rig):
 @pytest.mark.parametrize("keeps", [False, True])
 @pytest.mark.parametrize("has_ended", [False, True])
 @pytest.mark.parametrize("lost_seconds", [0.0, 0.1, 1.5])
-def test_the_first_operation_after_a_pause_is_done_once_though_messages_are_lost_at_first(rig, keeps, has_ended, lost_seconds):
+def test_the_first_operation_after_a_pause_is_done_once_though_messages_are_lost_at_first(
+    rig, keeps, has_ended, lost_seconds
+):
     rig.submit(b"before", keeps=keeps)
     rig.serve()
     rig.now += 70.0 if has_ended else 30.0

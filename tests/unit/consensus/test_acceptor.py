@@ -1,4 +1,6 @@
-"""The acceptor. "Paxos Made Simple", section 2.2: P1, P1a, P2b and P2c depend on what it promises, votes for and never forgets."""
+"""The acceptor. "Paxos Made Simple", section 2.2: P1, P1a, P2b and P2c depend on what it promises, votes for and never
+forgets.
+"""
 
 import pytest
 
@@ -9,7 +11,18 @@ from redpaxos.paxos.effects import NOTHING, Effects, Send, sending
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.replicas import SnapshotSaved
-from redpaxos.paxos.messages.wire import Accept, Accepted, AskVotes, Heartbeat, Nack, Prepare, ProbeReply, Promise, Vote, VotesPage
+from redpaxos.paxos.messages.wire import (
+    Accept,
+    Accepted,
+    AskVotes,
+    Heartbeat,
+    Nack,
+    Prepare,
+    ProbeReply,
+    Promise,
+    Vote,
+    VotesPage,
+)
 from redpaxos.paxos.storage.records import KnownChosen, Promised, Voted
 from redpaxos.paxos.values import value_digest
 from tests.unit.node_context import FIRST, RIVAL, empty_store, end_cycle, keep
@@ -34,7 +47,7 @@ def voting_acceptor(store_reader: MemoryStorage, *, slots: range, chosen_through
     return acceptor
 
 
-# ---- phase 1 ---------------------------------------------------------------------------------------------------------------------
+# ---- phase 1 ---------------------------------------------------------------------------------------------------------
 
 
 def test_a_promise_is_persisted_in_the_effects_that_send_it() -> None:
@@ -73,7 +86,7 @@ def test_p2c_a_promise_tells_the_latest_vote_of_every_slot_from_the_first_one_on
     assert send.message == Promise(SECOND, 1, END_SLOT, (Vote(1, RIVAL, b"rival"), Vote(3, FIRST, b"three")))
 
 
-# ---- phase 2 ---------------------------------------------------------------------------------------------------------------------
+# ---- phase 2 ---------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("value", VALUES)
@@ -88,7 +101,10 @@ def test_a_vote_of_a_decree_says_for_which_value() -> None:
     decree = decree_group("who")
     (send,) = Acceptor(decree, empty_store()).handle("p1", Accept(FIRST, 0, b"v", 0)).send
     assert send.message == Accepted(FIRST, 0, 0, value_digest(b"v"))
-    other, again = (Acceptor(decree, empty_store()).handle("p1", Accept(FIRST, 0, value, 0)).send[0].message for value in (b"w", b"v"))
+    other, again = (
+        Acceptor(decree, empty_store()).handle("p1", Accept(FIRST, 0, value, 0)).send[0].message
+        for value in (b"w", b"v")
+    )
     assert other != send.message == again
 
 
@@ -158,7 +174,7 @@ def test_a_vote_at_a_higher_ballot_replaces_the_earlier_one() -> None:
     assert acceptor.votes.latest == {0: Vote(0, SECOND, b"w")}
 
 
-# ---- memory ----------------------------------------------------------------------------------------------------------------------
+# ---- memory ----------------------------------------------------------------------------------------------------------
 
 
 def test_an_acceptor_rebuilt_from_its_store_remembers_its_promise_and_its_votes() -> None:
@@ -169,7 +185,9 @@ def test_an_acceptor_rebuilt_from_its_store_remembers_its_promise_and_its_votes(
     after = Acceptor(LOG, store_reader)
     assert after.promised == SECOND
     assert after.handle("p2", Prepare(RIVAL, 0)) == sending("p2", Nack(RIVAL, SECOND))
-    assert after.handle("p1", Prepare(SECOND, 0)) == sending("p1", Promise(SECOND, 0, END_SLOT, (Vote(0, FIRST, b"v"),)))
+    assert after.handle("p1", Prepare(SECOND, 0)) == sending(
+        "p1", Promise(SECOND, 0, END_SLOT, (Vote(0, FIRST, b"v"),))
+    )
 
 
 def test_groups_are_apart() -> None:
@@ -272,7 +290,9 @@ def test_chosen_through_never_decreases() -> None:
 def test_a_learner_gets_stored_votes_with_their_ballots() -> None:
     store_reader = empty_store()
     acceptor = voting_acceptor(store_reader, slots=range(4), chosen_through=2)
-    assert acceptor.handle("n9", AskVotes(1, 2)) == sending("n9", VotesPage((Vote(1, FIRST, b"v"), Vote(2, FIRST, b"v"))))
+    assert acceptor.handle("n9", AskVotes(1, 2)) == sending(
+        "n9", VotesPage((Vote(1, FIRST, b"v"), Vote(2, FIRST, b"v")))
+    )
     assert acceptor.handle("n9", AskVotes(9, 12)) == sending("n9", VotesPage(()))
 
 
@@ -292,7 +312,7 @@ def test_a_heartbeat_below_the_promise_is_refused() -> None:
     assert acceptor.handle("p3", Heartbeat(FIRST, 0)) is NOTHING
 
 
-# ---- truncation ------------------------------------------------------------------------------------------------------------------
+# ---- truncation ------------------------------------------------------------------------------------------------------
 
 
 def truncating_acceptor(store_reader: MemoryStorage) -> Acceptor:

@@ -127,7 +127,9 @@ def test_waiting_decisions_are_sent_before_a_heartbeat(stage: Stage) -> None:
     assert stage.broadcaster.handle("p1", Expired(HEARTBEAT)) == NOTHING
     stage.choose(0)
     stage.broadcaster.flush()
-    assert stage.broadcaster.handle("p1", Expired(HEARTBEAT)) == Effects(send=decided(0), timers=(CancelTimer(BROADCAST),))
+    assert stage.broadcaster.handle("p1", Expired(HEARTBEAT)) == Effects(
+        send=decided(0), timers=(CancelTimer(BROADCAST),)
+    )
 
 
 def test_a_decision_that_a_fresh_read_on_another_node_needs_is_sent_at_once(stage: Stage) -> None:
@@ -175,7 +177,9 @@ def test_decisions_that_no_other_node_awaits_are_held_back_for_a_heartbeat(stage
 
 @pytest.mark.parametrize(("milliseconds", "wait"), [(14_999, WAIT), (15_000, WAIT_LONG)])
 @pytest.mark.parametrize("reason", [SlotsAwaited(0), Elected(FIRST, 0)])
-def test_the_pause_is_short_for_five_seconds_after_other_nodes_may_have_readers(stage: Stage, reason, milliseconds, wait) -> None:
+def test_the_pause_is_short_for_five_seconds_after_other_nodes_may_have_readers(
+    stage: Stage, reason, milliseconds, wait
+) -> None:
     stage.time.milliseconds = 10_000
     stage.broadcaster.handle("p1", reason)
     stage.tell_at(milliseconds)
@@ -183,7 +187,9 @@ def test_the_pause_is_short_for_five_seconds_after_other_nodes_may_have_readers(
     assert stage.broadcaster.flush() == wait
 
 
-@pytest.mark.parametrize("executed", [Executed(1, FIRST, (Entry(1, 1, FIRST, "", b"1"),)), Executed(1, FIRST, (), digest=7)])
+@pytest.mark.parametrize(
+    "executed", [Executed(1, FIRST, (Entry(1, 1, FIRST, "", b"1"),)), Executed(1, FIRST, (), digest=7)]
+)
 def test_an_entry_or_a_request_for_digests_shortens_the_pause_once(stage: Stage, executed: Executed) -> None:
     stage.tell_at(6000)
     stage.choose(0)

@@ -35,10 +35,12 @@ def new_proposer(group: str = GROUP, shared: FirstBallots | None = None, round_u
     store_reader = empty_store("n1")
     if round_used:
         store_reader.write((RoundUsed(group, round_used),), sync=True)
-    return DecreeProposer(group, NodeContext("n1", majority(MEMBERS), SETTINGS), store_reader, first_ballots=shared or first_ballots())
+    return DecreeProposer(
+        group, NodeContext("n1", majority(MEMBERS), SETTINGS), store_reader, first_ballots=shared or first_ballots()
+    )
 
 
-# ---- the owner -------------------------------------------------------------------------------------------------------------------
+# ---- the owner -------------------------------------------------------------------------------------------------------
 
 
 def test_one_member_owns_all_first_ballots_in_whatever_order_members_are_named() -> None:
@@ -74,7 +76,7 @@ def test_first_ballots_are_not_used_if_quorums_of_one_phase_need_not_intersect()
     assert first_ballots(quorum=flexible(four, 3, 2)).of(GROUP) is None
 
 
-# ---- their use -------------------------------------------------------------------------------------------------------------------
+# ---- their use -------------------------------------------------------------------------------------------------------
 
 
 def test_the_owner_proposes_at_once_and_writes_down_that_its_first_ballot_is_used() -> None:

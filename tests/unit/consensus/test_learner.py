@@ -1,4 +1,6 @@
-"""The learner. "Paxos Made Simple", section 2.3: a value is chosen when a majority of acceptors has accepted it at one ballot."""
+"""The learner. "Paxos Made Simple", section 2.3: a value is chosen when a majority of acceptors has accepted it at one
+ballot.
+"""
 
 import pytest
 
@@ -45,7 +47,7 @@ def vote(acceptor: str, slot: int = 0, ballot: Ballot = FIRST) -> tuple[str, Acc
     return acceptor, Accepted(ballot, slot, slot)
 
 
-# ---- counting --------------------------------------------------------------------------------------------------------------------
+# ---- counting --------------------------------------------------------------------------------------------------------
 
 
 def test_a_learner_asked_before_there_is_a_value_knows_of_none() -> None:
@@ -132,7 +134,9 @@ def test_any_bytes_are_a_value_and_slot_zero_is_a_slot(value: bytes) -> None:
 
 def test_votes_that_came_before_the_proposal_do_not_count_for_it() -> None:
     learner = new_learner()
-    assert sent(learner, vote("a1"), vote("a2"), proposed(), vote("a3")) == (), "a copy of this node may have proposed something else"
+    assert sent(learner, vote("a1"), vote("a2"), proposed(), vote("a3")) == (), (
+        "a copy of this node may have proposed something else"
+    )
     assert sent(learner, vote("a1")) == (Chosen(0, FIRST, VALUE),)
 
 
@@ -145,7 +149,10 @@ def test_a_proposal_far_ahead_takes_no_memory() -> None:
 def test_chosen_slots_are_sent_in_order_and_once() -> None:
     learner = new_learner()
     assert sent(learner, proposed(1), vote("a1", 1), vote("a2", 1)) == ()
-    assert sent(learner, proposed(0), vote("a1", 0), vote("a2", 0)) == (Chosen(0, FIRST, VALUE), Chosen(1, FIRST, VALUE))
+    assert sent(learner, proposed(0), vote("a1", 0), vote("a2", 0)) == (
+        Chosen(0, FIRST, VALUE),
+        Chosen(1, FIRST, VALUE),
+    )
     assert sent(learner, proposed(0), vote("a3", 0), vote("a3", 1), vote("a1", 0)) == ()
     assert learner.next_slot == 2
 
@@ -155,12 +162,23 @@ def test_a_range_of_votes_counts_for_every_slot_in_it() -> None:
     for slot in range(3):
         learner.handle(*proposed(slot))
     learner.handle("a1", Accepted(FIRST, 0, 2))
-    assert learner.handle("a2", Accepted(FIRST, 0, 2)).send_local == tuple(Chosen(slot, FIRST, VALUE) for slot in range(3))
+    assert learner.handle("a2", Accepted(FIRST, 0, 2)).send_local == tuple(
+        Chosen(slot, FIRST, VALUE) for slot in range(3)
+    )
 
 
 def test_a_value_chosen_at_two_ballots_is_sent_once_with_the_highest() -> None:
     learner = new_learner()
-    sent(learner, vote("a1"), vote("a2"), vote("a1", 0, SECOND), vote("a2", 0, SECOND), proposed(1), vote("a1", 1), vote("a2", 1))
+    sent(
+        learner,
+        vote("a1"),
+        vote("a2"),
+        vote("a1", 0, SECOND),
+        vote("a2", 0, SECOND),
+        proposed(1),
+        vote("a1", 1),
+        vote("a2", 1),
+    )
     page = ("a3", VotesPage((Vote(0, FIRST, VALUE), Vote(0, SECOND, VALUE))))
     assert sent(learner, page) == (Chosen(0, SECOND, VALUE), Chosen(1, FIRST, VALUE))
 
@@ -169,7 +187,9 @@ def test_a_vote_for_another_value_than_its_ballot_had_is_not_counted() -> None:
     learner = new_learner()
     learner.handle(*proposed(0))
     assert sent(learner, *((name, VotesPage((Vote(0, FIRST, OTHER),))) for name in ("a1", "a2", "a3"))) == ()
-    assert sent(learner, *((name, VotesPage((Vote(0, FIRST, VALUE),))) for name in ("a1", "a2"))) == (Chosen(0, FIRST, VALUE),)
+    assert sent(learner, *((name, VotesPage((Vote(0, FIRST, VALUE),))) for name in ("a1", "a2"))) == (
+        Chosen(0, FIRST, VALUE),
+    )
 
 
 def test_two_values_chosen_for_one_slot_stop_the_node() -> None:
@@ -202,12 +222,15 @@ def test_own_proposals_are_kept_beyond_the_horizon(monkeypatch: pytest.MonkeyPat
 def test_votes_far_ahead_are_left_to_catch_up() -> None:
     learner = new_learner()
     far = 1_000_000
-    assert sent(learner, proposed(far), ("a1", Accepted(FIRST, far, far + 10**12)), ("a2", Accepted(FIRST, 0, 10**15))) == ()
+    assert (
+        sent(learner, proposed(far), ("a1", Accepted(FIRST, far, far + 10**12)), ("a2", Accepted(FIRST, 0, 10**15)))
+        == ()
+    )
     assert sent(learner, ("a1", VotesPage((Vote(far, FIRST, VALUE),)))) == ()
     assert learner.next_slot == 0
 
 
-# ---- restarts and pages ----------------------------------------------------------------------------------------------------------
+# ---- restarts and pages ----------------------------------------------------------------------------------------------
 
 
 def test_a_learner_rebuilt_from_its_store_goes_on_where_it_was() -> None:
@@ -245,7 +268,7 @@ def test_a_page_of_chosen_values_completes_counted_slots_after_it() -> None:
     assert effects == Effects(send_local=(Chosen(0, FIRST, VALUE), Chosen(1, FIRST, VALUE)))
 
 
-# ---- decisions -------------------------------------------------------------------------------------------------------------------
+# ---- decisions -------------------------------------------------------------------------------------------------------
 
 
 def decided(slot: int = 0, ballot: Ballot = FIRST, value: bytes = VALUE) -> tuple[str, Decided]:
@@ -267,7 +290,10 @@ def test_only_its_owner_is_believed_about_a_ballot() -> None:
 
 def test_a_decision_at_one_ballot_says_nothing_about_another() -> None:
     learner = new_learner()
-    assert sent(learner, proposed(1, value=OTHER), decided(1, RIVAL), decided(0)) == (Chosen(0, FIRST, VALUE), Chosen(1, RIVAL, VALUE))
+    assert sent(learner, proposed(1, value=OTHER), decided(1, RIVAL), decided(0)) == (
+        Chosen(0, FIRST, VALUE),
+        Chosen(1, RIVAL, VALUE),
+    )
 
 
 def test_a_decision_out_of_order_is_kept_and_the_missing_slots_are_requested() -> None:

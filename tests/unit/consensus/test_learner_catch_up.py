@@ -110,23 +110,31 @@ def test_after_a_page_that_is_not_the_last_the_next_is_requested_at_once() -> No
 
 def test_after_the_last_page_nothing_is_requested() -> None:
     learner = new_learner()
-    assert learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 1)) == Effects(send_local=chosen_slots(0, 1)), "it is the only one"
+    assert learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 1)) == Effects(send_local=chosen_slots(0, 1)), (
+        "it is the only one"
+    )
     learner.handle("p1", ChosenPage(1, ((FIRST, VALUE),), 3))
     assert learner.handle("p1", ChosenPage(2, ((FIRST, VALUE),), 3)) == Effects(send_local=chosen_slots(2, 3))
 
 
 def test_a_learner_far_behind_pauses_between_pages_while_others_decide() -> None:
     learner = new_learner()
-    assert learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),) * 10, 100)).send == (Send("p1", AskChosen(10)),), "the first page"
+    assert learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),) * 10, 100)).send == (Send("p1", AskChosen(10)),), (
+        "the first page"
+    )
     rest = StartTimer(NEXT_PAGE, SETTINGS.page_pause_seconds)
-    assert learner.handle("p1", ChosenPage(10, ((FIRST, VALUE),) * 10, 104)) == Effects(send_local=chosen_slots(10, 20), timers=(rest,))
+    assert learner.handle("p1", ChosenPage(10, ((FIRST, VALUE),) * 10, 104)) == Effects(
+        send_local=chosen_slots(10, 20), timers=(rest,)
+    )
     assert learner.handle("n9", Expired(NEXT_PAGE)) == sending("p1", AskChosen(20))
 
 
 def test_a_learner_pauses_only_if_it_learns_more_than_twice_as_fast_as_others_decide() -> None:
     learner = new_learner()
     learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),) * 10, 100))
-    assert learner.handle("p1", ChosenPage(10, ((FIRST, VALUE),) * 10, 105)).send == (Send("p1", AskChosen(20)),), "5 for 10"
+    assert learner.handle("p1", ChosenPage(10, ((FIRST, VALUE),) * 10, 105)).send == (Send("p1", AskChosen(20)),), (
+        "5 for 10"
+    )
     assert learner.handle("p1", ChosenPage(20, ((FIRST, VALUE),) * 10, 109)).timers != (), "9 for 20"
 
 
@@ -282,13 +290,15 @@ def test_the_sender_of_a_page_is_asked_again_while_it_knows_more() -> None:
 
 def test_a_page_is_cut_by_its_bytes() -> None:
     store_reader = empty_store("n9")
-    store_reader.write([Learned(LOG, slot, FIRST, b"v" * SETTINGS.page_bytes, slot + 1, 0, ()) for slot in range(3)], sync=True)
+    store_reader.write(
+        [Learned(LOG, slot, FIRST, b"v" * SETTINGS.page_bytes, slot + 1, 0, ()) for slot in range(3)], sync=True
+    )
     (page,) = CatchingUpLearner(LOG, context("n9"), store_reader).handle("n8", AskChosen(0)).send
     assert isinstance(page.message, ChosenPage)
     assert len(page.message.values) == 1
 
 
-# ---- truncated slots -------------------------------------------------------------------------------------------------------------
+# ---- truncated slots -------------------------------------------------------------------------------------------------
 
 
 def test_a_page_names_the_truncated_slots() -> None:
@@ -296,7 +306,9 @@ def test_a_page_names_the_truncated_slots() -> None:
     store_reader.write([Learned(LOG, slot, FIRST, VALUE, 1, int(slot == 2), ()) for slot in range(6)], sync=True)
     store_reader.write([Truncated(LOG, 4)], sync=True)
     learner = CatchingUpLearner(LOG, context("n1"), store_reader)
-    assert learner.handle("n2", AskChosen(1)) == sending("n2", ChosenPage(1, ((FIRST, VALUE),) * 3, 6, ((1, 2), (3, 4))))
+    assert learner.handle("n2", AskChosen(1)) == sending(
+        "n2", ChosenPage(1, ((FIRST, VALUE),) * 3, 6, ((1, 2), (3, 4)))
+    )
 
 
 def test_a_learner_that_misses_truncated_slots_stops_before_them() -> None:
@@ -311,7 +323,9 @@ def test_a_learner_that_misses_truncated_slots_stops_before_them() -> None:
 def test_truncated_slots_that_are_learned_already_are_no_loss() -> None:
     learner = new_learner()
     learner.handle("n8", ChosenPage(0, ((FIRST, VALUE),) * 4, 9))
-    assert learner.handle("n8", ChosenPage(1, ((FIRST, VALUE),) * 2, 9, ((1, 3),))).send_local == (Chosen(4, FIRST, VALUE),)
+    assert learner.handle("n8", ChosenPage(1, ((FIRST, VALUE),) * 2, 9, ((1, 3),))).send_local == (
+        Chosen(4, FIRST, VALUE),
+    )
 
 
 def test_truncated_slots_in_a_page_that_begins_too_late_are_ignored() -> None:

@@ -1,4 +1,7 @@
-"""A node whose log store is an old copy: it has forgotten which ballots it led with. PMS 2.2: a proposal number is used once."""
+"""A node whose log store is an old copy: it has forgotten which ballots it led with.
+
+PMS 2.2: a proposal number is used once.
+"""
 
 import pytest
 
@@ -19,7 +22,10 @@ ANSWERING = ("a1", "a2")
 
 
 class Cluster:
-    """Acceptors, and one incarnation of p1 after the other. Each has an empty log store, the oldest copy that there can be."""
+    """Acceptors, and one incarnation of p1 after the other.
+
+    Each has an empty log store, the oldest copy that there can be.
+    """
 
     def __init__(self) -> None:
         self.acceptors = {name: assemble_acceptor(context(name), LOG, empty_store(name)) for name in ANSWERING}
@@ -81,7 +87,9 @@ def test_a_late_answer_to_an_earlier_incarnation_is_ignored() -> None:
     former, transferee, leader = cluster.proposer(1), cluster.proposer(2), Ballot(1, "p2")
     (probe,) = former.handle("p1", Expired(ELECTION)).send
     assert isinstance(probe.message, Probe)
-    late = [(name, acceptor.handle("p1", probe.message).send[0].message) for name, acceptor in cluster.acceptors.items()]
+    late = [
+        (name, acceptor.handle("p1", probe.message).send[0].message) for name, acceptor in cluster.acceptors.items()
+    ]
     transferee.handle("p2", Heartbeat(leader, 0))
     for name, reply in late:
         assert transferee.handle(name, reply).send == ()

@@ -1,4 +1,6 @@
-"""The log's proposer. "Paxos Made Simple", sections 2.2 and 3: it gets one value chosen in each slot, whatever others propose."""
+"""The log's proposer. "Paxos Made Simple", sections 2.2 and 3: it gets one value chosen in each slot, whatever others
+propose.
+"""
 
 import pytest
 from msgspec.structs import replace
@@ -66,7 +68,7 @@ def accepts(effects: Effects) -> list[Accept]:
     return [send.message for send in effects.send if isinstance(send.message, Accept)]
 
 
-# ---- ballots ---------------------------------------------------------------------------------------------------------------------
+# ---- ballots ---------------------------------------------------------------------------------------------------------
 
 
 def test_a_campaign_persists_its_round_in_the_effects_that_use_it() -> None:
@@ -113,7 +115,7 @@ def test_an_idle_proposer_does_nothing_by_itself() -> None:
     assert proposer.flush() == NOTHING
 
 
-# ---- phase 1 ---------------------------------------------------------------------------------------------------------------------
+# ---- phase 1 ---------------------------------------------------------------------------------------------------------
 
 
 def test_p2c_a_quorum_of_promises_is_enough() -> None:
@@ -168,8 +170,16 @@ def test_gaps_between_found_values_are_filled_with_noop() -> None:
     proposer = campaigning()
     proposer.handle("a1", promise(Vote(1, OLD, b"one")))
     effects = proposer.handle("a2", promise(Vote(3, OLD, b"three")))
-    assert [(accept.slot, accept.value) for accept in accepts(effects)] == [(0, batch()), (1, b"one"), (2, batch()), (3, b"three")]
-    assert effects.send_local == (Elected(FIRST, 4), *(Proposed(accept.slot, FIRST, accept.value) for accept in accepts(effects)))
+    assert [(accept.slot, accept.value) for accept in accepts(effects)] == [
+        (0, batch()),
+        (1, b"one"),
+        (2, batch()),
+        (3, b"three"),
+    ]
+    assert effects.send_local == (
+        Elected(FIRST, 4),
+        *(Proposed(accept.slot, FIRST, accept.value) for accept in accepts(effects)),
+    )
 
 
 def test_new_values_go_after_all_values_that_were_found() -> None:
@@ -376,7 +386,7 @@ def test_an_unanswered_prepare_is_sent_again_to_those_that_have_not_promised() -
     )
 
 
-# ---- refusals --------------------------------------------------------------------------------------------------------------------
+# ---- refusals --------------------------------------------------------------------------------------------------------
 
 
 def test_a_deposed_leader_stops_at_once() -> None:
@@ -384,7 +394,9 @@ def test_a_deposed_leader_stops_at_once() -> None:
     proposer.handle("p1", Propose((BLUE,)))
     proposer.flush()
     proposer.handle("p1", Propose((RED,)))
-    assert proposer.handle("a3", Nack(FIRST, HIGH)) == Effects(timers=(CancelTimer(RETRY),), send_local=(Withdrawn((RED,)), Deposed(HIGH)))
+    assert proposer.handle("a3", Nack(FIRST, HIGH)) == Effects(
+        timers=(CancelTimer(RETRY),), send_local=(Withdrawn((RED,)), Deposed(HIGH))
+    )
     assert isinstance(proposer.phase, Idle)
     assert proposer.flush() == NOTHING
     assert proposer.handle("p1", Expired(RETRY)) == NOTHING
@@ -396,7 +408,13 @@ def test_work_for_a_proposer_that_has_just_stepped_down_is_given_back() -> None:
 
 @pytest.mark.parametrize(
     ("source", "nack"),
-    [("a1", Nack(RIVAL, HIGH)), ("a1", Nack(FIRST, FIRST)), ("a1", Nack(FIRST, ZERO)), ("a9", Nack(FIRST, HIGH)), ("a1", Nack(ZERO, HIGH))],
+    [
+        ("a1", Nack(RIVAL, HIGH)),
+        ("a1", Nack(FIRST, FIRST)),
+        ("a1", Nack(FIRST, ZERO)),
+        ("a9", Nack(FIRST, HIGH)),
+        ("a1", Nack(ZERO, HIGH)),
+    ],
     ids=["of another ballot", "by its own ballot", "by a lower ballot", "by no acceptor", "of no ballot"],
 )
 def test_a_refusal_that_does_not_concern_this_ballot_is_ignored(source: str, nack: Nack) -> None:
@@ -428,7 +446,7 @@ def test_only_what_was_never_proposed_can_be_withdrawn() -> None:
     assert proposer.queue.next_batch() == (GREEN,)
 
 
-# ---- invariants ------------------------------------------------------------------------------------------------------------------
+# ---- invariants ------------------------------------------------------------------------------------------------------
 
 
 def test_a_chosen_value_that_this_leader_did_not_propose_stops_the_node() -> None:
@@ -471,11 +489,16 @@ def test_a_node_that_has_forgotten_one_of_its_ballots_stops(message: StartCampai
 @pytest.mark.parametrize("ballot", [FIRST, Ballot(2, "p2")])
 def test_known_ballots_and_ballots_of_other_nodes_do_not_stop_a_node(ballot: Ballot) -> None:
     assert isinstance(campaigning().handle("p1", StartCampaign(ballot)), Effects)
-    assert campaigning().handle("a1", Nack(FIRST, ballot)).send_local == ((Withdrawn(()), Deposed(ballot)) if ballot > FIRST else ())
+    assert campaigning().handle("a1", Nack(FIRST, ballot)).send_local == (
+        (Withdrawn(()), Deposed(ballot)) if ballot > FIRST else ()
+    )
 
 
 def test_a_vote_at_a_ballot_that_is_still_in_phase_1_stops_the_node() -> None:
-    """PMS 2.2: a proposal number is used once. Here an earlier incarnation used it, and the store has forgotten that."""
+    """PMS 2.2: a proposal number is used once.
+
+    Here an earlier incarnation used it, and the store has forgotten that.
+    """
     proposer = campaigning()
     with pytest.raises(OldCopyError, match=r"this node used 1\.p1 for slot 3 and does not remember it"):
         proposer.handle("a1", promise(Vote(2, Ballot(0, "p1"), batch(RED)), Vote(3, FIRST, batch(RED))))

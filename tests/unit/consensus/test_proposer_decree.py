@@ -83,19 +83,22 @@ def test_the_decision_ends_all_work() -> None:
     proposer = proposing(BLUE, RED)
     promised(proposer)
     proposer.flush()
-    assert proposer.handle("p1", Chosen(0, FIRST, batch(BLUE))) == Effects(timers=(CancelTimer(RETRY), CancelTimer(BACK_OFF)))
+    assert proposer.handle("p1", Chosen(0, FIRST, batch(BLUE))) == Effects(
+        timers=(CancelTimer(RETRY), CancelTimer(BACK_OFF))
+    )
     assert proposer.queue.size_bytes == 0
     assert isinstance(proposer.phase, Idle)
     assert not proposer.queue
     assert proposer.handle("p1", Expired(BACK_OFF)) == NOTHING
 
 
-# ---- refusals --------------------------------------------------------------------------------------------------------------------
+# ---- refusals --------------------------------------------------------------------------------------------------------
 
 
 def test_a_refused_proposer_waits_with_full_jitter_and_tells_that_it_stopped() -> None:
     assert refused(proposing()) == Effects(
-        timers=(CancelTimer(RETRY), StartTimer(BACK_OFF, 0.0, SETTINGS.backoff_base_seconds * 2)), send_local=(Withdrawn(()), Deposed(HIGH))
+        timers=(CancelTimer(RETRY), StartTimer(BACK_OFF, 0.0, SETTINGS.backoff_base_seconds * 2)),
+        send_local=(Withdrawn(()), Deposed(HIGH)),
     )
 
 
@@ -116,7 +119,9 @@ def test_the_back_off_doubles_up_to_a_cap() -> None:
     assert ceilings[-1] == max(ceilings) == SETTINGS.backoff_cap_seconds
 
 
-@pytest.mark.parametrize(("group", "factors"), [(GROUP, [2, 4, 8]), (FOUNDING, [1, 1, 1]), (members_group(1), [1, 1, 1])])
+@pytest.mark.parametrize(
+    ("group", "factors"), [(GROUP, [2, 4, 8]), (FOUNDING, [1, 1, 1]), (members_group(1), [1, 1, 1])]
+)
 def test_resends_become_rarer_unless_the_cluster_waits_for_its_id_or_members(group: str, factors: list[int]) -> None:
     proposer = DecreeProposer(group, context(), empty_store())
     proposer.handle("p1", Propose((BLUE,)))
@@ -138,7 +143,9 @@ def test_a_value_refused_in_phase_two_is_proposed_again_after_the_back_off() -> 
     refused(proposer)
     proposer.handle("p1", Expired(BACK_OFF))
     promised(proposer)
-    assert proposer.flush().send == (Send(ACCEPTORS, Accept(Ballot(8, "p1"), 0, batch(BLUE, ballot=Ballot(8, "p1")), 0)),)
+    assert proposer.flush().send == (
+        Send(ACCEPTORS, Accept(Ballot(8, "p1"), 0, batch(BLUE, ballot=Ballot(8, "p1")), 0)),
+    )
 
 
 def test_after_a_back_off_without_work_nothing_happens_and_refusals_are_forgotten() -> None:
@@ -159,12 +166,14 @@ def test_a_proposer_that_was_refused_once_and_then_ran_out_of_work_takes_work_ag
     assert proposer.handle("p1", Propose((RED,))).send == (Send(ACCEPTORS, Prepare(Ballot(9, "p1"), 0)),)
 
 
-# ---- withdrawing -----------------------------------------------------------------------------------------------------------------
+# ---- withdrawing -----------------------------------------------------------------------------------------------------
 
 
 def test_not_done_is_only_said_of_what_was_never_proposed() -> None:
     proposer = proposing(BLUE)
-    assert proposer.handle("p1", Withdraw((BLUE,))) == sending_local(Withdrawn((BLUE,))) + Effects(timers=(CancelTimer(RETRY),))
+    assert proposer.handle("p1", Withdraw((BLUE,))) == sending_local(Withdrawn((BLUE,))) + Effects(
+        timers=(CancelTimer(RETRY),)
+    )
     assert isinstance(proposer.phase, Idle)
     proposer = proposing(BLUE)
     promised(proposer)
@@ -188,7 +197,7 @@ def test_withdrawing_some_work_goes_on_with_the_rest() -> None:
     assert isinstance(proposer.phase, Preparing)
 
 
-# ---- questions -------------------------------------------------------------------------------------------------------------------
+# ---- questions -------------------------------------------------------------------------------------------------------
 
 
 def test_a_question_is_answered_with_undecided_when_a_quorum_has_voted_for_nothing() -> None:
@@ -268,10 +277,12 @@ def test_an_unanswered_decree_is_sent_again_less_and_less_often() -> None:
     proposer = proposing(BLUE)
     waits = [proposer.handle("p1", Expired(RETRY)).timers[0] for _ in range(5)]
     factors = [2, 4, 8, 8, 8]
-    assert waits == [StartTimer(RETRY, SETTINGS.retry_seconds * factor, SETTINGS.retry_seconds * factor) for factor in factors]
+    assert waits == [
+        StartTimer(RETRY, SETTINGS.retry_seconds * factor, SETTINGS.retry_seconds * factor) for factor in factors
+    ]
 
 
-# ---- a ballot that was used twice ------------------------------------------------------------------------------------------------
+# ---- a ballot that was used twice ------------------------------------------------------------------------------------
 
 TWICE = Ballot(1, "p0")
 VOTES = {"a1": RED, "a2": BLUE, "a3": RED}
@@ -290,7 +301,9 @@ def test_a_promise_that_contradicts_another_is_not_counted(order: tuple[str, ...
     for acceptor in order:
         if effects.send == ():
             # A repeated promise counts only once.
-            effects = proposer.handle(acceptor, voted(VOTES[acceptor])) + proposer.handle(acceptor, voted(VOTES[acceptor]))
+            effects = proposer.handle(acceptor, voted(VOTES[acceptor])) + proposer.handle(
+                acceptor, voted(VOTES[acceptor])
+            )
     assert effects.send == (Send(ACCEPTORS, Accept(FIRST, 0, batch(RED), 0)),)
 
 
@@ -298,7 +311,10 @@ def test_conflicting_votes_are_reported() -> None:
     proposer = proposing()
     assert proposer.handle("a1", voted(RED)) == NOTHING
     assert proposer.handle("a2", voted(BLUE)) == Effects(send_local=(ConflictingVotes(TWICE),))
-    assert str(ConflictingVotes(TWICE)) == "votes for two values at 1.p0: node p0 was started with an old copy of its log store"
+    assert (
+        str(ConflictingVotes(TWICE))
+        == "votes for two values at 1.p0: node p0 was started with an old copy of its log store"
+    )
     assert isinstance(proposer.phase, Preparing)
 
 

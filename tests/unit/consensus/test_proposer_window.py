@@ -55,7 +55,9 @@ def test_all_waiting_commands_are_proposed_together_at_the_end_of_the_cycle() ->
     proposer.handle("p1", Propose((RED, GREEN)))
     value = batch(BLUE, RED, GREEN)
     sends, messages = (Send(ACCEPTORS, Accept(FIRST, 0, value, 0)),), (Proposed(0, FIRST, value),)
-    assert proposer.flush() == Effects(send=sends, send_local=messages), "this node's learner gets the value only from here"
+    assert proposer.flush() == Effects(send=sends, send_local=messages), (
+        "this node's learner gets the value only from here"
+    )
     assert proposer.flush() == NOTHING
 
 
@@ -211,7 +213,7 @@ def test_slots_that_others_got_chosen_advance_a_campaign() -> None:
     assert proposer.phase.next_slot == 1
 
 
-# ---- leadership transfer ---------------------------------------------------------------------------------------------------------
+# ---- leadership transfer ---------------------------------------------------------------------------------------------
 
 
 def test_a_paused_leader_proposes_nothing_and_reports_when_all_is_chosen() -> None:
@@ -244,7 +246,11 @@ def test_the_queue_knows_how_many_bytes_wait() -> None:
     for command in (BLUE, RED, GREEN):
         proposer.handle("p1", Propose((command,)))
         sizes.append(proposer.queue.size_bytes)
-    assert sizes == [action_size(BLUE), action_size(BLUE) + action_size(RED), action_size(BLUE) + action_size(RED) + action_size(GREEN)]
+    assert sizes == [
+        action_size(BLUE),
+        action_size(BLUE) + action_size(RED),
+        action_size(BLUE) + action_size(RED) + action_size(GREEN),
+    ]
     proposer.flush()
     assert proposer.queue.size_bytes == action_size(GREEN)
 

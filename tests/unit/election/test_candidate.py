@@ -1,4 +1,7 @@
-"""The candidate: a node leads that a quorum hears. Elections matter for liveness only. The cases: "Omni-Paxos" (2023), section 2."""
+"""The candidate: a node leads that a quorum hears.
+
+Elections matter for liveness only. The cases: "Omni-Paxos" (2023), section 2.
+"""
 
 from collections.abc import Callable
 
@@ -7,7 +10,17 @@ import pytest
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import UNSENT_COUNT
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
+from redpaxos.paxos.effects import (
+    ACCEPTORS,
+    EVERYONE,
+    NOTHING,
+    CancelTimer,
+    Effects,
+    Send,
+    StartTimer,
+    sending,
+    sending_local,
+)
 from redpaxos.paxos.election.candidate import ELECTION, Campaigning, Candidate, InOffice, PreVoting, Waiting
 from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import (
@@ -81,16 +94,20 @@ def heartbeats(ballot: Ballot, chosen_through: int = 0) -> tuple[Send, ...]:
     return (Send(EVERYONE, Heartbeat(ballot, chosen_through)),)
 
 
-# ---- following -------------------------------------------------------------------------------------------------------------------
+# ---- following -------------------------------------------------------------------------------------------------------
 
 
 def test_the_first_election_comes_after_a_drawn_time() -> None:
-    assert new_candidate().handle("p1", Begin()) == Effects(timers=(StartTimer(ELECTION, 0.0, SETTINGS.election_jitter_seconds),))
+    assert new_candidate().handle("p1", Begin()) == Effects(
+        timers=(StartTimer(ELECTION, 0.0, SETTINGS.election_jitter_seconds),)
+    )
 
 
 def test_a_node_that_hears_a_leader_follows_it() -> None:
     candidate = new_candidate()
-    assert candidate.handle("p2", Heartbeat(LEADER, 0)) == Effects(timers=(ELECTION_TIMER,), send_local=(Following("p2"),))
+    assert candidate.handle("p2", Heartbeat(LEADER, 0)) == Effects(
+        timers=(ELECTION_TIMER,), send_local=(Following("p2"),)
+    )
     assert candidate.handle("p2", Heartbeat(LEADER, 4)) == Effects(timers=(ELECTION_TIMER,))
 
 
@@ -148,7 +165,7 @@ def test_a_failed_campaign_hides_no_leader_of_a_lower_ballot() -> None:
     assert candidate.highest == Ballot(9, "p1")
 
 
-# ---- pre-votes and campaigns -----------------------------------------------------------------------------------------------------
+# ---- pre-votes and campaigns -----------------------------------------------------------------------------------------
 
 
 def test_a_follower_without_its_leader_asks_the_acceptors_before_it_campaigns() -> None:
@@ -156,7 +173,9 @@ def test_a_follower_without_its_leader_asks_the_acceptors_before_it_campaigns() 
     assert candidate.handle("p1", Expired(ELECTION)) == Effects(
         send=(Send(ACCEPTORS, Probe(FIRST_NUMBER + 1)),), timers=(ELECTION_TIMER,), send_local=(Following(""),)
     )
-    assert candidate.handle("p1", Expired(ELECTION)) == Effects(send=(Send(ACCEPTORS, Probe(FIRST_NUMBER + 2)),), timers=(ELECTION_TIMER,))
+    assert candidate.handle("p1", Expired(ELECTION)) == Effects(
+        send=(Send(ACCEPTORS, Probe(FIRST_NUMBER + 2)),), timers=(ELECTION_TIMER,)
+    )
 
 
 def test_a_campaign_needs_a_quorum_that_hears_no_leader() -> None:
@@ -194,7 +213,9 @@ def test_an_unanswered_campaign_is_given_up_for_another_pre_vote() -> None:
 
 
 def leads_by(probe: int, timeout_count: int) -> bool:
-    """Return whether a candidate campaigns after a quorum's answers to this pre-vote, if they come after so many time-outs."""
+    """Return whether a candidate campaigns after a quorum's answers to this pre-vote, if they come after so many
+    time-outs.
+    """
     candidate = pre_voting()
     for number in range(2, timeout_count + 2):
         assert candidate.handle("p1", Expired(ELECTION)).send == (Send(ACCEPTORS, Probe(FIRST_NUMBER + number)),)
@@ -312,7 +333,9 @@ def test_a_campaign_goes_on_while_it_makes_progress() -> None:
 
 def test_a_refused_candidate_waits_before_it_asks_again() -> None:
     candidate = campaigning()
-    assert candidate.handle("p1", Deposed(LEADER)) == Effects(timers=(CancelTimer(HEARTBEAT), ELECTION_TIMER), send_local=(Following(""),))
+    assert candidate.handle("p1", Deposed(LEADER)) == Effects(
+        timers=(CancelTimer(HEARTBEAT), ELECTION_TIMER), send_local=(Following(""),)
+    )
     assert candidate.highest == LEADER
 
 
@@ -321,7 +344,10 @@ def test_constrained_a_candidate_that_is_behind_skips_one_election_only() -> Non
     leads: list[int] = []
     for number in range(1, 8):
         candidate.handle("p1", Expired(ELECTION))
-        heard = [candidate.handle(acceptor, leaderless(number, chosen_through=UNSENT_COUNT + 1)) for acceptor in ("a1", "a2", "a3")]
+        heard = [
+            candidate.handle(acceptor, leaderless(number, chosen_through=UNSENT_COUNT + 1))
+            for acceptor in ("a1", "a2", "a3")
+        ]
         leads += [number] * heard.count(sending_local(StartCampaign(ZERO)))
     assert leads[0] == 2
 
@@ -340,10 +366,12 @@ def test_a_candidate_that_has_caught_up_skips_no_election() -> None:
     assert candidate.handle("a1", leaderless()) + candidate.handle("a2", leaderless()) == NOTHING
     candidate.handle("p1", Chosen(0, LEADER, batch()))
     assert candidate.handle("p1", Expired(ELECTION)).send_local == (), "it had no leader that it could lose"
-    assert candidate.handle("a1", leaderless(2)) + candidate.handle("a2", leaderless(2)) == sending_local(StartCampaign(LEADER))
+    assert candidate.handle("a1", leaderless(2)) + candidate.handle("a2", leaderless(2)) == sending_local(
+        StartCampaign(LEADER)
+    )
 
 
-# ---- leading ---------------------------------------------------------------------------------------------------------------------
+# ---- leading ---------------------------------------------------------------------------------------------------------
 
 
 def test_an_elected_leader_sends_a_heartbeat_at_once() -> None:
@@ -415,7 +443,7 @@ def test_the_check_for_echoes_waits_for_two_beats_at_least() -> None:
     assert candidate.handle("p1", Expired(HEARTBEAT)) == RESIGNING
 
 
-# ---- under load ------------------------------------------------------------------------------------------------------------------
+# ---- under load ------------------------------------------------------------------------------------------------------
 
 
 def test_a_leaders_decisions_postpone_the_next_election() -> None:
@@ -437,12 +465,14 @@ def test_votes_at_the_leaders_ballot_count_as_echoes() -> None:
         assert StepDown() not in candidate.handle("p1", Expired(HEARTBEAT)).send_local
 
 
-# ---- leadership transfer ---------------------------------------------------------------------------------------------------------
+# ---- leadership transfer ---------------------------------------------------------------------------------------------
 
 
 def test_a_node_that_is_told_to_take_leadership_campaigns_without_a_pre_vote() -> None:
     candidate = following()
-    assert candidate.handle("p1", TakeLeadership(LEADER)) == Effects(timers=(ELECTION_TIMER,), send_local=(StartCampaign(LEADER),))
+    assert candidate.handle("p1", TakeLeadership(LEADER)) == Effects(
+        timers=(ELECTION_TIMER,), send_local=(StartCampaign(LEADER),)
+    )
     assert isinstance(candidate.phase, Campaigning)
     assert candidate.handle("p1", TakeLeadership(LEADER)) == NOTHING
 
@@ -457,7 +487,14 @@ def test_a_node_that_is_told_to_take_leadership_campaigns_without_a_pre_vote() -
         ("a2", FIRST_NUMBER + (1 << 29)),
         ("a2", TRANSFEREES_PROBE + (1 << 29)),
     ],
-    ids=["again", "no acceptor", "a learner's", "one that was not asked", "the first of another incarnation", "another incarnation's"],
+    ids=[
+        "again",
+        "no acceptor",
+        "a learner's",
+        "one that was not asked",
+        "the first of another incarnation",
+        "another incarnation's",
+    ],
 )
 def test_a_transferee_campaigns_only_after_a_quorum_has_answered_this_incarnation(source: str, number: int) -> None:
     """PMS 2.2: a proposal number is used once, even by a node that forgot that it used it."""
@@ -520,7 +557,9 @@ def test_after_a_resignation_the_transferee_begins_before_the_others() -> None:
     (transferee,) = started(following().handle("p2", Resigned(LEADER, "p1"))).values()
     (others,) = started(following().handle("p2", Resigned(LEADER, "p3"))).values()
     assert transferee == StartTimer(ELECTION, 0.0)
-    assert transferee.after_seconds + transferee.jitter_seconds < others.after_seconds < SETTINGS.election_timeout_seconds
+    assert (
+        transferee.after_seconds + transferee.jitter_seconds < others.after_seconds < SETTINGS.election_timeout_seconds
+    )
     assert others.jitter_seconds > 0.0, "they should not begin all at once"
 
 

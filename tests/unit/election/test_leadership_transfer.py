@@ -1,4 +1,7 @@
-"""Leadership transfer: the leader stops proposing once the transferee is ready, and goes on if that fails. Ladder 7 in docs/protocol.md."""
+"""Leadership transfer: the leader stops proposing once the transferee is ready, and goes on if that fails.
+
+Ladder 7 in docs/protocol.md.
+"""
 
 from collections.abc import Callable
 
@@ -6,7 +9,17 @@ import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.effects import EVERYONE, NOTHING, PROPOSERS, CancelTimer, Effects, Send, StartTimer, sending, sending_local
+from redpaxos.paxos.effects import (
+    EVERYONE,
+    NOTHING,
+    PROPOSERS,
+    CancelTimer,
+    Effects,
+    Send,
+    StartTimer,
+    sending,
+    sending_local,
+)
 from redpaxos.paxos.election.leadership_transfer import (
     LEADERSHIP_TRANSFER,
     AwaitingReady,
@@ -87,7 +100,9 @@ def transferred(effects: Effects, attempt: int = 7) -> LeadershipTransferred:
     (answer,) = [
         send.message
         for send in effects.send
-        if send.target == "client" and isinstance(send.message, LeadershipTransferred) and send.message.attempt == attempt
+        if send.target == "client"
+        and isinstance(send.message, LeadershipTransferred)
+        and send.message.attempt == attempt
     ]
     return answer
 
@@ -100,11 +115,14 @@ def answered(effects: Effects, attempt: int = 7) -> OutcomeKind:
 def let_time_pass(transfer: LeadershipTransfer, ticks: int) -> Effects:
     """Let the timer expire so many times. Return the effects of the last time."""
     for _ in range(ticks - 1):
-        assert not any(isinstance(send.message, LeadershipTransferred) for send in transfer.handle("p1", Expired(LEADERSHIP_TRANSFER)).send)
+        assert not any(
+            isinstance(send.message, LeadershipTransferred)
+            for send in transfer.handle("p1", Expired(LEADERSHIP_TRANSFER)).send
+        )
     return transfer.handle("p1", Expired(LEADERSHIP_TRANSFER))
 
 
-# ---- on request ------------------------------------------------------------------------------------------------------------------
+# ---- on request ------------------------------------------------------------------------------------------------------
 
 
 def test_leadership_passes_when_the_transferee_is_ready_and_nothing_is_in_flight() -> None:
@@ -122,7 +140,9 @@ def test_messages_that_may_be_lost_are_sent_again() -> None:
         awaiting_ready().handle("p1", Expired(LEADERSHIP_TRANSFER))
         == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
     )
-    assert awaiting_takeover().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(send=(Send("p2", TakeOver(FIRST)),), timers=(TICK,))
+    assert awaiting_takeover().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(
+        send=(Send("p2", TakeOver(FIRST)),), timers=(TICK,)
+    )
     assert proposing_paused().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(timers=(TICK,))
 
 
@@ -134,19 +154,31 @@ def test_if_the_transferee_is_not_ready_the_leader_goes_on() -> None:
     assert transfer.phase == NotTransferring()
 
 
-@pytest.mark.parametrize(("transferee", "reason"), [("p2", "p2 is no member, and was not ready"), ("a2", "a2 was not ready")])
+@pytest.mark.parametrize(
+    ("transferee", "reason"), [("p2", "p2 is no member, and was not ready"), ("a2", "a2 was not ready")]
+)
 def test_the_reason_names_the_transferee(transferee: str, reason: str) -> None:
     transfer = leading()
     transfer.handle("client", TransferLeadership(transferee, 7, 1))
-    (answer,) = [send.message for send in let_time_pass(transfer, READY_TICKS).send if isinstance(send.message, LeadershipTransferred)]
+    (answer,) = [
+        send.message
+        for send in let_time_pass(transfer, READY_TICKS).send
+        if isinstance(send.message, LeadershipTransferred)
+    ]
     assert answer.reason.startswith(reason)
 
 
 def test_an_open_request_fails_when_the_leader_stops() -> None:
     transfer = awaiting_ready()
     transfer.handle("p1", PrepareToStop())
-    (answer,) = [send.message for send in let_time_pass(transfer, TAKE_OVER_TICKS).send if isinstance(send.message, LeadershipTransferred)]
-    assert answer == LeadershipTransferred(7, OutcomeKind.NOT_DONE, "the leader is stopping, and no other node was ready in time", "p1")
+    (answer,) = [
+        send.message
+        for send in let_time_pass(transfer, TAKE_OVER_TICKS).send
+        if isinstance(send.message, LeadershipTransferred)
+    ]
+    assert answer == LeadershipTransferred(
+        7, OutcomeKind.NOT_DONE, "the leader is stopping, and no other node was ready in time", "p1"
+    )
 
 
 def test_the_leader_goes_on_if_its_proposals_are_not_chosen_in_time() -> None:
@@ -172,7 +204,9 @@ def test_an_open_request_is_answered_even_without_a_leader() -> None:
     assert answered(let_time_pass(transfer, TAKE_OVER_TICKS - 1)) is OutcomeKind.UNKNOWN
 
 
-@pytest.mark.parametrize(("make", "kind"), [(awaiting_ready, OutcomeKind.NOT_DONE), (awaiting_takeover, OutcomeKind.UNKNOWN)])
+@pytest.mark.parametrize(
+    ("make", "kind"), [(awaiting_ready, OutcomeKind.NOT_DONE), (awaiting_takeover, OutcomeKind.UNKNOWN)]
+)
 def test_a_request_fails_if_another_node_takes_over(make: Callable[[], LeadershipTransfer], kind: OutcomeKind) -> None:
     transfer = make()
     transfer.handle("p1", Deposed(RIVAL))
@@ -185,21 +219,29 @@ def test_the_former_leader_may_be_elected_again() -> None:
     transfer = awaiting_takeover()
     transfer.handle("p1", Deposed(RIVAL))
     effects = transfer.handle("p1", Elected(Ballot(2, "p1"), 0))
-    assert transferred(effects) == LeadershipTransferred(7, OutcomeKind.UNKNOWN, "the former leader was elected again", "p1")
+    assert transferred(effects) == LeadershipTransferred(
+        7, OutcomeKind.UNKNOWN, "the former leader was elected again", "p1"
+    )
 
 
 def test_a_transfer_to_the_current_leader_is_done_and_a_follower_redirects() -> None:
-    assert transferred(leading().handle("client", TransferLeadership("p1", 7, 1))) == LeadershipTransferred(7, OutcomeKind.DONE, "", "p1")
+    assert transferred(leading().handle("client", TransferLeadership("p1", 7, 1))) == LeadershipTransferred(
+        7, OutcomeKind.DONE, "", "p1"
+    )
     assert answered(following("p2").handle("client", REQUEST)) is OutcomeKind.DONE
     assert following("p3").handle("client", REQUEST).send == (
         Send("client", LeadershipTransferred(7, OutcomeKind.REDIRECT, "another node leads", "p3")),
     )
-    assert transferred(following("").handle("client", REQUEST)) == LeadershipTransferred(7, OutcomeKind.NOT_DONE, "nobody leads", "")
+    assert transferred(following("").handle("client", REQUEST)) == LeadershipTransferred(
+        7, OutcomeKind.NOT_DONE, "nobody leads", ""
+    )
 
 
 def test_before_any_heartbeat_no_leader_is_known() -> None:
     transfer = LeadershipTransfer(context(settings=SETTINGS), LogProposer(LOG, context(), empty_store()))
-    assert transferred(transfer.handle("client", REQUEST)) == LeadershipTransferred(7, OutcomeKind.NOT_DONE, "nobody leads", "")
+    assert transferred(transfer.handle("client", REQUEST)) == LeadershipTransferred(
+        7, OutcomeKind.NOT_DONE, "nobody leads", ""
+    )
 
 
 def test_a_request_for_another_incarnation_is_ignored() -> None:
@@ -258,7 +300,7 @@ def test_the_number_of_open_requests_is_bounded() -> None:
     assert len(let_time_pass(transfer, READY_TICKS).send) == 100
 
 
-# ---- stale messages --------------------------------------------------------------------------------------------------------------
+# ---- stale messages --------------------------------------------------------------------------------------------------
 
 
 def test_only_the_transferee_that_was_asked_at_this_ballot_is_believed() -> None:
@@ -279,7 +321,7 @@ def test_unexpected_messages_change_nothing() -> None:
     assert proposing_paused().handle("p1", Following("p1")) == NOTHING
 
 
-# ---- before a node stops ---------------------------------------------------------------------------------------------------------
+# ---- before a node stops ---------------------------------------------------------------------------------------------
 
 
 def test_a_follower_may_stop_at_once() -> None:
@@ -288,19 +330,26 @@ def test_a_follower_may_stop_at_once() -> None:
 
 def test_a_stopping_leader_transfers_to_the_first_node_that_is_ready() -> None:
     transfer = leading()
-    assert transfer.handle("p1", PrepareToStop()) == Effects(send=(Send(PROPOSERS, AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
+    assert (
+        transfer.handle("p1", PrepareToStop())
+        == Effects(send=(Send(PROPOSERS, AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
+    )
     transfer.handle("p3", Ready(FIRST))
     assert transfer.phase == ProposingPaused("p3", TAKE_OVER_TICKS)
     transfer.handle("p1", NothingInFlight())
     transfer.handle("p1", Deposed(RIVAL))
-    assert transfer.handle("p1", Following("p3")) == Effects(timers=(CancelTimer(LEADERSHIP_TRANSFER),), send_local=(ReadyToStop(),))
+    assert transfer.handle("p1", Following("p3")) == Effects(
+        timers=(CancelTimer(LEADERSHIP_TRANSFER),), send_local=(ReadyToStop(),)
+    )
 
 
 def test_a_stopping_leader_without_a_transferee_resigns() -> None:
     transfer = leading()
     transfer.handle("p1", PrepareToStop())
     assert let_time_pass(transfer, TAKE_OVER_TICKS) == Effects(
-        send=(Send(EVERYONE, Resigned(FIRST)),), timers=(CancelTimer(LEADERSHIP_TRANSFER),), send_local=(StepDown(), ReadyToStop())
+        send=(Send(EVERYONE, Resigned(FIRST)),),
+        timers=(CancelTimer(LEADERSHIP_TRANSFER),),
+        send_local=(StepDown(), ReadyToStop()),
     )
 
 
@@ -330,7 +379,7 @@ def test_a_stopping_node_that_is_elected_resigns_at_once() -> None:
     assert effects == sending(EVERYONE, Resigned(FIRST)) + sending_local(StepDown(), ReadyToStop())
 
 
-# ---- priorities ------------------------------------------------------------------------------------------------------------------
+# ---- priorities ------------------------------------------------------------------------------------------------------
 
 
 def test_a_node_that_offers_to_lead_may_do_so_if_its_priority_is_higher() -> None:

@@ -5,7 +5,15 @@ from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, Effects, Send, 
 from redpaxos.paxos.election.candidate import ELECTION, Candidate
 from redpaxos.paxos.messages.local import Elected, Expired, Following, StartCampaign
 from redpaxos.paxos.messages.wire import Decided, Heartbeat, Probe, ProbeReply
-from tests.unit.election.test_candidate import ELECTION_TIMER, FIRST_NUMBER, LEADER, following, leaderless, new_candidate, pre_voting
+from tests.unit.election.test_candidate import (
+    ELECTION_TIMER,
+    FIRST_NUMBER,
+    LEADER,
+    following,
+    leaderless,
+    new_candidate,
+    pre_voting,
+)
 from tests.unit.node_context import FIRST, context
 
 
@@ -22,16 +30,22 @@ def test_a_candidate_that_is_outranked_skips_one_election_only() -> None:
 def test_nodes_of_the_same_or_a_lower_priority_are_no_reason_to_wait() -> None:
     candidate = pre_voting()
     candidate.handle("a1", ProbeReply(FIRST_NUMBER + 1, False, ZERO, 0, priority=1))
-    assert candidate.handle("a2", ProbeReply(FIRST_NUMBER + 1, False, ZERO, 0, priority=0)).send_local == (StartCampaign(ZERO),)
+    assert candidate.handle("a2", ProbeReply(FIRST_NUMBER + 1, False, ZERO, 0, priority=0)).send_local == (
+        StartCampaign(ZERO),
+    )
 
 
 def test_a_node_with_priority_0_never_campaigns_but_asks_what_is_chosen() -> None:
     candidate = Candidate(context(priority=0), 0)
-    assert candidate.handle("p1", Expired(ELECTION)) == sending(ACCEPTORS, Probe(FIRST_NUMBER + 1)) + Effects(timers=(ELECTION_TIMER,))
+    assert candidate.handle("p1", Expired(ELECTION)) == sending(ACCEPTORS, Probe(FIRST_NUMBER + 1)) + Effects(
+        timers=(ELECTION_TIMER,)
+    )
     assert [candidate.handle(acceptor, leaderless()) for acceptor in ("a1", "a2", "a3")] == [NOTHING] * 3
     candidate.handle("p2", Heartbeat(LEADER, 0))
     lost = candidate.handle("p1", Expired(ELECTION))
-    assert lost == Effects(send=(Send(ACCEPTORS, Probe(FIRST_NUMBER + 2)),), timers=(ELECTION_TIMER,), send_local=(Following(""),))
+    assert lost == Effects(
+        send=(Send(ACCEPTORS, Probe(FIRST_NUMBER + 2)),), timers=(ELECTION_TIMER,), send_local=(Following(""),)
+    )
 
 
 def test_heartbeats_carry_the_leaders_priority() -> None:

@@ -1,4 +1,6 @@
-"""The election responder, the acceptor's side of an election: it echoes the leader, and tells candidates whether there is one."""
+"""The election responder, the acceptor's side of an election: it echoes the leader, and tells candidates whether there
+is one.
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""The transferee: it is ready only when it could lead, and campaigns when it is told to. Ladder 7 in docs/protocol.md."""
+"""The transferee: it is ready only when it could lead, and campaigns when it is told to.
+
+Ladder 7 in docs/protocol.md.
+"""
 
 import pytest
 
@@ -84,7 +87,7 @@ def test_an_answer_to_another_pre_vote_is_ignored() -> None:
     assert transferee.handle("a1", ProbeReply(0, False, ZERO, 0)) == NOTHING
 
 
-# ---- priorities ------------------------------------------------------------------------------------------------------------------
+# ---- priorities ------------------------------------------------------------------------------------------------------
 
 
 def beats(transferee: Transferee, count: int, chosen_through: int = 0, priority: int = 1) -> list[Effects]:
@@ -98,7 +101,9 @@ def test_a_node_that_keeps_up_offers_to_replace_a_leader_of_lower_priority() -> 
     assert beats(transferee, 99) == []
     (asked,) = beats(transferee, 1)
     number = probe_of(asked)
-    assert transferee.handle("a1", reply(number)) + transferee.handle("a2", reply(number)) == sending("p2", Ready(LEADER, 2))
+    assert transferee.handle("a1", reply(number)) + transferee.handle("a2", reply(number)) == sending(
+        "p2", Ready(LEADER, 2)
+    )
 
 
 def test_after_an_offer_without_effect_it_waits_twice_as_long() -> None:
@@ -149,6 +154,9 @@ def test_with_priority_0_it_never_leads_and_says_so() -> None:
 
 
 def test_pre_vote_numbers_differ_between_incarnations_and_from_those_of_candidates() -> None:
-    first, second = (probe_of(Transferee(context(incarnation=incarnation), 0).handle("p2", AskReady(LEADER, 0))) for incarnation in (1, 2))
+    first, second = (
+        probe_of(Transferee(context(incarnation=incarnation), 0).handle("p2", AskReady(LEADER, 0)))
+        for incarnation in (1, 2)
+    )
     assert second - first == 1 << 29
     assert first > context().first_number + (1 << 28)

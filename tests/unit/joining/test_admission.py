@@ -44,7 +44,7 @@ def listened(admission: Admission) -> Admission:
     return admission
 
 
-# ---- asking to be registered -----------------------------------------------------------------------------------------------------
+# ---- asking to be registered -----------------------------------------------------------------------------------------
 
 
 def test_a_new_store_asks_to_be_registered_until_it_is_admitted() -> None:
@@ -124,7 +124,9 @@ def test_answers_from_before_a_restart_still_count() -> None:
 def test_a_restart_between_the_last_answer_and_the_admission_needs_no_further_answer() -> None:
     store_reader = MemoryStorage("demo", "a1", STORE)
     store_reader.write([PeerStore(f"/acquainted/{other}", STORE) for other in ("a2", "a3")], sync=True)
-    assert Admission(context("a1"), store_reader, STORE).handle("a1", Expired(LISTEN)).persist == (PeerStore(ADMITTED, STORE),)
+    assert Admission(context("a1"), store_reader, STORE).handle("a1", Expired(LISTEN)).persist == (
+        PeerStore(ADMITTED, STORE),
+    )
 
 
 def test_answers_from_before_the_members_were_corrected_do_not_count() -> None:
@@ -142,7 +144,7 @@ def test_registrations_of_a_lost_store_do_not_admit_another() -> None:
     assert Admission(context("a1"), store_reader, "store-2").answered_by == set()
 
 
-# ---- registering others ----------------------------------------------------------------------------------------------------------
+# ---- registering others ----------------------------------------------------------------------------------------------
 
 
 def test_a_store_is_registered_on_disk_before_it_is_told_so() -> None:
@@ -176,11 +178,12 @@ def test_a_node_does_not_register_itself() -> None:
     assert new_admission().handle("a1", RegisterStore(STORE)) is NOTHING
 
 
-# ---- remembering stores ----------------------------------------------------------------------------------------------------------
+# ---- remembering stores ----------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    "message", [RegisterStore(STORE), StoreRegistered(STORE), StoreMismatch("acceptor", STORE, "x"), AskReport(), Report(b"{}")]
+    "message",
+    [RegisterStore(STORE), StoreRegistered(STORE), StoreMismatch("acceptor", STORE, "x"), AskReport(), Report(b"{}")],
 )
 def test_no_actor_remembers_a_store_for_what_it_sends_before_its_admission(message: WireMessage) -> None:
     for receiver in ("acceptor", "log"):
@@ -199,7 +202,7 @@ def test_acceptors_remember_a_campaigning_store_and_others_only_a_leading_one() 
         assert should_remember_store("log", (Probe(1), Heartbeat(FIRST, 0)), receiver)
 
 
-# ---- how many registrations are enough -------------------------------------------------------------------------------------------
+# ---- how many registrations are enough -------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("size", "count"), [(1, 0), (2, 1), (3, 2), (4, 2), (5, 3), (6, 4), (7, 5), (9, 6)])
@@ -218,7 +221,9 @@ def test_how_many_members_have_to_register_a_store(size: int, count: int) -> Non
     ids=lambda quorum: f"{len(quorum.members)} members, {quorum.prepare_count} and {quorum.accept_count}",
 )
 def test_two_stores_of_a_member_are_never_both_admitted_while_a_quorum_keeps_its_disks(quorum: Quorum) -> None:
-    """Whichever members admit the first and the second store, and whichever other disks are lost, one member remembers."""
+    """Whichever members admit the first and the second store, and whichever other disks are lost, one
+    member remembers.
+    """
     others = sorted(quorum.members)[1:]
     spare = max(len(quorum.members) - max(quorum.prepare_count, quorum.accept_count), 1)
     enough = list(itertools.combinations(others, quorum.admit_count))
@@ -241,7 +246,7 @@ def _names(size: int) -> Iterable[str]:
     return (f"a{number}" for number in range(size))
 
 
-# ---- before the admission --------------------------------------------------------------------------------------------------------
+# ---- before the admission --------------------------------------------------------------------------------------------
 
 
 def guarded(group: str = LOG) -> tuple[GuardedRoleGroup, Admission]:

@@ -20,7 +20,10 @@ def command(members):
 
 def store_with(*decided):
     store = empty_store()
-    store.write([Learned(members_group(number), 0, FIRST, batch(one), 1, 1, ()) for number, one in enumerate(decided, 1)], sync=True)
+    store.write(
+        [Learned(members_group(number), 0, FIRST, batch(one), 1, 1, ()) for number, one in enumerate(decided, 1)],
+        sync=True,
+    )
     return store
 
 
@@ -33,7 +36,12 @@ def objection_to(wanted, *decided, counted=FOUNDERS, release=3):
 def test_a_node_proposes_only_the_members_that_come_next():
     """A client of release 2 takes a removal for a number that was used up, and builds on the members before it."""
     skipping = FOUNDERS.joined("a4", "store", 2)
-    assert objection_to(TWO) == objection_to(skipping, BLUE) == objection_to(TWO.joined("a4", "store", 2), counted=TWO) == ""
+    assert (
+        objection_to(TWO)
+        == objection_to(skipping, BLUE)
+        == objection_to(TWO.joined("a4", "store", 2), counted=TWO)
+        == ""
+    )
     for refused in (objection_to(skipping), objection_to(skipping, command(TWO)), objection_to(skipping, counted=TWO)):
         assert "do not follow those that a1 counts" in refused
 
@@ -61,7 +69,12 @@ def test_a_refused_change_is_not_done_and_a_learned_one_is_reported():
 def test_a_node_follows_the_decrees_that_it_has_learned_unless_they_take_its_seat():
     returned = TWO.joined("a2", "store", 3, lost="a2")
     store = store_with(command(TWO), BLUE, command(returned))
-    assert [learned_members(node, FOUNDERS, store) for node in ("a1", "a2", "a3", "learner")] == [returned, FOUNDERS, FOUNDERS, returned]
+    assert [learned_members(node, FOUNDERS, store) for node in ("a1", "a2", "a3", "learner")] == [
+        returned,
+        FOUNDERS,
+        FOUNDERS,
+        returned,
+    ]
 
 
 def test_only_a_group_of_the_members_has_their_number():

@@ -21,7 +21,13 @@ from redpaxos.paxos.messages.local import Deposed, Expired, IdDrawn, Propose, St
 from redpaxos.paxos.messages.membership import Members, OtherCluster, RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, FindLeader, Heartbeat, Promise
 from redpaxos.paxos.replica.upgrade import FOUND
-from redpaxos.paxos.storage.cluster_id import ClusterId, checked_cluster_id, draw_cluster_id, founding_value, recorded_cluster_id
+from redpaxos.paxos.storage.cluster_id import (
+    ClusterId,
+    checked_cluster_id,
+    draw_cluster_id,
+    founding_value,
+    recorded_cluster_id,
+)
 from redpaxos.paxos.storage.records import PeerStore, Voted
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
@@ -43,7 +49,7 @@ def look(leader, milliseconds):
     return leader.role.handle("p1", Expired(FOUND))
 
 
-# ---- drawing and deciding --------------------------------------------------------------------------------------------------------
+# ---- drawing and deciding --------------------------------------------------------------------------------------------
 
 
 def test_the_first_leader_of_a_new_cluster_draws_the_id_at_once_and_only_once():
@@ -53,13 +59,17 @@ def test_the_first_leader_of_a_new_cluster_draws_the_id_at_once_and_only_once():
 
 
 @pytest.mark.parametrize(("first_release", "count"), [(4, 1), (3, 0)])
-def test_a_founder_that_has_restarted_draws_the_id_at_once_unless_its_store_is_of_an_older_release(first_release, count):
+def test_a_founder_that_has_restarted_draws_the_id_at_once_unless_its_store_is_of_an_older_release(
+    first_release, count
+):
     first = Leader(next_slot=0, boot_count=1, highest_release=first_release)
     restarted = Leader(next_slot=0, boot_count=2, offers=NEW, records=first.at_start.persist)
     assert len(draws(restarted.at_election)) == restarted.context.cluster_id.is_awaited == count
 
 
-@pytest.mark.parametrize("offers", [{"a1": 4, "a2": 4}, NEW | {"a3": 3}, NEW | {"learner": 3}], ids=["silent", "old", "old learner"])
+@pytest.mark.parametrize(
+    "offers", [{"a1": 4, "a2": 4}, NEW | {"a3": 3}, NEW | {"learner": 3}], ids=["silent", "old", "old learner"]
+)
 def test_no_id_is_drawn_while_a_node_may_be_older(offers):
     leader = Leader(next_slot=0, boot_count=1, offers=offers)
     assert not draws(leader.at_election + leader.beats(50, offers) + look(leader, 1000))
@@ -102,7 +112,9 @@ def test_an_older_cluster_draws_its_id_after_the_turn_unless_it_has_or_was_given
 
 
 @pytest.mark.parametrize("boot_count", [1, 2], ids=["new cluster", "older cluster"])
-@pytest.mark.parametrize(("offers", "release"), [(LATEST, RELEASE), (LATEST | {"a3": 4}, 4), (LATEST | {"learner": 4}, 4)])
+@pytest.mark.parametrize(
+    ("offers", "release"), [(LATEST, RELEASE), (LATEST | {"a3": 4}, 4), (LATEST | {"learner": 4}, 4)]
+)
 def test_the_id_of_a_cluster_with_an_empty_log_names_the_lowest_offer(boot_count, offers, release):
     leader = Leader(next_slot=0, boot_count=boot_count, offers=offers)
     assert [drawn.release for drawn in draws(leader.at_election + leader.beats(50, offers))] == [release]
@@ -132,12 +144,18 @@ def test_a_learner_keeps_the_decided_id_and_turns_to_the_release_that_it_names(v
     node, store = context(), empty_store()
     decided = Decided(FIRST, 0, batch(Command(OURS, value)))
     keep(store, assemble_learner(node, FOUNDING, store).handle("p1", decided))
-    assert (recorded_cluster_id(store.peer_stores()), node.cluster_id.known, node.releases.cluster) == (OURS, OURS, release)
+    assert (recorded_cluster_id(store.peer_stores()), node.cluster_id.known, node.releases.cluster) == (
+        OURS,
+        OURS,
+        release,
+    )
 
 
 def test_a_learner_stops_at_the_id_of_a_later_release():
     decided = Decided(FIRST, 0, batch(Command(OURS, founding_value(RELEASE + 1))))
-    with pytest.raises(ConfigurationError, match=f"runs as release {RELEASE + 1}, and this node is of release {RELEASE}"):
+    with pytest.raises(
+        ConfigurationError, match=f"runs as release {RELEASE + 1}, and this node is of release {RELEASE}"
+    ):
         assemble_learner(context(), FOUNDING, empty_store()).handle("p1", decided)
 
 
@@ -155,7 +173,9 @@ def test_the_log_of_a_cluster_that_has_turned_by_its_id_turns_before_its_first_c
 
     def proposed():
         roles.handle("p1", Propose((BLUE,)))
-        return [decode_batch(send.message.value).actions for send in roles.flush().send if isinstance(send.message, Accept)]
+        return [
+            decode_batch(send.message.value).actions for send in roles.flush().send if isinstance(send.message, Accept)
+        ]
 
     node.cluster_id.is_awaited = True
     assert proposed() == []
@@ -172,7 +192,7 @@ def test_a_given_id_has_to_have_the_form_of_one(given):
         checked_cluster_id(given)
 
 
-# ---- frames ----------------------------------------------------------------------------------------------------------------------
+# ---- frames ----------------------------------------------------------------------------------------------------------
 
 
 def peers_with(*, known="", given="", store="acceptor", beside="", records=(), **more):
@@ -188,7 +208,9 @@ ADMISSION = PeerStore(ADMITTED, "store-of-a1")
 LEADS = Heartbeat(FIRST, 0, 0)
 
 
-@pytest.mark.parametrize("records", [(), (ADMISSION, Voted(FOUNDING, 0, FIRST, batch(Command(OURS, b"null"))))], ids=["new", "voter"])
+@pytest.mark.parametrize(
+    "records", [(), (ADMISSION, Voted(FOUNDING, 0, FIRST, batch(Command(OURS, b"null"))))], ids=["new", "voter"]
+)
 @pytest.mark.parametrize(
     ("message", "store"),
     [
@@ -200,10 +222,17 @@ LEADS = Heartbeat(FIRST, 0, 0)
 )
 def test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster(records, message, store):
     peers, node = peers_with(records=records)
-    assert answer(peers, "a2", message, store=store, cluster_id=THEIRS, release=4) == Send(ACCEPTORS, RegisterStore("store-of-a1"))
+    assert answer(peers, "a2", message, store=store, cluster_id=THEIRS, release=4) == Send(
+        ACCEPTORS, RegisterStore("store-of-a1")
+    )
     assert answer(peers, "a2", message, store=store, cluster_id=THEIRS, release=4) is None
     assert check(peers, "a2", Marks(()), cluster_id=THEIRS, release=4) == ()
-    assert (node.cluster_id.known, node.releases.cluster, node.rivals, f"a2/{store}" in peers.known) == ("", 1, {"a2": THEIRS}, False)
+    assert (node.cluster_id.known, node.releases.cluster, node.rivals, f"a2/{store}" in peers.known) == (
+        "",
+        1,
+        {"a2": THEIRS},
+        False,
+    )
 
 
 @pytest.mark.parametrize(("known", "kind"), [("", ""), (OURS, "other cluster id")])
@@ -241,7 +270,11 @@ def test_an_actor_takes_a_proven_id_for_good(setting, message, store):
 
 def test_a_log_store_takes_the_id_from_a_leader_that_it_remembers_when_that_announces_the_decision():
     peers, node = peers_with(store="log", beside="beside")
-    decision = {"store": "log", "cluster_id": OURS, "letters": (Letter(FOUNDING, Decided(FIRST, 0, batch(Command(OURS, b"null")))),)}
+    decision = {
+        "store": "log",
+        "cluster_id": OURS,
+        "letters": (Letter(FOUNDING, Decided(FIRST, 0, batch(Command(OURS, b"null")))),),
+    }
     answer(peers, "a2", **decision)
     check(peers, "a2", LEADS, store="log")
     check(peers, "a2", **decision)
@@ -300,7 +333,7 @@ def test_the_number_of_rivals_is_bounded():
     assert 0 < len(cluster_id.rivals(0)) <= 100
 
 
-# ---- founders --------------------------------------------------------------------------------------------------------------------
+# ---- founders --------------------------------------------------------------------------------------------------------
 
 
 def registered(node):
@@ -338,7 +371,9 @@ def test_a_store_with_an_id_founds_no_cluster_and_joins_a_founded_one(how):
     admission = registered(node)
     admission.handle("a1", Expired(LISTEN))
     assert not admission.is_admitted
-    assert admission.handle("a2", RegisterStore("store-2")).send[0].message == StoreRegistered("store-2", is_founded=False)
+    assert admission.handle("a2", RegisterStore("store-2")).send[0].message == StoreRegistered(
+        "store-2", is_founded=False
+    )
     admission.handle("a2", StoreRegistered("store-1", is_founded=True))
     assert admission.is_admitted
     assert admission.handle("a2", RegisterStore("store-2")).send[0].message.is_founded == (how == "known")

@@ -1,4 +1,6 @@
-"""Each role that counts a quorum takes back the answer of an acceptor that may be behind, and counts it again when it is repeated."""
+"""Each role that counts a quorum takes back the answer of an acceptor that may be behind, and counts it again when it
+is repeated.
+"""
 
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
@@ -58,7 +60,9 @@ def test_a_leader_takes_back_the_confirmation_of_a_read():
     (number,) = (send.message.number for send in asked.send if isinstance(send.message, ConfirmLeader))
 
     def is_answered(source, message):
-        return any(isinstance(send.message, ReadIndexReply) for send in (roles.handle(source, message) + roles.flush()).send)
+        return any(
+            isinstance(send.message, ReadIndexReply) for send in (roles.handle(source, message) + roles.flush()).send
+        )
 
     confirmed = LeaderConfirmed(FIRST, number)
     steps = ("a2", confirmed), ("p1", DOUBTED), ("a3", confirmed), ("a2", confirmed)

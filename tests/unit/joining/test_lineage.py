@@ -1,4 +1,7 @@
-"""Old copies and twins are found, and healthy stores never stop. The actors here have a lineage, a store in memory, and no roles."""
+"""Old copies and twins are found, and healthy stores never stop.
+
+The actors here have a lineage, a store in memory, and no roles.
+"""
 
 import copy
 from collections import deque
@@ -14,7 +17,15 @@ from redpaxos.paxos.joining.marks import OWN, contains, extended
 from redpaxos.paxos.joining.peers import StoreBehindError, TwinRunsError
 from redpaxos.paxos.joining.twins import LOOK
 from redpaxos.paxos.messages.codec import Envelope, Letter
-from redpaxos.paxos.messages.lineage import CheckMarks, FramesHeard, LookForTwin, Marks, MarksChecked, StoreBehind, TwinFound
+from redpaxos.paxos.messages.lineage import (
+    CheckMarks,
+    FramesHeard,
+    LookForTwin,
+    Marks,
+    MarksChecked,
+    StoreBehind,
+    TwinFound,
+)
 from redpaxos.paxos.messages.local import Doubted
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import Accepted, AskReport
@@ -146,7 +157,7 @@ def mark(count, trail, incarnation=1):
     return Mark(incarnation, count, b"".join(bytes((0, stamp)) for stamp in trail))
 
 
-# ---- marks -----------------------------------------------------------------------------------------------------------------------
+# ---- marks -----------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -167,7 +178,9 @@ def test_a_mark_contains_the_earlier_ones_of_its_life_as_far_as_its_trail_shows(
 def test_a_later_mark_extends_a_known_one_only_if_their_trails_overlap_and_agree():
     known = mark(3, [1, 2, 3])
     assert extended(known, mark(5, [3, 4, 5])) == mark(5, [1, 2, 3, 4, 5])
-    assert [extended(known, later) for later in (mark(5, [4, 5]), mark(5, [9, 4, 5]), mark(4, [3, 4], incarnation=2))] == [None] * 3
+    assert [
+        extended(known, later) for later in (mark(5, [4, 5]), mark(5, [9, 4, 5]), mark(4, [3, 4], incarnation=2))
+    ] == [None] * 3
 
 
 def test_a_store_with_marks_has_the_format_of_release_4():
@@ -182,7 +195,7 @@ def test_a_mark_is_announced_only_when_it_is_synced(three):
     assert own.mark == record.marks[0] != before
 
 
-# ---- healthy stores --------------------------------------------------------------------------------------------------------------
+# ---- healthy stores --------------------------------------------------------------------------------------------------
 
 
 def test_a_steady_vote_passes_without_a_message_and_an_idle_cluster_is_silent(network, three):
@@ -289,7 +302,7 @@ def test_only_the_present_stores_of_members_are_recorded(network, three):
     assert a1.disk.marks().keys() == {OWN, "a2/acceptor/a2-acceptor", "a3/acceptor/a3-acceptor"}
 
 
-# ---- old copies ------------------------------------------------------------------------------------------------------------------
+# ---- old copies ------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("start_count", [0, 10])
@@ -449,13 +462,17 @@ def test_a_sender_whose_numbers_have_gone_back_is_told_now_and_then(network, thr
     a1, a2, a3 = three
     frame = a2.envelope(VOTE)
     heard = FramesHeard("a2-acceptor", frame.incarnation, "channel", 9)
-    assert [a1.lineage.note_repeated("channel", frame, highest).send for highest in (1, 9, 9)] == [(), (Send("a2", heard),), ()]
+    assert [a1.lineage.note_repeated("channel", frame, highest).send for highest in (1, 9, 9)] == [
+        (),
+        (Send("a2", heard),),
+        (),
+    ]
     a1.say(EVERYONE, heard)
     network.deliver()
     assert (a2.lineage.heard, a3.lineage.heard) == ([heard], [])
 
 
-# ---- twins -----------------------------------------------------------------------------------------------------------------------
+# ---- twins -----------------------------------------------------------------------------------------------------------
 
 
 def test_a_start_takes_part_only_after_it_has_heard_its_own_questions(network, three):

@@ -10,7 +10,13 @@ from redpaxos.paxos.effects import Send
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.joining.peers import EnvelopeRejectedError, MembershipChangedError, Peers, PeerStoreMismatchError, StoreBehindError
+from redpaxos.paxos.joining.peers import (
+    EnvelopeRejectedError,
+    MembershipChangedError,
+    Peers,
+    PeerStoreMismatchError,
+    StoreBehindError,
+)
 from redpaxos.paxos.membership import first_members
 from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.lineage import Marks
@@ -36,7 +42,9 @@ def peers_of_a1(*, is_admitted=True, **more):
 
 def check(peers, source, *messages, **fields):
     letters = tuple(Letter(LOG, message) for message in messages)
-    envelope = Envelope("demo", source, "acceptor", f"store-of-{source}", (2 << 32) + 7, 1, letters, FOUNDERS.quorum.fingerprint)
+    envelope = Envelope(
+        "demo", source, "acceptor", f"store-of-{source}", (2 << 32) + 7, 1, letters, FOUNDERS.quorum.fingerprint
+    )
     return peers.check_envelope(f"demo:a1:from:{source}", replace(envelope, **fields))
 
 
@@ -48,7 +56,12 @@ def answer(peers, source, *messages, **fields):
 
 @pytest.mark.parametrize(
     ("source", "message", "fields"),
-    [("x:a2", VOTE, {}), ("a2", VOTE, {"addressee": "lost"}), ("a2", AskReport(), {"store_id": ""}), ("client-1", VOTE, {})],
+    [
+        ("x:a2", VOTE, {}),
+        ("a2", VOTE, {"addressee": "lost"}),
+        ("a2", AskReport(), {"store_id": ""}),
+        ("client-1", VOTE, {}),
+    ],
 )
 def test_forged_and_misdirected_envelopes_are_malformed(source, message, fields):
     with pytest.raises(MalformedError):
@@ -97,7 +110,8 @@ def test_stores_that_reject_each_other_do_not_answer_and_the_minority_stops():
 
 
 @pytest.mark.parametrize(
-    ("message", "fields"), [(VOTE, {"incarnation": 2 << 32}), (VOTE, {"sequence": 6}), (REJECTS_A1, {"incarnation": 1 << 32})]
+    ("message", "fields"),
+    [(VOTE, {"incarnation": 2 << 32}), (VOTE, {"sequence": 6}), (REJECTS_A1, {"incarnation": 1 << 32})],
 )
 def test_an_envelope_of_the_own_store_that_this_process_never_sent_shows_a_copy(message, fields):
     with pytest.raises(StoreBehindError):
@@ -105,7 +119,9 @@ def test_an_envelope_of_the_own_store_that_this_process_never_sent_shows_a_copy(
 
 
 def test_from_release_4_on_another_incarnation_of_the_own_store_is_left_to_the_lineage():
-    assert check(peers_of_a1(), "a1", VOTE, incarnation=3 << 32, release=4) == (PeerStore("a1/acceptor", "store-of-a1"),)
+    assert check(peers_of_a1(), "a1", VOTE, incarnation=3 << 32, release=4) == (
+        PeerStore("a1/acceptor", "store-of-a1"),
+    )
 
 
 def test_an_empty_disk_is_not_remembered_for_what_it_says_of_marks():
@@ -157,7 +173,8 @@ def acquainted():
 
 
 @pytest.mark.parametrize(
-    "change", [{"store_id": "another"}, {"store_id": ""}, {"quorum": "others"}, {"addressee": "lost"}, {"cluster_id": "f" * 16}]
+    "change",
+    [{"store_id": "another"}, {"store_id": ""}, {"quorum": "others"}, {"addressee": "lost"}, {"cluster_id": "f" * 16}],
 )
 def test_a_sender_whose_frames_have_passed_is_checked_again_when_its_header_changes(change):
     _, send = acquainted()

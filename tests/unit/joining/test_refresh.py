@@ -1,4 +1,6 @@
-"""Refresh: after a removal a member copies the votes of a quorum, and drops none before its replica has their effects."""
+"""Refresh: after a removal a member copies the votes of a quorum, and drops none before its replica has
+their effects.
+"""
 
 from redpaxos.paxos.ballot import FORGOTTEN, Ballot
 from redpaxos.paxos.groups import LOG, members_group
@@ -71,6 +73,8 @@ def test_votes_that_others_have_truncated_go_only_when_this_node_has_a_snapshot_
 
 def test_a_forgotten_decree_gets_no_vote_back_and_a_doubtful_one_is_left_alone():
     member = Member(Promised("decree:gone", FORGOTTEN), Truncated("decree:gone", 1))
-    member.copy("a2", (GroupState("decree:doubt", BALLOT, 0, abstains=True),), (GroupVote("decree:gone", 0, BALLOT, b"v"),))
+    member.copy(
+        "a2", (GroupState("decree:doubt", BALLOT, 0, abstains=True),), (GroupVote("decree:gone", 0, BALLOT, b"v"),)
+    )
     assert member.store.acceptor_state("decree:gone").votes == ()
     assert member.admission.keeps_out_of("decree:doubt")

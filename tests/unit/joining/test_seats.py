@@ -25,26 +25,50 @@ def store_with(*records):
 def test_facts_keep_the_names_and_values_that_released_stores_have():
     new = StoreFacts(store_with())
     notes = [new.note_admitted(), new.note_registered_by("a2"), new.note_abstention(LOG), new.note_refreshed(RETURNED)]
-    notes += [new.note_seat("a1+1"), new.note_copied(), new.note_first_members(FOUNDERS), new.note_later_members(RETURNED)]
+    notes += [
+        new.note_seat("a1+1"),
+        new.note_copied(),
+        new.note_first_members(FOUNDERS),
+        new.note_later_members(RETURNED),
+    ]
     store = store_with(*notes)
-    about_itself = dict.fromkeys(("/admitted", "/acquainted/a2", "/abstains/log", "/refreshed/1", "/seat/a1+1", "/copied"), "own")
-    assert store.peer_stores() == about_itself | {"/members": "a1,a2,a3", "/members/1": encode_members(RETURNED).decode()}
+    about_itself = dict.fromkeys(
+        ("/admitted", "/acquainted/a2", "/abstains/log", "/refreshed/1", "/seat/a1+1", "/copied"), "own"
+    )
+    assert store.peer_stores() == about_itself | {
+        "/members": "a1,a2,a3",
+        "/members/1": encode_members(RETURNED).decode(),
+    }
     facts = StoreFacts(store)
     assert (facts.abstentions, facts.first_members, facts.later_members) == ({LOG}, "a1,a2,a3", RETURNED)
-    assert all((facts.is_admitted, facts.is_copied, facts.is_registered_by("a2"), facts.is_refreshed(RETURNED), facts.has_seat("a1+1")))
+    assert all(
+        (
+            facts.is_admitted,
+            facts.is_copied,
+            facts.is_registered_by("a2"),
+            facts.is_refreshed(RETURNED),
+            facts.has_seat("a1+1"),
+        )
+    )
 
 
 def test_a_correction_of_the_first_members_voids_the_answers_before_it():
     store = store_with(HAS_FOUNDERS, PeerStore("/acquainted/a2", "own"))
     store.write([correction := StoreFacts(store).note_first_members(first_members(("a1", "a2")))], sync=True)
     facts = StoreFacts(store)
-    assert (correction.store, facts.first_members, facts.is_registered_by("a2")) == ("/members-corrected/1", "a1,a2", False)
+    assert (correction.store, facts.first_members, facts.is_registered_by("a2")) == (
+        "/members-corrected/1",
+        "a1,a2",
+        False,
+    )
     assert facts.note_registered_by("a2").store == "/acquainted/1/a2"
 
 
 def test_a_store_that_remembers_another_beside_it_is_refused():
     assert objection_to_stores("a1", {"acceptor": store_with(PeerStore("a1/log", "own")), "log": store_with()}) == ""
-    assert "had the log store lost" in objection_to_stores("a1", {"acceptor": store_with(PeerStore("a1/log", "lost")), "log": store_with()})
+    assert "had the log store lost" in objection_to_stores(
+        "a1", {"acceptor": store_with(PeerStore("a1/log", "lost")), "log": store_with()}
+    )
 
 
 def test_first_members_may_be_corrected_until_the_node_has_taken_part():

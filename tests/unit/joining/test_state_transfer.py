@@ -90,7 +90,9 @@ def test_a_new_member_announces_the_membership_and_asks_the_members_in_turn() ->
 
 def test_it_keeps_the_highest_promise_and_vote_of_enough_members_and_is_admitted_then() -> None:
     one = store_of("a1", *vote(0, LOW, b"low"), *vote(1, LOW, b"one"), KnownChosen(LOG, 1), Promised(LOG, LOW))
-    other = store_of("a2", *vote(0, HIGH, b"high"), Promised(LOG, Ballot(5, "p1")), *vote(0, LOW, b"blue", "decree:colour"))
+    other = store_of(
+        "a2", *vote(0, HIGH, b"high"), Promised(LOG, Ballot(5, "p1")), *vote(0, LOW, b"blue", "decree:colour")
+    )
     store_reader = empty_store("a4")
     effects = transfer_all(store_reader, {"a1": one, "a2": other})
     assert effects.send_local == (StateTransferred(("a1", "a2")),)
@@ -107,7 +109,9 @@ def test_it_keeps_the_highest_promise_and_vote_of_enough_members_and_is_admitted
 
 def test_a_lower_vote_that_comes_later_changes_nothing() -> None:
     store_reader = empty_store("a4")
-    transfer_all(store_reader, {"a1": store_of("a1", *vote(0, HIGH, b"high")), "a2": store_of("a2", *vote(0, LOW, b"low"))})
+    transfer_all(
+        store_reader, {"a1": store_of("a1", *vote(0, HIGH, b"high")), "a2": store_of("a2", *vote(0, LOW, b"low"))}
+    )
     assert store_reader.votes(LOG, 0, 0, 1) == [Voted(LOG, 0, HIGH, b"high", inherited=True)]
     assert store_reader.acceptor_state(LOG).promised == HIGH
 
@@ -182,7 +186,10 @@ def test_no_page_is_taken_before_the_one_before_it_is_on_disk() -> None:
 
 def test_it_takes_no_part_while_members_remember_different_stores_of_one_of_them() -> None:
     one, other = store_of("a1"), store_of("a2", PeerStore("a1/acceptor", "another"))
-    with pytest.raises(ConflictingStoresError, match="a2 remembers the acceptor store another of a1, but other members remember store-1"):
+    with pytest.raises(
+        ConflictingStoresError,
+        match="a2 remembers the acceptor store another of a1, but other members remember store-1",
+    ):
         transfer_all(empty_store("a4"), {"a1": one, "a2": other})
 
 
@@ -191,16 +198,31 @@ def test_members_that_agree_about_their_stores_are_believed() -> None:
     newcomer.handle("a4", Begin())
     newcomer.handle("a1", replace(LAST_PAGE, stores=(("a1", "one"), ("a2", "two"))))
     newcomer.handle("a4", Expired(NEXT_STATE))
-    assert newcomer.handle("a2", replace(LAST_PAGE, stores=(("a2", "two"),))).send_local == (StateTransferred(("a1", "a2")),)
+    assert newcomer.handle("a2", replace(LAST_PAGE, stores=(("a2", "two"),))).send_local == (
+        StateTransferred(("a1", "a2")),
+    )
 
 
 def test_it_abstains_from_a_decree_with_two_values_at_one_ballot() -> None:
     store_reader, group = empty_store("a4"), "decree:colour"
-    transfer_all(store_reader, {"a1": store_of("a1", *vote(0, LOW, b"x", group)), "a2": store_of("a2", *vote(0, LOW, b"y", group))})
+    transfer_all(
+        store_reader,
+        {"a1": store_of("a1", *vote(0, LOW, b"x", group)), "a2": store_of("a2", *vote(0, LOW, b"y", group))},
+    )
     assert store_reader.peer_stores()[ABSTAINS + group] == "store-1"
     admission = admission_of(context("a4", membership=MEMBERS), store_reader, "store-1")
-    assert assemble_acceptor(context("a4", membership=MEMBERS), group, store_reader, admission).handle("p2", Prepare(HIGH, 0)) is NOTHING
-    assert assemble_acceptor(context("a4", membership=MEMBERS), LOG, store_reader, admission).handle("p2", Prepare(HIGH, 0)) is not NOTHING
+    assert (
+        assemble_acceptor(context("a4", membership=MEMBERS), group, store_reader, admission).handle(
+            "p2", Prepare(HIGH, 0)
+        )
+        is NOTHING
+    )
+    assert (
+        assemble_acceptor(context("a4", membership=MEMBERS), LOG, store_reader, admission).handle(
+            "p2", Prepare(HIGH, 0)
+        )
+        is not NOTHING
+    )
 
 
 def test_it_abstains_if_a_member_that_it_asks_abstains() -> None:
@@ -214,7 +236,9 @@ def test_it_abstains_if_a_member_that_it_asks_abstains() -> None:
 
 def test_two_values_at_one_ballot_of_the_log_stop_it() -> None:
     with pytest.raises(InvariantViolation, match=r"two values in slot 0 at 1\.p1"):
-        transfer_all(empty_store("a4"), {"a1": store_of("a1", *vote(0, LOW, b"x")), "a2": store_of("a2", *vote(0, LOW, b"y"))})
+        transfer_all(
+            empty_store("a4"), {"a1": store_of("a1", *vote(0, LOW, b"x")), "a2": store_of("a2", *vote(0, LOW, b"y"))}
+        )
 
 
 def test_only_members_get_the_state() -> None:
@@ -235,14 +259,16 @@ def test_it_takes_no_part_before_its_next_incarnation() -> None:
     assert role_group.handle("p1", Prepare(HIGH, 0)) is NOTHING
 
 
-# ---- inherited votes -------------------------------------------------------------------------------------------------------------
+# ---- inherited votes -------------------------------------------------------------------------------------------------
 
 
 def test_an_inherited_vote_is_told_to_proposers_and_never_to_learners() -> None:
     store_reader = store_of("a4", Promised(LOG, LOW), Voted(LOG, 0, LOW, b"v", inherited=True))
     acceptor = Acceptor(LOG, store_reader)
     assert acceptor.handle("l1", AskVotes(0, 5)).send == (Send("l1", VotesPage(())),)
-    assert acceptor.handle("p2", Prepare(HIGH, 0)).send == (Send("p2", Promise(HIGH, 0, END_SLOT, (Vote(0, LOW, b"v"),))),)
+    assert acceptor.handle("p2", Prepare(HIGH, 0)).send == (
+        Send("p2", Promise(HIGH, 0, END_SLOT, (Vote(0, LOW, b"v"),))),
+    )
 
 
 def test_an_acceptor_votes_itself_when_an_inherited_value_is_proposed_again() -> None:
@@ -261,7 +287,10 @@ def test_an_empty_acceptor_sends_an_empty_page() -> None:
 
 
 def test_slots_that_a_member_truncates_during_the_transfer_are_known_as_truncated() -> None:
-    """The member can no longer send these votes. Without knowing that, the new member would let proposers use the slots as free ones."""
+    """The member can no longer send these votes.
+
+    Without knowing that, the new member would let proposers use the slots as free ones.
+    """
     value = b"x" * 100_000
     member = store_of("a1", *(record for slot in range(9) for record in vote(slot, LOW, value)))
     other = store_of("a2", Promised(LOG, LOW))
@@ -294,7 +323,10 @@ def told_of_truncation(*, has_replica: bool = True) -> tuple[StateTransfer, Effe
 
 
 def test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots() -> None:
-    """Otherwise members could be replaced until none has the slots. The state comes first, because the node restarts then."""
+    """Otherwise members could be replaced until none has the slots.
+
+    The state comes first, because the node restarts then.
+    """
     newcomer, effects = told_of_truncation()
     asked = (Send(EVERYONE, Members(MEMBERS)), Send("a4", AskSnapshot(8)))
     assert effects.send == newcomer.handle("a4", Expired(REPLICA)).send == asked
@@ -306,7 +338,10 @@ def test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots() -> 
     waiting = newcomer.handle("a2", replace(LAST_PAGE, groups=(GroupState(LOG, LOW, 99, 12),)))
     assert (waiting.send_local, waiting.send[1]) == ((), Send("a4", AskSnapshot(12))), "more slots are truncated by now"
     admitted = newcomer.handle("a4", SnapshotPage(20, 0, 0, b"", 0))
-    assert (admitted.persist, admitted.send_local) == ((PeerStore(ADMITTED, "store-1"),), (StateTransferred(("a1", "a2")),))
+    assert (admitted.persist, admitted.send_local) == (
+        (PeerStore(ADMITTED, "store-1"),),
+        (StateTransferred(("a1", "a2")),),
+    )
     assert newcomer.handle("a4", Expired(REPLICA)) is NOTHING
 
 

@@ -3,7 +3,18 @@
 import pytest
 
 from redpaxos.paxos.machines.kv.keys import SortedKeys
-from redpaxos.paxos.machines.kv.messages import Branch, Changed, Found, Get, Item, Malformed, Put, Range, Transaction, decode_result
+from redpaxos.paxos.machines.kv.messages import (
+    Branch,
+    Changed,
+    Found,
+    Get,
+    Item,
+    Malformed,
+    Put,
+    Range,
+    Transaction,
+    decode_result,
+)
 from tests.unit.kv.test_store import Store, filled
 
 VALUE = b"1234567"
@@ -120,8 +131,12 @@ def test_very_many_and_very_large_items_are_saved_in_several_parts(count: int, v
     assert list(again.machine.snapshot()) == parts
 
 
-@pytest.mark.parametrize(("digested_bytes", "is_same"), [(3 * ITEM_BYTES, False), (3 * ITEM_BYTES - 1, True), (1, True)])
-def test_a_digest_covers_a_limited_number_of_bytes(digested_bytes: int, is_same: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("digested_bytes", "is_same"), [(3 * ITEM_BYTES, False), (3 * ITEM_BYTES - 1, True), (1, True)]
+)
+def test_a_digest_covers_a_limited_number_of_bytes(
+    digested_bytes: int, is_same: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("redpaxos.paxos.machines.kv.store._DIGESTED_BYTES", digested_bytes)
     one, other = of_equal_size(), Store()
     for key in "axcd":

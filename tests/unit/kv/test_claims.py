@@ -85,8 +85,13 @@ def test_a_claim_counts_in_the_version_and_brings_the_attachment():
     store = TurnedStore()
     store.do(Transaction((), (Append("order/", b""), Append("value/", b"mail")), ()))
     key = "order/0000000000000001"
-    claim, value = Item(f"{key}/claim/0000000000000002", b"ann", 2, 2, 1, 1), Item("value/0000000000000001", b"mail", 1, 1, 1)
-    assert store.do(ClaimFree(Free("order/"), b"ann", "value/")) == Claimed((ClaimedKey(Item(key, b"", 2, 1, 2), claim, value),), 2)
+    claim, value = (
+        Item(f"{key}/claim/0000000000000002", b"ann", 2, 2, 1, 1),
+        Item("value/0000000000000001", b"mail", 1, 1, 1),
+    )
+    assert store.do(ClaimFree(Free("order/"), b"ann", "value/")) == Claimed(
+        (ClaimedKey(Item(key, b"", 2, 1, 2), claim, value),), 2
+    )
     assert store.do(ClaimFree(Free("order/"))) == Claimed((), 2)
     store.machine.end_session(1)
     (again,) = store.do(ClaimFree(Free("order/"), attached="other/")).keys
@@ -136,7 +141,9 @@ def test_no_more_is_claimed_than_the_result_can_tell():
     assert [store.claim("", limit=9) for _ in range(2)] == [["a", "b", "c"], ["d"]]
 
 
-@pytest.mark.parametrize("command", [ClaimFree(Free("", limit=0)), ClaimFree(Free("", limit=1001)), Add("a", 2**63), Free("")])
+@pytest.mark.parametrize(
+    "command", [ClaimFree(Free("", limit=0)), ClaimFree(Free("", limit=1001)), Add("a", 2**63), Free("")]
+)
 def test_a_command_beyond_the_limits_is_malformed(command):
     assert isinstance(TurnedStore("a").do(command), Malformed)
 
@@ -144,7 +151,9 @@ def test_a_command_beyond_the_limits_is_malformed(command):
 def test_a_search_passes_a_claimed_key_only_once(monkeypatch):
     store, looked_at = TurnedStore(*(f"{number:03}" for number in range(500)), history_count=5000), []
     assert (len(store.claim("", limit=500)), store.claim("")) == (500, [])
-    monkeypatch.setattr("redpaxos.paxos.machines.kv.claims.claimed_key", lambda key: looked_at.append(key) or claimed_key(key))
+    monkeypatch.setattr(
+        "redpaxos.paxos.machines.kv.claims.claimed_key", lambda key: looked_at.append(key) or claimed_key(key)
+    )
     store.do(Delete("000/", prefix=True))
     store.put("500")
     assert [store.claim("") for _ in range(3)] == [["000"], ["500"], []]

@@ -23,7 +23,12 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.store import KeyValue
 
 BRIEF = Expiring(Put("a", b"1"), 1)
-NEW_COMMANDS = (BRIEF, Transaction((), (Put("b", b""),), (BRIEF,)), Expiring(CompareAndSet("a", 0, None), 1), Restore("x", 0))
+NEW_COMMANDS = (
+    BRIEF,
+    Transaction((), (Put("b", b""),), (BRIEF,)),
+    Expiring(CompareAndSet("a", 0, None), 1),
+    Restore("x", 0),
+)
 
 
 def do(store, *commands):
@@ -61,7 +66,9 @@ def test_new_commands_mean_nothing_before_the_turn():
 
 
 def test_a_time_runs_from_the_tick_that_names_its_write():
-    store = turned(BRIEF, Expiring(CompareAndSet("b", 0, b""), 1), Transaction((), (Expiring(Append("c", b""), 2),), ()))
+    store = turned(
+        BRIEF, Expiring(CompareAndSet("b", 0, b""), 1), Transaction((), (Expiring(Append("c", b""), 2),), ())
+    )
     store.tick(1, 5000)
     assert [keys_at(store, clock) for clock in (6000, 6001, 7000, 7001, 8001)] == ["abc", "bc", "bc", "c", ""]
     assert ask(store, Changes("a", 2)).changes == (Change(4, "a", None),)
@@ -69,7 +76,13 @@ def test_a_time_runs_from_the_tick_that_names_its_write():
 
 def test_the_last_write_decides_whether_a_key_ends():
     plain = Put("a", b"2")
-    for later in ([plain], [plain, plain], [Delete("a"), plain], [Delete("", prefix=True), plain], [Expiring(plain, 9)]):
+    for later in (
+        [plain],
+        [plain, plain],
+        [Delete("a"), plain],
+        [Delete("", prefix=True), plain],
+        [Expiring(plain, 9)],
+    ):
         store = turned(BRIEF)
         keys_at(store, 0)
         do(store, *later)
@@ -107,7 +120,9 @@ def test_a_backup_has_the_keys_of_its_moment_with_the_time_that_is_left():
 
 
 def test_a_restore_takes_each_step_once_and_nothing_else_until_its_last():
-    first = Restore("x", 1, (SavedKey("a", b"1", 7, 3, 2, 50), SavedKey("b", b"2", 8, 8, 1, 0), SavedKey("b", b"3", 8, 8, 1, 0)))
+    first = Restore(
+        "x", 1, (SavedKey("a", b"1", 7, 3, 2, 50), SavedKey("b", b"2", 8, 8, 1, 0), SavedKey("b", b"3", 8, 8, 1, 0))
+    )
     store = restarted(turned(Restore("x", 0, revision=100), first, Restore("x", 0, revision=200), first))
     for others in ([Put("c", b"")] * 2, [Restore("y", 0)], [Restore("x", 3)]):
         assert isinstance(do(store, *others), Malformed)

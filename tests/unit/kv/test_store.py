@@ -1,4 +1,6 @@
-"""The key-value store: commands agree with a plain dict, every change has a revision, and no result is larger than a page."""
+"""The key-value store: commands agree with a plain dict, every change has a revision, and no result is larger than a
+page.
+"""
 
 import msgspec
 import pytest
@@ -191,9 +193,17 @@ def test_a_page_of_large_values_is_cut() -> None:
 
 def test_a_transaction_has_one_revision_and_sees_its_own_writes() -> None:
     store = filled("a", "b", "b/1")
-    branch = store.do(Transaction((), (Put("a", b"x"), Get("a"), Delete("b", prefix=True), Put("c", b"y"), Range("c")), ()))
+    branch = store.do(
+        Transaction((), (Put("a", b"x"), Get("a"), Delete("b", prefix=True), Put("c", b"y"), Range("c")), ())
+    )
     written = item("a", 4, b"x", 1, 2)
-    found = (Written(4, None), Found((written,), 3), Deleted(4, 2, None), Written(4, None), Found((item("c", 4, b"y"),), 3))
+    found = (
+        Written(4, None),
+        Found((written,), 3),
+        Deleted(4, 2, None),
+        Written(4, None),
+        Found((item("c", 4, b"y"),), 3),
+    )
     assert branch == Branch(True, 4, found)
     assert [change.revision for change in store.changes(4).changes] == [4, 4, 4, 4]
     assert store.do(Transaction((), (Get("a"),), ())) == Branch(True, 4, (Found((written,), 4),))
@@ -218,12 +228,16 @@ def test_a_transaction_without_a_change_to_an_empty_store_has_no_revision() -> N
         (Subject.VERSION, "!=", b"", False),
     ],
 )
-def test_a_condition_compares_value_revision_or_version(subject: Subject, relation: Relation, operand: int | bytes, holds: bool) -> None:
+def test_a_condition_compares_value_revision_or_version(
+    subject: Subject, relation: Relation, operand: int | bytes, holds: bool
+) -> None:
     found = filled("a").do(Transaction((Condition("a", subject, relation, operand),), (Put("b", b""),), ()))
     assert found == (Branch(True, 2, (Written(2, None),)) if holds else Branch(False, 1, ()))
 
 
-@pytest.mark.parametrize(("relation", "holds"), [("=", (0, 1, 0)), ("!=", (1, 0, 1)), ("<", (0, 0, 1)), (">", (1, 0, 0))])
+@pytest.mark.parametrize(
+    ("relation", "holds"), [("=", (0, 1, 0)), ("!=", (1, 0, 1)), ("<", (0, 0, 1)), (">", (1, 0, 0))]
+)
 @pytest.mark.parametrize(("subject", "operands"), [(Subject.VALUE, (b"a", b"b", b"c")), (Subject.VERSION, (0, 1, 2))])
 def test_each_relation_is_compared_with_less_equal_and_greater(
     subject: Subject, operands: tuple[int | bytes, ...], relation: Relation, holds: tuple[int, ...]
@@ -235,7 +249,9 @@ def test_each_relation_is_compared_with_less_equal_and_greater(
 
 @pytest.mark.parametrize(("subject", "operand"), [(Subject.VALUE, b""), (Subject.REVISION, 0), (Subject.VERSION, 0)])
 def test_a_missing_key_has_an_empty_value_revision_0_and_version_0(subject: Subject, operand: int | bytes) -> None:
-    assert Store().do(Transaction((Condition("a", subject, "=", operand),), (), (Put("b", b""),))) == Branch(True, 0, ())
+    assert Store().do(Transaction((Condition("a", subject, "=", operand),), (), (Put("b", b""),))) == Branch(
+        True, 0, ()
+    )
 
 
 def test_a_transaction_stops_reading_at_its_size_limit() -> None:
@@ -249,14 +265,21 @@ def test_a_transaction_stops_reading_at_its_size_limit() -> None:
 def test_an_invalid_command_is_malformed_and_changes_nothing() -> None:
     machine = KeyValue()
     too_many = encode(Transaction((), (Get("a"),) * 129, ()))
-    for command in (b"", b"\xff", encode(("unknown", 1)), msgspec.msgpack.encode([9, "a"]), encode(Put("k" * 1025, b"")), too_many):
+    for command in (
+        b"",
+        b"\xff",
+        encode(("unknown", 1)),
+        msgspec.msgpack.encode([9, "a"]),
+        encode(Put("k" * 1025, b"")),
+        too_many,
+    ):
         assert isinstance(decode_result(machine.execute(command)), Malformed)
         assert isinstance(decode_result(machine.query(command)), Malformed)
         assert isinstance(decode_result(machine.waiter(command)()), Malformed)
     assert decode_result(machine.query(encode(Get("a")))) == Found((), 0)
 
 
-# ---- changes ----------------------------------------------------------------------------------------------------------------------
+# ---- changes ---------------------------------------------------------------------------------------------------------
 
 
 def test_changes_are_read_in_order_from_a_revision_on() -> None:
@@ -316,7 +339,7 @@ def test_a_waiter_for_another_question_answers_at_once() -> None:
     assert decode_result(filled("a").machine.waiter(encode(Get("a")))()) == Found((item("a", 1),), 1)
 
 
-# ---- against a dict ---------------------------------------------------------------------------------------------------------------
+# ---- against a dict --------------------------------------------------------------------------------------------------
 
 KEYS = st.sampled_from(["", "a", "ab", "b", "\u00fc"])
 VALUES = st.binary(max_size=2)
@@ -352,7 +375,9 @@ def test_the_store_and_its_history_agree_with_a_dict(writes: list[Put | Delete |
         revision += apply(model, write, revision + 1)
     found = store.ask(Range(""))
     assert isinstance(found, Found)
-    assert [(each.key, each.value, each.revision) for each in found.items] == [(key, *model[key]) for key in sorted(model)]
+    assert [(each.key, each.value, each.revision) for each in found.items] == [
+        (key, *model[key]) for key in sorted(model)
+    ]
     assert found.revision == revision
     built: dict[str, tuple[bytes, int]] = {}
     for change in store.changes(1).changes:

@@ -27,9 +27,13 @@ MACHINES = ((KEY_VALUE, KeyValue), ("shop", Shop), ("store", KeyValue))
 class Node:
     def __init__(self, release=4):
         self.replica = Replica(LOG, empty_store(), {name: checked(name, make()) for name, make in MACHINES})
-        self.handler = BackupHandler(NodeContext("n1", Quorum(frozenset(), 0, 0), machines=MACHINES), empty_store(), self.replica)
+        self.handler = BackupHandler(
+            NodeContext("n1", Quorum(frozenset(), 0, 0), machines=MACHINES), empty_store(), self.replica
+        )
         self.executor, self.number = self.replica.executor, 0
-        self.session = self.executor.execute(0, Batch(FIRST, (Upgrade(release), OpenSession("c", 1, 10_000))))[0][1].session
+        self.session = self.executor.execute(0, Batch(FIRST, (Upgrade(release), OpenSession("c", 1, 10_000))))[0][
+            1
+        ].session
 
     def call(self, machine, command):
         self.number += 1
@@ -70,7 +74,11 @@ def restoring():
 
 def test_a_machine_of_the_backups_moment_is_loaded_once_across_restarts(image, restoring):
     whole = encode(image)
-    pieces = [LoadPiece("shop", 0, whole[:5], False), LoadPiece("shop", 1, whole[5:9], False), LoadPiece("shop", 2, whole[9:], True)]
+    pieces = [
+        LoadPiece("shop", 0, whole[:5], False),
+        LoadPiece("shop", 1, whole[5:9], False),
+        LoadPiece("shop", 2, whole[9:], True),
+    ]
     for piece in (*pieces[:2], *pieces, *pieces):
         assert restoring.call(LOADER, piece) is None
         restoring.restart()
@@ -88,7 +96,10 @@ def test_the_loader_refuses_what_would_lose_or_falsify_state(image, restoring):
 
 def test_the_leader_proposes_no_command_for_a_machine_during_a_restore(restoring):
     assert [bool(restoring.executor.refusal(name)) for name in ("shop", KEY_VALUE, LOADER)] == [True, False, False]
-    assert (Node().executor.refusal("shop"), Node(3).executor.refusal(LOADER)) == ("", f"no state machine is called {LOADER!r}")
+    assert (Node().executor.refusal("shop"), Node(3).executor.refusal(LOADER)) == (
+        "",
+        f"no state machine is called {LOADER!r}",
+    )
 
 
 def test_what_a_machine_kept_for_a_session_ends_with_the_restore():

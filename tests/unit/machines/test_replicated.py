@@ -91,9 +91,12 @@ def test_results_and_digests_do_not_depend_on_the_hash_seed():
     """Starts two interpreters."""
     program = f"""from {__name__} import *
 shop, methods = checked("shop", Shop()), methods_of(Shop)
-print(shop.execute(methods["add"].encode("a", *"abcdefghij")), shop.execute(methods["label"].encode("a")), shop.digest())"""
+print(shop.execute(methods["add"].encode("a", *"abcdefghij")),
+      shop.execute(methods["label"].encode("a")), shop.digest())"""
     environments = (os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": os.pathsep.join(sys.path)} for seed in "12")
-    one, other = (subprocess.check_output([sys.executable, "-c", program], env=environment) for environment in environments)
+    one, other = (
+        subprocess.check_output([sys.executable, "-c", program], env=environment) for environment in environments
+    )
     assert one == other
 
 
@@ -139,7 +142,10 @@ def test_a_cache_that_a_read_fills_in_a_dataclass_is_no_part_of_the_digest(shop)
 
 
 def test_a_command_is_described_as_a_call():
-    assert describe_call(methods_of(Shop)["add"].encode("a", "x", rate=2)) == "add(name='a', tags=['x'], rate=2.0, more={})"
+    assert (
+        describe_call(methods_of(Shop)["add"].encode("a", "x", rate=2))
+        == "add(name='a', tags=['x'], rate=2.0, more={})"
+    )
     assert describe_call(b"\xff") is describe_call(msgspec.msgpack.encode(["add", {"name": b"\xc1"}])) is None
 
 
@@ -174,7 +180,9 @@ def test_a_later_version_adds_fields_and_arguments(shop):
         restored(later)
 
 
-@pytest.mark.parametrize("call", [["gone", {}], ["_change", {}], ["add", {}], ["spoil", {"how": b"\x01"}], ["names", {"x": b""}], 7])
+@pytest.mark.parametrize(
+    "call", [["gone", {}], ["_change", {}], ["add", {}], ["spoil", {"how": b"\x01"}], ["names", {"x": b""}], 7]
+)
 def test_a_call_that_does_not_fit_changes_nothing(shop, call):
     before = shop.digest()
     assert "no such method" in msgspec.msgpack.decode(shop.execute(msgspec.msgpack.encode(call)), type=Answer).reason
@@ -203,7 +211,13 @@ def test_a_state_that_a_snapshot_would_change_has_another_digest(shop, how):
 
 
 @pytest.mark.parametrize(
-    "how", ["self.anything = threading.Lock()", "self.anything = a = []; a.append(a)", "self.rate = 'high'", "self.anything = 2**64"]
+    "how",
+    [
+        "self.anything = threading.Lock()",
+        "self.anything = a = []; a.append(a)",
+        "self.rate = 'high'",
+        "self.anything = 2**64",
+    ],
 )
 def test_a_field_that_cannot_be_saved_stops_no_node_and_is_named(shop, how):
     run(shop, "spoil", how)
@@ -230,7 +244,11 @@ async def coroutine(self) -> None: ...
         ({"total": "0"}, {"total": int}, "Expected `int`, got `str`"),
         ({"locks": []}, {"locks": list[threading.Thread]}, "msgspec cannot encode"),
         ({"counts": defaultdict(int)}, {"counts": dict[str, int]}, "as another value"),
-        (dict.fromkeys(("execute", "query", "digest", "snapshot"), method), {}, "needs the methods restore, waiter: see"),
+        (
+            dict.fromkeys(("execute", "query", "digest", "snapshot"), method),
+            {},
+            "needs the methods restore, waiter: see",
+        ),
     ],
 )
 def test_a_class_that_cannot_be_replicated_is_refused_at_the_start(members, hints, why):

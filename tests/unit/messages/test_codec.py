@@ -102,7 +102,7 @@ def test_a_message_with_an_unknown_tag_is_refused() -> None:
     assert kind_of(Codec("demo"), HEADER + body) == "undecodable"
 
 
-# ---- signatures ------------------------------------------------------------------------------------------------------------------
+# ---- signatures ------------------------------------------------------------------------------------------------------
 
 
 def test_a_signed_frame_with_any_changed_bit_is_refused() -> None:
@@ -155,7 +155,9 @@ def test_a_signed_frame_is_accepted_on_its_own_channel_only() -> None:
 def test_signed_nodes_refuse_unsigned_frames_and_unsigned_nodes_signed_ones() -> None:
     signed, unsigned = Codec("demo", SECRET), Codec("demo")
     assert str(refusal_of(signed, unsigned.encode(ENVELOPE))) == "signature: expected a signed frame; check the secret"
-    assert str(refusal_of(unsigned, signed.encode(ENVELOPE))) == "signature: expected an unsigned frame; check the secret"
+    assert (
+        str(refusal_of(unsigned, signed.encode(ENVELOPE))) == "signature: expected an unsigned frame; check the secret"
+    )
 
 
 def test_a_signed_frame_that_ends_in_its_tag_is_refused() -> None:

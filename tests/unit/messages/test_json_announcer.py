@@ -14,7 +14,9 @@ ENTRIES = (Entry(1, 0, FIRST, BLUE.id, BLUE.value), Entry(2, 0, FIRST, "", b"nul
 def test_the_node_announces_values_chosen_at_its_ballot() -> None:
     announcer = JsonAnnouncer(LOG)
     assert announcer.handle("p1", Elected(FIRST, 0)) == NOTHING
-    assert announcer.handle("p1", Executed(0, FIRST, ENTRIES)) == Effects(announce=tuple(chosen(LOG, entry) for entry in ENTRIES))
+    assert announcer.handle("p1", Executed(0, FIRST, ENTRIES)) == Effects(
+        announce=tuple(chosen(LOG, entry) for entry in ENTRIES)
+    )
 
 
 def test_values_chosen_at_another_nodes_ballot_are_not_announced() -> None:

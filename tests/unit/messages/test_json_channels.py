@@ -1,4 +1,6 @@
-"""The JSON channels: a value is returned as the text that came in, and an invalid proposal is refused with the reason."""
+"""The JSON channels: a value is returned as the text that came in, and an invalid proposal is refused with
+the reason.
+"""
 
 import json
 from collections.abc import Callable
@@ -28,7 +30,8 @@ from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE
 
 ODD_VALUES = [
-    "null", "false", "0", "-0", '""', "[]", "{}", "1.0", "1E400", "-1e-400", "123456789012345678901234567890", '"\\u00e9\\/\\n"', '"é😀"',
+    "null", "false", "0", "-0", '""', "[]", "{}", "1.0", "1E400", "-1e-400", "123456789012345678901234567890",
+    '"\\u00e9\\/\\n"', '"é😀"',
     '"\\ud83d\\ude00"', '{"a": 1, "a": 2}', "[ 1 ,\t2 ]", '"\\u0000"', "[" * 100 + "]" * 100, '"' + "[" * 500 + '"',
     '["\\"", "' + "{" * 200 + '"]', "[" * 100 + "]" * 99 + ",[]]",
 ]  # fmt: skip
@@ -70,7 +73,9 @@ def test_a_repeated_announcement_is_marked() -> None:
     assert "repeated" not in json.loads(chosen(LOG, entry).payload)
 
 
-@pytest.mark.parametrize(("payload", "text"), [(b"", "it is empty"), (b'{"value": 1, "id": ""}', "it is empty; a proposal without")])
+@pytest.mark.parametrize(
+    ("payload", "text"), [(b"", "it is empty"), (b'{"value": 1, "id": ""}', "it is empty; a proposal without")]
+)
 def test_an_empty_proposal_and_an_empty_id_are_refused_with_the_reason(payload: bytes, text: str) -> None:
     with pytest.raises(MalformedError, match=text):
         parse_proposal(payload)
@@ -169,7 +174,9 @@ def test_a_machines_name_has_1_to_64_characters(name: str) -> None:
         check_machine(name)
 
 
-@pytest.mark.parametrize("text", [b"", b"tru", b"1 2", b"\xff", b'"\xc3"', b"'a'", b"[" * 101 + b"]" * 101, DEEP_AFTER_SHALLOW])
+@pytest.mark.parametrize(
+    "text", [b"", b"tru", b"1 2", b"\xff", b'"\xc3"', b"'a'", b"[" * 101 + b"]" * 101, DEEP_AFTER_SHALLOW]
+)
 def test_invalid_json_is_refused(text: bytes) -> None:
     with pytest.raises(MalformedError, match=r"^value: "):
         check_json(text)

@@ -6,7 +6,16 @@ import pytest
 
 from redpaxos.paxos.effects import NOTHING, Send, StartTimer
 from redpaxos.paxos.errors import NoMajorityDigestError, StateDiffersError
-from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, Following, Piggyback, Propose, SendAfterCheck
+from redpaxos.paxos.messages.local import (
+    Deposed,
+    Elected,
+    Executed,
+    Expired,
+    Following,
+    Piggyback,
+    Propose,
+    SendAfterCheck,
+)
 from redpaxos.paxos.messages.replicas import AskCheck, StateDigest
 from redpaxos.paxos.messages.wire import Result, ResultKind, Results
 from redpaxos.paxos.replica.consistency_check import ASK_FOR_CHECK, CONSISTENCY_CHECK, ConsistencyCheck
@@ -25,7 +34,9 @@ class Stage:
 
     def __init__(self, members=MEMBERS, *, leads=True, is_unconfirmed=False):
         self.executor = Executor({})
-        self.check = ConsistencyCheck(context("a1", members), SimpleNamespace(is_unconfirmed=is_unconfirmed, executor=self.executor))
+        self.check = ConsistencyCheck(
+            context("a1", members), SimpleNamespace(is_unconfirmed=is_unconfirmed, executor=self.executor)
+        )
         self.told = []
         if leads:
             self.hear(Elected(FIRST, 0))
@@ -154,7 +165,10 @@ def test_a_follower_asks_for_a_check_until_the_log_confirms_its_digest():
     assert stage.check.handle("a1", Executed(3, FIRST, ())) == NOTHING, "there is no leader to ask"
     for message in (Following("a2"), Expired(ASK_FOR_CHECK)):
         effects = stage.check.handle("a1", message)
-        assert (effects.send, effects.timers) == ((Send("a2", AskCheck(3)),), (StartTimer(ASK_FOR_CHECK, 2 * SETTINGS.audit_seconds),))
+        assert (effects.send, effects.timers) == (
+            (Send("a2", AskCheck(3)),),
+            (StartTimer(ASK_FOR_CHECK, 2 * SETTINGS.audit_seconds),),
+        )
     assert stage.check.handle("a1", Executed(4, FIRST, ())) == NOTHING
     stage.executor.raised_slot = None
     assert stage.check.handle("a1", Expired(ASK_FOR_CHECK)) == NOTHING

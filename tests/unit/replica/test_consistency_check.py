@@ -23,7 +23,9 @@ STARTED = StartTimer(CONSISTENCY_CHECK, SETTINGS.audit_seconds)
 
 def check_of(node: str = "p1", *, is_unconfirmed: bool = False) -> ConsistencyCheck:
     """The consistency check of a node; `is_unconfirmed` if its state was copied from another one."""
-    return ConsistencyCheck(context(node), cast("Replica", SimpleNamespace(is_unconfirmed=is_unconfirmed, executor=Executor({}))))
+    return ConsistencyCheck(
+        context(node), cast("Replica", SimpleNamespace(is_unconfirmed=is_unconfirmed, executor=Executor({})))
+    )
 
 
 def leading(*, is_unconfirmed: bool = False) -> ConsistencyCheck:
@@ -45,9 +47,20 @@ def executed(clock: int, ballot: Ballot = FIRST) -> Executed:
 
 def test_a_leader_requests_digests_regularly_while_slots_are_executed() -> None:
     check = leading()
-    asked = [check.handle("p1", executed(clock)) for clock in (100, 99 + PERIOD, 100 + PERIOD, 101 + PERIOD, 100 + 2 * PERIOD)]
-    assert asked == [NOTHING, NOTHING, sending_local(Piggyback(DigestRequest())), NOTHING, sending_local(Piggyback(DigestRequest()))]
-    assert check.handle("p1", Executed(9, FIRST, (), clock=10 * PERIOD)) == NOTHING, "a slot without entries or results needs no check"
+    asked = [
+        check.handle("p1", executed(clock))
+        for clock in (100, 99 + PERIOD, 100 + PERIOD, 101 + PERIOD, 100 + 2 * PERIOD)
+    ]
+    assert asked == [
+        NOTHING,
+        NOTHING,
+        sending_local(Piggyback(DigestRequest())),
+        NOTHING,
+        sending_local(Piggyback(DigestRequest())),
+    ]
+    assert check.handle("p1", Executed(9, FIRST, (), clock=10 * PERIOD)) == NOTHING, (
+        "a slot without entries or results needs no check"
+    )
 
 
 def test_only_the_leader_requests_digests() -> None:
@@ -212,7 +225,9 @@ def test_the_digest_of_a_restored_replica_does_not_count() -> None:
         check.handle("p1", Expired(CONSISTENCY_CHECK))
 
 
-@pytest.mark.parametrize(("last", "found"), [(77, sending_local(Piggyback(MajorityDigest(4, 77)))), (5, NOTHING), (None, NOTHING)])
+@pytest.mark.parametrize(
+    ("last", "found"), [(77, sending_local(Piggyback(MajorityDigest(4, 77)))), (5, NOTHING), (None, NOTHING)]
+)
 def test_restored_replicas_count_if_every_member_has_the_same_digest(last: int | None, found: Effects) -> None:
     check = check_of("a1", is_unconfirmed=True)
     check.handle("a1", Elected(FIRST, 0))

@@ -75,7 +75,10 @@ def done(number: int, body: bytes) -> tuple[str, Result]:
 
 def test_operations_are_executed_in_order_and_their_client_gets_the_results() -> None:
     executor, _ = opened()
-    assert executor.execute(1, batch(operation(1, b"a"), Command("", b"1"), operation(2, b"b"))) == (done(1, b"1:a"), done(2, b"2:b"))
+    assert executor.execute(1, batch(operation(1, b"a"), Command("", b"1"), operation(2, b"b"))) == (
+        done(1, b"1:a"),
+        done(2, b"2:b"),
+    )
 
 
 def test_a_repeated_operation_is_answered_with_its_first_result() -> None:
@@ -108,7 +111,9 @@ def test_an_empty_range_of_operations_has_no_result() -> None:
 def test_operations_without_room_for_their_results_are_refused() -> None:
     executor, machine = opened()
     bodies = (b"x" * (KEPT_RESULT_BYTES // 2), b"y" * (KEPT_RESULT_BYTES // 2), b"z", b"z")
-    kinds = [(result.number, result.kind, len(result.bodies)) for _, result in executor.execute(1, batch(run(1, *bodies)))]
+    kinds = [
+        (result.number, result.kind, len(result.bodies)) for _, result in executor.execute(1, batch(run(1, *bodies)))
+    ]
     assert kinds == [(1, ResultKind.DONE, 1), (2, ResultKind.DONE, 1), (3, ResultKind.REFUSED, 2)]
     assert executor.execute(2, batch(run(3, b"z", first_unanswered=3))) == (refused(3),)
     assert len(machine.told) == 2
@@ -117,7 +122,10 @@ def test_operations_without_room_for_their_results_are_refused() -> None:
 def test_operations_beyond_the_number_of_unsettled_results_are_refused() -> None:
     executor, machine = opened()
     executor.execute(1, batch(Operations(1, 1, 0, "", (b"",) * (KEPT_RESULT_COUNT - 1))))
-    kinds = [(result.kind, len(result.bodies)) for _, result in executor.execute(2, batch(run(KEPT_RESULT_COUNT, b"a", b"b", b"c")))]
+    kinds = [
+        (result.kind, len(result.bodies))
+        for _, result in executor.execute(2, batch(run(KEPT_RESULT_COUNT, b"a", b"b", b"c")))
+    ]
     assert kinds == [(ResultKind.DONE, 1), (ResultKind.REFUSED, 2)]
     assert machine.told == [b"a"]
 
@@ -173,7 +181,10 @@ def test_an_operation_is_refused_for_good_if_too_many_bytes_are_unsettled() -> N
 def test_the_results_of_one_slot_are_limited_in_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.paxos.replica.executor.SLOT_BYTES", 300)
     executor, machine = opened()
-    kinds = [result.kind for _, result in executor.execute(1, batch(*(operation(number, b"x" * 100) for number in range(1, 4))))]
+    kinds = [
+        result.kind
+        for _, result in executor.execute(1, batch(*(operation(number, b"x" * 100) for number in range(1, 4))))
+    ]
     assert kinds == [ResultKind.DONE, ResultKind.DONE, ResultKind.REFUSED]
     assert len(machine.told) == 2
     # Kept results are sent again as far as there is room.
@@ -267,7 +278,10 @@ def test_a_restored_executor_behaves_like_the_saved_one() -> None:
 
 
 def test_a_deposed_leader_that_does_not_know_it_ends_no_session() -> None:
-    """Its batch is chosen after the successor's. Its clock had advanced, while clients renewed their sessions at the successor."""
+    """Its batch is chosen after the successor's.
+
+    Its clock had advanced, while clients renewed their sessions at the successor.
+    """
     executor, _ = opened()
     executor.execute(1, Batch(RIVAL, (operation(1),), 900))
     again = Executor({"echo": Echoes()})
@@ -319,7 +333,8 @@ def test_a_machine_without_a_result_stops_the_node_with_an_error_that_names_it()
         executor = Executor({"echo": Raising()})
         executor.execute(0, batch(OPEN))
         with pytest.raises(
-            MachineError, match=rf"'echo' has no result for a command \(slot 1, session 1, from operation 1 on\): .*{reason}"
+            MachineError,
+            match=rf"'echo' has no result for a command \(slot 1, session 1, from operation 1 on\): .*{reason}",
         ):
             executor.execute(1, batch(operation(1, command)))
 
@@ -327,7 +342,9 @@ def test_a_machine_without_a_result_stops_the_node_with_an_error_that_names_it()
 def test_a_machine_that_cannot_be_restored_is_not_used() -> None:
     executor, _ = opened()
     executor.execute(1, batch(operation(1, b"a")))
-    with pytest.raises(RestoreFailedError, match="state machine 'echo' cannot be restored from its snapshot: ValueError"):
+    with pytest.raises(
+        RestoreFailedError, match="state machine 'echo' cannot be restored from its snapshot: ValueError"
+    ):
         Executor({"echo": Raising()}).restore(executor.snapshot(1))
 
 
@@ -480,7 +497,10 @@ def with_session_tracker() -> tuple[Executor, SessionTracker]:
 
 def test_a_session_machine_knows_the_session_of_each_command_and_the_end_of_sessions() -> None:
     executor, machine = with_session_tracker()
-    executor.execute(1, batch(operation(1, b"a", machine="mine"), CloseSession(1), operation(2, b"b", machine="mine"), CloseSession(1)))
+    executor.execute(
+        1,
+        batch(operation(1, b"a", machine="mine"), CloseSession(1), operation(2, b"b", machine="mine"), CloseSession(1)),
+    )
     assert machine.told == [b"begin 1", b"a", b"end 1"]
 
 
@@ -501,6 +521,11 @@ def test_each_slot_that_has_operations_counts_as_a_change() -> None:
 
 def test_the_end_of_a_session_counts_as_a_change() -> None:
     executor, _ = with_session_tracker()
-    for actions, change_count in (((), 0), ((CloseSession(1),), 1), ((CloseSession(1), Command("", b"1")), 1), ((CloseSession(2),), 2)):
+    for actions, change_count in (
+        ((), 0),
+        ((CloseSession(1),), 1),
+        ((CloseSession(1), Command("", b"1")), 1),
+        ((CloseSession(2),), 2),
+    ):
         executor.execute(executor.end_slot, batch(*actions))
         assert executor.change_count == change_count

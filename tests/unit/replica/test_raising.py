@@ -109,12 +109,16 @@ def test_an_exception_is_in_doubt_until_the_log_confirms_a_digest_that_has_it():
     assert executor.raised_slot is None
 
 
-@pytest.mark.parametrize("error", [RecursionError(), SystemExit(2), asyncio.CancelledError(), ExceptionGroup("", [ValueError()])])
+@pytest.mark.parametrize(
+    "error", [RecursionError(), SystemExit(2), asyncio.CancelledError(), ExceptionGroup("", [ValueError()])]
+)
 def test_unusual_exceptions_are_results_too(error):
     assert exception_of(turned(Picky(error))).type_name == type(error).__name__
 
 
-@pytest.mark.parametrize("error", [MemoryError(), OSError(), FileNotFoundError(), ExceptionGroup("", [ValueError(), OSError()])])
+@pytest.mark.parametrize(
+    "error", [MemoryError(), OSError(), FileNotFoundError(), ExceptionGroup("", [ValueError(), OSError()])]
+)
 def test_a_lack_of_memory_or_an_error_of_the_system_stops_the_node(error):
     with pytest.raises(MachineError, match=type(error).__name__):
         exception_of(turned(Picky(error)))
@@ -136,7 +140,9 @@ def test_a_result_that_is_no_bytes_is_a_type_error():
     class Parsing(Echoes):
         execute = staticmethod(json.loads)
 
-    assert exception_of(turned(Parsing()), b"1") == Raised("TypeError", "the result of a command is of type int, expected bytes")
+    assert exception_of(turned(Parsing()), b"1") == Raised(
+        "TypeError", "the result of a command is of type int, expected bytes"
+    )
 
 
 class Batching(Picky):

@@ -1,4 +1,6 @@
-"""Every replica executes the same commands in the same order, each once ("Paxos Made Moderately Complex", section 2)."""
+"""Every replica executes the same commands in the same order, each once ("Paxos Made Moderately Complex",
+section 2).
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 
@@ -11,13 +13,31 @@ from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.errors import InvariantViolation, RestoreFailedError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.local import Begin, Chosen, Executed, Expired, NeedsSnapshot, ReplicaStarted, SlotsSkipped, Stopping
+from redpaxos.paxos.messages.local import (
+    Begin,
+    Chosen,
+    Executed,
+    Expired,
+    NeedsSnapshot,
+    ReplicaStarted,
+    SlotsSkipped,
+    Stopping,
+)
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Truncated
 from redpaxos.paxos.storage.snapshot import SnapshotPart
-from redpaxos.paxos.values import SLOW_VALUE_BYTES, Action, Command, DigestRequest, Entry, MajorityDigest, OpenSession, Operations
+from redpaxos.paxos.values import (
+    SLOW_VALUE_BYTES,
+    Action,
+    Command,
+    DigestRequest,
+    Entry,
+    MajorityDigest,
+    OpenSession,
+    Operations,
+)
 from tests.unit.node_context import BLUE, FIRST, GREEN, RED, batch, empty_store, end_cycle
 
 LATER = Ballot(5, "p9")
@@ -27,13 +47,20 @@ def test_a_chosen_slot_is_written_and_reported_with_its_revisions() -> None:
     value = batch(BLUE, GREEN)
     assert Replica(LOG, empty_store()).handle("n", Chosen(0, LATER, value)) == Effects(
         persist=(Learned(LOG, 0, LATER, value, 1, 2, (("id-blue", 1),)),),
-        send_local=(Executed(0, LATER, (Entry(1, 0, FIRST, BLUE.id, BLUE.value), Entry(2, 0, FIRST, "", GREEN.value))),),
+        send_local=(
+            Executed(0, LATER, (Entry(1, 0, FIRST, BLUE.id, BLUE.value), Entry(2, 0, FIRST, "", GREEN.value))),
+        ),
     )
 
 
 def test_an_entry_has_the_ballot_that_first_proposed_it() -> None:
-    results = [Replica(LOG, empty_store()).handle("n", Chosen(0, ballot, batch(BLUE))).send_local[0] for ballot in (FIRST, LATER)]
-    assert [result.entries for result in results if isinstance(result, Executed)] == [(Entry(1, 0, FIRST, BLUE.id, BLUE.value),)] * 2
+    results = [
+        Replica(LOG, empty_store()).handle("n", Chosen(0, ballot, batch(BLUE))).send_local[0]
+        for ballot in (FIRST, LATER)
+    ]
+    assert [result.entries for result in results if isinstance(result, Executed)] == [
+        (Entry(1, 0, FIRST, BLUE.id, BLUE.value),)
+    ] * 2
 
 
 def test_a_noop_takes_a_slot_and_no_revision() -> None:
@@ -52,7 +79,12 @@ def test_a_command_with_an_id_is_executed_once_however_often_it_is_chosen() -> N
     later = replica.handle("n", Chosen(2, FIRST, batch(RED)))
     after_restart = Replica(LOG, store_reader).handle("n", Chosen(2, FIRST, batch(BLUE)))
     executed = [told for effects in (same_batch, same_drain, later, after_restart) for told in effects.send_local]
-    assert [[entry.revision for entry in told.entries] for told in executed if isinstance(told, Executed)] == [[1], [2], [], []]
+    assert [[entry.revision for entry in told.entries] for told in executed if isinstance(told, Executed)] == [
+        [1],
+        [2],
+        [],
+        [],
+    ]
 
 
 def test_the_first_value_of_an_id_counts() -> None:
@@ -114,7 +146,11 @@ def test_a_restarted_replica_restores_its_machines_from_the_log() -> None:
     store_reader = empty_store()
     first = Count()
     replica = Replica(LOG, store_reader, {"count": first})
-    actions: list[Action] = [OpenSession("c", 1, 1000), Operations(1, 1, 0, "count", (b"",)), Operations(1, 2, 0, "count", (b"",))]
+    actions: list[Action] = [
+        OpenSession("c", 1, 1000),
+        Operations(1, 1, 0, "count", (b"",)),
+        Operations(1, 2, 0, "count", (b"",)),
+    ]
     for slot, action in enumerate(actions):
         end_cycle(store_reader, replica, replica.handle("n", Chosen(slot, FIRST, encode_batch(FIRST, (action,)))))
     again = Count()
@@ -122,7 +158,7 @@ def test_a_restarted_replica_restores_its_machines_from_the_log() -> None:
     assert again.count == first.count == 2
 
 
-# ---- snapshots ----------------------------------------------------------------------------------------------------------------------
+# ---- snapshots -------------------------------------------------------------------------------------------------------
 
 SAVES = Settings(snapshot_bytes=250)
 
@@ -296,7 +332,9 @@ def test_a_machine_with_operations_from_before_it_was_added_needs_the_whole_log(
     node.execute(2)
     node.finish_saving()
     assert Node(node.store_reader).replica.snapshots.saved_slot == 3
-    with pytest.raises(RestoreFailedError, match="the log has operations for state machine 'late' from before this node had it"):
+    with pytest.raises(
+        RestoreFailedError, match="the log has operations for state machine 'late' from before this node had it"
+    ):
         Replica(LOG, node.store_reader, {"count": Count(), "late": Count()}, SAVES)
     late = Count()
     Replica(LOG, node.store_reader, {"count": Count(), "late": late}, SAVES, "it was added later")
@@ -394,16 +432,23 @@ def test_an_executed_slot_is_reported_with_the_logs_clock_and_the_requested_dige
     replica = Replica(LOG, empty_store(), {"count": Count()})
     actions: tuple[tuple[Action, ...], ...] = ((OpenSession("c", 1, 1000),), (DigestRequest(),))
     told = [
-        replica.handle("n", Chosen(slot, LATER, encode_batch(FIRST, each, timestamp=70))).send_local[0] for slot, each in enumerate(actions)
+        replica.handle("n", Chosen(slot, LATER, encode_batch(FIRST, each, timestamp=70))).send_local[0]
+        for slot, each in enumerate(actions)
     ]
-    assert [(each.digest, each.clock) for each in told if isinstance(each, Executed)] == [(0, 70), (replica.executor.digest_after(1), 70)]
+    assert [(each.digest, each.clock) for each in told if isinstance(each, Executed)] == [
+        (0, 70),
+        (replica.executor.digest_after(1), 70),
+    ]
 
 
 def test_a_log_of_several_pages_is_executed_completely(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.paxos.replica.snapshots._REPLAY_BYTES", 1)
     store_reader = empty_store()
     replica = Replica(LOG, store_reader, {"count": Count()})
-    actions: list[Action] = [OpenSession("c", 1, 1000), *(Operations(1, number, 0, "count", (b"",)) for number in range(1, 6))]
+    actions: list[Action] = [
+        OpenSession("c", 1, 1000),
+        *(Operations(1, number, 0, "count", (b"",)) for number in range(1, 6)),
+    ]
     for slot, action in enumerate(actions):
         end_cycle(store_reader, replica, replica.handle("n", Chosen(slot, FIRST, encode_batch(FIRST, (action,)))))
     again = Count()

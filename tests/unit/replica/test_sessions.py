@@ -67,7 +67,11 @@ def test_settled_results_are_removed() -> None:
     for number, result in enumerate((b"a", b"b", b"cc"), 1):
         sessions.remember(1, number, (result,))
     assert entered(sessions, operation(4, first_unanswered=3)).results == {3: b"cc"}
-    assert (session.first_unanswered, session.result_bytes, sessions.result_bytes) == (3, RESULT_BYTES + 2, RESULT_BYTES + 2)
+    assert (session.first_unanswered, session.result_bytes, sessions.result_bytes) == (
+        3,
+        RESULT_BYTES + 2,
+        RESULT_BYTES + 2,
+    )
 
 
 def test_settling_far_ahead_costs_no_more_than_the_kept_results() -> None:

@@ -16,7 +16,16 @@ from redpaxos.paxos.errors import RestoreFailedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.local import Begin, Chosen, Expired, MissingState, ReplicaStarted, Restored, SlotsSkipped, Stopping
+from redpaxos.paxos.messages.local import (
+    Begin,
+    Chosen,
+    Expired,
+    MissingState,
+    ReplicaStarted,
+    Restored,
+    SlotsSkipped,
+    Stopping,
+)
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Prepare, Probe, ProbeReply, WireMessage
@@ -138,15 +147,21 @@ def copy_snapshot(store_reader: MemoryStorage, role_group: RoleGroup, *others: O
     raise AssertionError("the snapshot is never complete")
 
 
-def test_a_replica_without_state_asks_all_others_and_does_not_answer_reads(store_reader: MemoryStorage, role_group: RoleGroup) -> None:
+def test_a_replica_without_state_asks_all_others_and_does_not_answer_reads(
+    store_reader: MemoryStorage, role_group: RoleGroup
+) -> None:
     replica = replica_of(role_group)
     assert (replica.is_without_state, replica.next_slot, replica.next_revision) == (True, 6, 2)
     started_effects = role_group.handle("a1", Begin())
     assert MissingState(4, "it has no snapshot") in started_effects.send_local
     assert not any(isinstance(told, ReplicaStarted) for told in started_effects.send_local)
     assert Send(LEARNERS, AskSnapshot(4)) in started_effects.send
-    assert str(started_effects.send_local[0]).startswith("has no state: the log is truncated below slot 4, and it has no snapshot")
-    assert role_group.handle("c", Read(7, KEY_VALUE, b"", linearizable=False)) == sending("c", Answer(7, known=False, body=b""))
+    assert str(started_effects.send_local[0]).startswith(
+        "has no state: the log is truncated below slot 4, and it has no snapshot"
+    )
+    assert role_group.handle("c", Read(7, KEY_VALUE, b"", linearizable=False)) == sending(
+        "c", Answer(7, known=False, body=b"")
+    )
     role_group.handle("n", ChosenPage(6, ((FIRST, value_of(6)),), 7))
     assert (replica.next_slot, replica.executor.end_slot) == (7, 0)
 
@@ -159,7 +174,9 @@ def test_a_node_without_state_never_leads(store_reader: MemoryStorage) -> None:
     assert not [send for effects in answers for send in effects.send if isinstance(send.message, Prepare)]
 
 
-def test_a_replica_without_state_copies_another_ones_and_continues(store_reader: MemoryStorage, role_group: RoleGroup) -> None:
+def test_a_replica_without_state_copies_another_ones_and_continues(
+    store_reader: MemoryStorage, role_group: RoleGroup
+) -> None:
     other = Other()
     other.save()
     *_, last = copy_snapshot(store_reader, role_group, other)
@@ -168,7 +185,10 @@ def test_a_replica_without_state_copies_another_ones_and_continues(store_reader:
     again = replica_of(assemble_learner(context("a1", settings=SETTINGS), LOG, store_reader))
     assert (again.is_without_state, again.snapshots.saved_slot, again.executor.end_slot) == (False, 6, 6)
     assert again.executor.digest == replica_of(other.role_group).executor.digest
-    assert again.executor.machines[KEY_VALUE].digest() == replica_of(other.role_group).executor.machines[KEY_VALUE].digest()
+    assert (
+        again.executor.machines[KEY_VALUE].digest()
+        == replica_of(other.role_group).executor.machines[KEY_VALUE].digest()
+    )
 
 
 def test_a_replica_without_a_recent_snapshot_saves_one_when_asked(store_reader: MemoryStorage) -> None:
@@ -188,7 +208,9 @@ def test_only_one_of_several_sources_is_asked_for_the_rest(store_reader: MemoryS
     assert steps[-1].send_local == (Restored(6, "a2"),)
 
 
-def test_a_replica_copies_the_snapshot_of_another_source_if_one_is_damaged(store_reader: MemoryStorage, role_group: RoleGroup) -> None:
+def test_a_replica_copies_the_snapshot_of_another_source_if_one_is_damaged(
+    store_reader: MemoryStorage, role_group: RoleGroup
+) -> None:
     bad, good = Other("a2"), Other("a3")
     for other in (bad, good):
         other.save()
@@ -200,13 +222,17 @@ def test_a_replica_copies_the_snapshot_of_another_source_if_one_is_damaged(store
     assert last.send_local == (Restored(6, "a3"),)
 
 
-def test_a_newer_snapshot_of_the_source_is_copied_from_its_first_part(store_reader: MemoryStorage, role_group: RoleGroup) -> None:
+def test_a_newer_snapshot_of_the_source_is_copied_from_its_first_part(
+    store_reader: MemoryStorage, role_group: RoleGroup
+) -> None:
     other = Other(count=5)
     other.save()
     steps = copy_snapshot(store_reader, role_group, other)
     for _ in range(4):
         next(steps)
-    end_cycle_and_save(other.store_reader, other.role_group, other.role_group.handle("n", ChosenPage(5, ((FIRST, value_of(5)),), 6)))
+    end_cycle_and_save(
+        other.store_reader, other.role_group, other.role_group.handle("n", ChosenPage(5, ((FIRST, value_of(5)),), 6))
+    )
     other.save()
     other.role_group = assemble_learner(context("a2", settings=SETTINGS), LOG, other.store_reader)
     *_, last = steps
@@ -272,7 +298,9 @@ def test_a_node_without_the_machines_of_a_needed_snapshot_does_not_start(store_r
     other.save()
     other.store_reader.write([Truncated(LOG, 4)], sync=True)
     gone = replace(context("a2", settings=SETTINGS), machines=(("locks", KeyValue),))
-    with pytest.raises(RestoreFailedError, match="the snapshot is of the machines kv, this node has locks, and the log is truncated"):
+    with pytest.raises(
+        RestoreFailedError, match="the snapshot is of the machines kv, this node has locks, and the log is truncated"
+    ):
         assemble_learner(gone, LOG, other.store_reader)
     assert EVERYONE not in {send.target for send in other.role_group.handle("n", Chosen(6, FIRST, value_of(6))).send}
 
@@ -322,7 +350,9 @@ def test_pages_in_transit_are_not_requested_again(monkeypatch: pytest.MonkeyPatc
     (first,) = pages_of(other, transfer.handle("a1", Begin()))
     transfer.handle("a2", first)
     asked = transfer.handle("a1", Expired(ASK))
-    waits = [started(effects)[ASK] for effects in (asked, *(transfer.handle("a2", page) for page in pages_of(other, asked)))]
+    waits = [
+        started(effects)[ASK] for effects in (asked, *(transfer.handle("a2", page) for page in pages_of(other, asked)))
+    ]
     soon, late = StartTimer(ASK, SETTINGS.snapshot_pause_seconds), StartTimer(ASK, SETTINGS.retry_seconds)
     assert (set(waits[:-1]), waits[-1]) == ({late}, soon)
     again = []
@@ -344,7 +374,9 @@ def test_a_limited_number_of_snapshots_is_open_and_the_others_are_reopened(monke
     assert send.message.number == 1
 
 
-def test_a_copied_state_is_unconfirmed_until_a_majority_digest_matches(store_reader: MemoryStorage, role_group: RoleGroup) -> None:
+def test_a_copied_state_is_unconfirmed_until_a_majority_digest_matches(
+    store_reader: MemoryStorage, role_group: RoleGroup
+) -> None:
     other = Other()
     other.save()
     list(copy_snapshot(store_reader, role_group, other))
@@ -353,7 +385,9 @@ def test_a_copied_state_is_unconfirmed_until_a_majority_digest_matches(store_rea
     found = [replica.is_unconfirmed]
     for slot in range(6, 16):
         end_cycle_and_save(
-            store_reader, node, node.handle("n", ChosenPage(slot, ((FIRST, encode_batch(FIRST, (DigestRequest(),))),), slot + 1))
+            store_reader,
+            node,
+            node.handle("n", ChosenPage(slot, ((FIRST, encode_batch(FIRST, (DigestRequest(),))),), slot + 1)),
         )
     found.append(replica.is_unconfirmed)
     majority = encode_batch(FIRST, (MajorityDigest(15, replica.executor.digest_after(15)),))
@@ -363,7 +397,9 @@ def test_a_copied_state_is_unconfirmed_until_a_majority_digest_matches(store_rea
     assert not replica_of(assemble_learner(context("a1", settings=SETTINGS), LOG, store_reader)).is_unconfirmed
 
 
-def test_a_complete_snapshot_that_becomes_too_old_is_requested_again(store_reader: MemoryStorage, role_group: RoleGroup) -> None:
+def test_a_complete_snapshot_that_becomes_too_old_is_requested_again(
+    store_reader: MemoryStorage, role_group: RoleGroup
+) -> None:
     other = Other(count=8)
     other.save()
     with pytest.raises(AssertionError, match="never complete"):
@@ -393,7 +429,9 @@ def test_a_snapshot_is_closed_after_its_last_part(monkeypatch: pytest.MonkeyPatc
     assert closings["file"] == 2
 
 
-def test_an_answer_has_as_many_pages_as_fit_but_one_page_if_all_replicas_were_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_answer_has_as_many_pages_as_fit_but_one_page_if_all_replicas_were_asked(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     other = Other()
     other.save()
     whole = b"".join(part.content for part in other.store_reader.snapshot_file.saved())
@@ -402,5 +440,9 @@ def test_an_answer_has_as_many_pages_as_fit_but_one_page_if_all_replicas_were_as
     pages = [send.message for send in other.answer(AskSnapshot(4, 6)).send]
     assert b"".join(page.content for page in pages if isinstance(page, SnapshotPage)) == whole
     monkeypatch.setattr("redpaxos.paxos.replica.snapshot_transfer._ANSWER_BYTES", 250)
-    sizes = [len(send.message.content) for send in other.answer(AskSnapshot(4, 6)).send if isinstance(send.message, SnapshotPage)]
+    sizes = [
+        len(send.message.content)
+        for send in other.answer(AskSnapshot(4, 6)).send
+        if isinstance(send.message, SnapshotPage)
+    ]
     assert sum(sizes[:-1]) < 250 <= sum(sizes)

@@ -21,7 +21,9 @@ class Node:
     """A replica that executes slots of one size, and its truncation."""
 
     def __init__(self, *, begins_at: int = 0, kept_slots: int = 0, members: int = 3) -> None:
-        self.snapshots = SimpleNamespace(durable_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)])
+        self.snapshots = SimpleNamespace(
+            durable_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)]
+        )
         self.state = SimpleNamespace(group=LOG, next_slot=begins_at, snapshots=self.snapshots)
         self.stride_bytes = kept_slots * SLOT_BYTES // 32
         settings = Settings(kept_log_bytes=max(1, kept_slots * SLOT_BYTES))
@@ -35,7 +37,9 @@ class Node:
         assert self.truncation.handle(source, SnapshotSaved(saved_slot, 0)) is NOTHING
 
     def execute(self, count: int = 1, *, saves: bool = True) -> list[Effects]:
-        """The effects of the truncation after each of the next slots; with `saves`, all slots before it are in a snapshot."""
+        """The effects of the truncation after each of the next slots; with `saves`, all slots before it are in a
+        snapshot.
+        """
         effects = []
         for _ in range(count):
             self.snapshots.durable_slot = self.state.next_slot if saves else self.snapshots.durable_slot
@@ -62,7 +66,9 @@ def test_slots_in_snapshots_on_this_node_and_another_are_truncated() -> None:
     assert node.execute(2) == [NOTHING, reports(1, 0)], "no other node has a snapshot"
     node.report("a2", 9)
     assert node.execute(2) == [truncates(2, 2), truncates(3, 3)]
-    assert node.execute(2, saves=False) == [NOTHING, NOTHING], "this node has no newer snapshot, and reports nothing twice"
+    assert node.execute(2, saves=False) == [NOTHING, NOTHING], (
+        "this node has no newer snapshot, and reports nothing twice"
+    )
 
 
 def test_only_slots_in_another_nodes_snapshot_are_truncated() -> None:

@@ -107,7 +107,9 @@ def test_a_setting_keeps_the_cluster_back():
 
 def test_the_release_is_written_with_its_slot_and_hidden_from_readers_of_slots():
     store = empty_store()
-    effects = keep(store, assemble_learner(context("a1"), LOG, store).handle("p1", Decided(FIRST, 0, batch(BLUE, Upgrade(2)))))
+    effects = keep(
+        store, assemble_learner(context("a1"), LOG, store).handle("p1", Decided(FIRST, 0, batch(BLUE, Upgrade(2))))
+    )
     assert "the cluster runs as release 2 from slot 0 on" in map(str, effects.send_local)
     assert recorded_release(store.peer_stores()) == 2
     assert decode_batch(chosen_slot(effects.persist[0], store).value).actions == (BLUE,)
@@ -144,6 +146,8 @@ def test_a_copy_of_a_snapshot_keeps_its_format():
 
 
 def test_a_stores_format_names_its_release():
-    formats = [store_format(release, has_journal=has_journal) for release in KNOWN_RELEASES for has_journal in (False, True)]
+    formats = [
+        store_format(release, has_journal=has_journal) for release in KNOWN_RELEASES for has_journal in (False, True)
+    ]
     assert formats == [11, 12, 13, 14, 15, 16, 17, 18, 19, 20]
     assert [*map(release_of_store, formats)] == [1, 1, 2, 2, 3, 3, 4, 4, 5, 5]

@@ -32,7 +32,10 @@ def test_a_node_keeps_the_moments_of_a_few_backups_for_a_while():
 def test_a_page_of_the_log_has_digests_for_trimmed_values_and_no_expired_ids():
     node = leading("abc")
     node.hear(Propose((Trim(3, 2),)))
-    assert [entry.value for entry in read(node, Section.LOG).entries] == [trimmed_value(command("b").value), command("c").value]
+    assert [entry.value for entry in read(node, Section.LOG).entries] == [
+        trimmed_value(command("b").value),
+        command("c").value,
+    ]
 
 
 def test_the_leader_loads_one_slot_at_the_end_of_the_log_once():
@@ -42,14 +45,22 @@ def test_the_leader_loads_one_slot_at_the_end_of_the_log_once():
     node.replica.executor.key_value.execute(encode(Restore("x", 0)))
     assert "not JSON" in node.hear(LoadLog(7, 1, (Command("", b"{"),)))[0].problem
     assert [node.hear(load)[0].position for _ in range(3)] == [1, 3, 3]
-    assert [len(node.roles.role(BackupHandler).handle("c", LoadLog(7, 3, (GREEN,))).send_local) for _ in range(2)] == [1, 0]
+    assert [len(node.roles.role(BackupHandler).handle("c", LoadLog(7, 3, (GREEN,))).send_local) for _ in range(2)] == [
+        1,
+        0,
+    ]
 
 
 def test_decrees_come_in_pages():
     store = empty_store()
     votes = [Voted(f"decree:{number:03}", 0, FIRST, batch(BLUE)) for number in range(101)]
-    store.write([*votes, Promised("decree:asked", FIRST), Promised("decree:gone", FIRST), Truncated("decree:gone", 1)], sync=True)
-    first, last = (DecreeSource(context(), store).handle("c", ReadDecrees(7, after)).send[0].message for after in ("", "099"))
+    store.write(
+        [*votes, Promised("decree:asked", FIRST), Promised("decree:gone", FIRST), Truncated("decree:gone", 1)],
+        sync=True,
+    )
+    first, last = (
+        DecreeSource(context(), store).handle("c", ReadDecrees(7, after)).send[0].message for after in ("", "099")
+    )
     assert (len(first.decrees), first.after) == (100, "099")
     assert (last.decrees, last.after) == ((SavedDecree("100", BLUE), SavedDecree("gone", None)), "")
 

@@ -5,7 +5,17 @@ import pytest
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Executed, Expired, Following, Propose, Withdraw, Withdrawn
+from redpaxos.paxos.messages.local import (
+    Chosen,
+    Deposed,
+    Elected,
+    Executed,
+    Expired,
+    Following,
+    Propose,
+    Withdraw,
+    Withdrawn,
+)
 from redpaxos.paxos.messages.wire import OVERLOADED, FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import NO_QUORUM, SWEEP, CommandHandler
@@ -68,7 +78,7 @@ def sweeps(handler: CommandHandler, count: int) -> Effects:
     return effects
 
 
-# ---- requests --------------------------------------------------------------------------------------------------------------------
+# ---- requests --------------------------------------------------------------------------------------------------------
 
 
 def test_a_leader_proposes_at_once_and_starts_the_sweep_timer() -> None:
@@ -94,7 +104,9 @@ def test_an_executed_command_is_answered_to_every_client_that_sent_it() -> None:
     handler.handle("c1", submit(BLUE))
     assert handler.handle("c2", submit(BLUE, attempt=7)) == NOTHING
     assert handler.handle("c1", submit(BLUE, attempt=2)) == NOTHING
-    assert handler.handle("p1", Executed(0, FIRST, (BLUE_ENTRY,))) == Effects(send=(Send("c1", done(1, 2)), Send("c2", done(7))))
+    assert handler.handle("p1", Executed(0, FIRST, (BLUE_ENTRY,))) == Effects(
+        send=(Send("c1", done(1, 2)), Send("c2", done(7)))
+    )
     assert handler.handle("p1", Executed(1, FIRST, (BLUE_ENTRY,))) == NOTHING
 
 
@@ -137,7 +149,9 @@ def test_a_clients_command_needs_an_id() -> None:
 
 def test_an_id_that_is_too_long_is_rejected() -> None:
     long = Command("i" * 129, b"1")
-    rejected = outcome(OutcomeKind.REJECTED, "id: it has 129 characters, at most 128 are allowed", command=long, leader="p1")
+    rejected = outcome(
+        OutcomeKind.REJECTED, "id: it has 129 characters, at most 128 are allowed", command=long, leader="p1"
+    )
     assert leading().handle("c1", submit(long)) == sending("c1", rejected)
 
 
@@ -195,13 +209,15 @@ def test_an_unknown_timer_has_no_effects() -> None:
     assert new_handler().handle("p1", Expired("retry")) == NOTHING
 
 
-# ---- changes of leadership -------------------------------------------------------------------------------------------------------
+# ---- changes of leadership -------------------------------------------------------------------------------------------
 
 
 def test_a_proposed_command_is_unknown_when_the_leader_is_deposed() -> None:
     handler = leading()
     handler.handle("c1", submit(BLUE))
-    assert handler.handle("p1", Deposed(RIVAL)) == sending("c1", outcome(OutcomeKind.UNKNOWN, "the leader changed", leader="p1"))
+    assert handler.handle("p1", Deposed(RIVAL)) == sending(
+        "c1", outcome(OutcomeKind.UNKNOWN, "the leader changed", leader="p1")
+    )
 
 
 def test_a_withdrawn_command_is_proposed_again_in_the_next_term() -> None:
@@ -212,7 +228,7 @@ def test_a_withdrawn_command_is_proposed_again_in_the_next_term() -> None:
     assert handler.handle("p1", Elected(FIRST, 0)) == sending_local(Propose((BLUE,)))
 
 
-# ---- timeouts --------------------------------------------------------------------------------------------------------------------
+# ---- timeouts --------------------------------------------------------------------------------------------------------
 
 
 def test_a_command_that_was_never_proposed_is_not_done_after_the_patience() -> None:
@@ -227,7 +243,9 @@ def test_a_command_that_waits_too_long_at_the_proposer_is_withdrawn_and_not_done
     handler = leading()
     handler.handle("c1", submit(BLUE))
     assert sweeps(handler, 4).send_local == (Withdraw((BLUE,)),)
-    assert handler.handle("p1", Withdrawn((BLUE,))).send == (Send("c1", outcome(OutcomeKind.NOT_DONE, NO_QUORUM, leader="p1")),)
+    assert handler.handle("p1", Withdrawn((BLUE,))).send == (
+        Send("c1", outcome(OutcomeKind.NOT_DONE, NO_QUORUM, leader="p1")),
+    )
 
 
 def test_a_command_that_waits_too_long_behind_others_is_not_done_because_of_overload() -> None:
@@ -236,7 +254,9 @@ def test_a_command_that_waits_too_long_behind_others_is_not_done_because_of_over
     sweeps(handler, 3)
     handler.handle("p1", Executed(0, FIRST, ()))
     assert sweeps(handler, 1).send_local == (Withdraw((BLUE,)),)
-    assert handler.handle("p1", Withdrawn((BLUE,))).send == (Send("c1", outcome(OutcomeKind.NOT_DONE, OVERLOADED, leader="p1")),)
+    assert handler.handle("p1", Withdrawn((BLUE,))).send == (
+        Send("c1", outcome(OutcomeKind.NOT_DONE, OVERLOADED, leader="p1")),
+    )
 
 
 def test_a_command_that_cannot_be_withdrawn_is_never_called_not_done() -> None:
@@ -274,7 +294,7 @@ def test_a_command_may_be_as_large_as_the_settings_allow() -> None:
     assert handler.handle("c1", submit(BLUE)).send_local == (Propose((BLUE,)),)
 
 
-# ---- the leader ------------------------------------------------------------------------------------------------------------------
+# ---- the leader ------------------------------------------------------------------------------------------------------
 
 
 def test_clients_that_found_no_leader_are_told_the_next_one() -> None:

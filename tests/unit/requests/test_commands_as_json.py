@@ -1,4 +1,6 @@
-"""Every node receives the proposals of the JSON channel; the leader proposes them, and the others keep them until they are executed."""
+"""Every node receives the proposals of the JSON channel; the leader proposes them, and the others keep them until they
+are executed.
+"""
 
 import json
 import sys
@@ -15,7 +17,16 @@ from redpaxos.paxos.requests.commands import NO_QUORUM, CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, context
-from tests.unit.requests.test_commands import BLUE_ENTRY, SWEEPING, following, leading, new_handler, submit, sweeps, with_blue_executed
+from tests.unit.requests.test_commands import (
+    BLUE_ENTRY,
+    SWEEPING,
+    following,
+    leading,
+    new_handler,
+    submit,
+    sweeps,
+    with_blue_executed,
+)
 
 GREEN_ENTRY = Entry(1, 0, FIRST, "", GREEN.value)
 
@@ -27,7 +38,9 @@ def json_request(command: Command | None) -> JsonRequest:
 
 def rejections(effects: Effects) -> list[dict[str, Any]]:
     """The rejections that are announced."""
-    return [json.loads(announcement.payload) for announcement in effects.announce if announcement.json_channel == "rejected"]
+    return [
+        json.loads(announcement.payload) for announcement in effects.announce if announcement.json_channel == "rejected"
+    ]
 
 
 def test_the_leader_proposes_a_json_proposal() -> None:
@@ -62,7 +75,9 @@ def test_a_leader_takes_every_proposal_without_an_id_for_a_new_one() -> None:
 
 def test_a_follower_remembers_only_the_latest_executions_without_a_proposal() -> None:
     handler = following()
-    handler.handle("p1", Executed(0, FIRST, (GREEN_ENTRY, *(Entry(2, 0, FIRST, "", b"%d" % number) for number in range(10_000)))))
+    handler.handle(
+        "p1", Executed(0, FIRST, (GREEN_ENTRY, *(Entry(2, 0, FIRST, "", b"%d" % number) for number in range(10_000))))
+    )
     assert handler.handle("p1", json_request(GREEN)) == SWEEPING
 
 
@@ -124,7 +139,14 @@ def test_a_client_that_repeats_a_json_proposal_takes_no_room_after_the_answer() 
         command = Command(f"id-{number}", BLUE.value)
         assert handler.handle("p1", json_request(command)).send_local == (Propose((command,)),)
         assert handler.handle("c1", submit(command)).send == ()
-        assert len(handler.handle("p1", Executed(number, FIRST, (Entry(number + 1, number, FIRST, command.id, command.value),))).send) == 1
+        assert (
+            len(
+                handler.handle(
+                    "p1", Executed(number, FIRST, (Entry(number + 1, number, FIRST, command.id, command.value),))
+                ).send
+            )
+            == 1
+        )
 
 
 def test_a_client_that_repeats_a_json_proposal_is_answered() -> None:

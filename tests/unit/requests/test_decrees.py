@@ -12,11 +12,28 @@ from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTim
 from redpaxos.paxos.groups import decree_group, members_group
 from redpaxos.paxos.json_channels import repetition
 from redpaxos.paxos.membership import encode_members, first_members
-from redpaxos.paxos.messages.local import Chosen, Executed, Expired, FindDecision, JsonRequest, Propose, Undecided, Withdraw, Withdrawn
+from redpaxos.paxos.messages.local import (
+    Chosen,
+    Executed,
+    Expired,
+    FindDecision,
+    JsonRequest,
+    Propose,
+    Undecided,
+    Withdraw,
+    Withdrawn,
+)
 from redpaxos.paxos.messages.wire import OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import NO_QUORUM
-from redpaxos.paxos.requests.decrees import DEFERRED, PATIENCE, DecreeBudget, DecreeHandler, answered_at_once, learned_at_once
+from redpaxos.paxos.requests.decrees import (
+    DEFERRED,
+    PATIENCE,
+    DecreeBudget,
+    DecreeHandler,
+    answered_at_once,
+    learned_at_once,
+)
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Record, Truncated
 from redpaxos.paxos.values import Command, Entry, OpenSession
@@ -65,10 +82,12 @@ def refused(request_id: str, kind: OutcomeKind, reason: str, attempt: int = 1) -
 
 def rejections(effects: Effects) -> list[dict[str, Any]]:
     """The rejections that are announced."""
-    return [json.loads(announcement.payload) for announcement in effects.announce if announcement.json_channel == "rejected"]
+    return [
+        json.loads(announcement.payload) for announcement in effects.announce if announcement.json_channel == "rejected"
+    ]
 
 
-# ---- clients ---------------------------------------------------------------------------------------------------------------------
+# ---- clients ---------------------------------------------------------------------------------------------------------
 
 
 def test_a_proposal_goes_to_the_proposer_at_once() -> None:
@@ -130,7 +149,7 @@ def test_a_value_that_is_too_large_is_rejected() -> None:
     )
 
 
-# ---- queries ---------------------------------------------------------------------------------------------------------------------
+# ---- queries ---------------------------------------------------------------------------------------------------------
 
 
 def test_the_members_can_be_decided_whatever_the_limit_of_values() -> None:
@@ -151,7 +170,9 @@ def test_undecided_answers_queries_but_not_proposals() -> None:
     handler = new_handler()
     handler.handle("c1", query())
     handler.handle("c2", submit(BLUE))
-    assert handler.handle("p1", Undecided()) == sending("c1", refused("q", OutcomeKind.UNDECIDED, "nothing was proposed"))
+    assert handler.handle("p1", Undecided()) == sending(
+        "c1", refused("q", OutcomeKind.UNDECIDED, "nothing was proposed")
+    )
     assert handler.handle("p1", DECIDED).send == (Send("c2", done(BLUE.id)),)
 
 
@@ -165,7 +186,7 @@ def test_undecided_answers_only_the_queries_from_before_the_search_began() -> No
     assert handler.handle("p1", Undecided()) == answer
 
 
-# ---- timeouts --------------------------------------------------------------------------------------------------------------------
+# ---- timeouts --------------------------------------------------------------------------------------------------------
 
 
 def test_only_a_proposal_that_was_never_sent_is_called_not_done() -> None:
@@ -188,7 +209,7 @@ def test_a_query_that_no_quorum_answers_in_time_is_not_done() -> None:
     assert handler.handle("p1", Expired("retry")) == NOTHING
 
 
-# ---- the JSON channel ------------------------------------------------------------------------------------------------------------
+# ---- the JSON channel ------------------------------------------------------------------------------------------------
 
 
 def test_one_node_proposes_a_json_proposal_at_once() -> None:
@@ -224,7 +245,9 @@ def test_a_json_query_is_handled_by_one_node() -> None:
     handler = new_handler()
     assert handler.handle("p1", JsonRequest(None, eager=False)) == NOTHING
     assert handler.handle("p1", JsonRequest(None, eager=True)) == sending_local(FindDecision()) + WAITING
-    assert rejections(handler.handle("p1", Undecided())) == [{"reason": "nothing was proposed", "group": GROUP, "decree": "colour"}]
+    assert rejections(handler.handle("p1", Undecided())) == [
+        {"reason": "nothing was proposed", "group": GROUP, "decree": "colour"}
+    ]
 
 
 def test_the_decision_is_announced_again_for_a_later_json_request() -> None:
@@ -262,7 +285,9 @@ def test_all_json_proposals_that_wait_too_long_are_answered() -> None:
     for command in (BLUE, RED):
         handler.handle("p1", JsonRequest(command, eager=True))
     given_up = rejections(handler.handle("p1", Withdrawn((BLUE, RED))))
-    assert [(rejected["id"], rejected["reason"]) for rejected in given_up] == [(id_, f"unknown: {NO_QUORUM}") for id_ in (BLUE.id, RED.id)]
+    assert [(rejected["id"], rejected["reason"]) for rejected in given_up] == [
+        (id_, f"unknown: {NO_QUORUM}") for id_ in (BLUE.id, RED.id)
+    ]
 
 
 def test_json_proposals_are_held_for_a_random_time_so_that_not_all_nodes_propose() -> None:
@@ -276,7 +301,9 @@ def test_further_json_proposals_do_not_delay_the_held_ones() -> None:
     assert handler.handle("p1", JsonRequest(BLUE, eager=False)) == NOTHING
     assert handler.handle("p1", JsonRequest(RED, eager=False)) == NOTHING
     assert handler.handle("p1", Expired(DEFERRED)).send_local == (Propose((BLUE,)), Propose((RED,)))
-    assert DEFERRED in started(handler.handle("p1", JsonRequest(GREEN, eager=False))), "the next proposals are held again"
+    assert DEFERRED in started(handler.handle("p1", JsonRequest(GREEN, eager=False))), (
+        "the next proposals are held again"
+    )
 
 
 def test_only_a_few_json_proposals_are_held() -> None:
@@ -320,7 +347,9 @@ def test_requests_for_a_decree_are_limited_in_bytes_except_the_first() -> None:
 def test_all_requests_for_a_decree_count_towards_its_limit() -> None:
     handler = new_handler()
     large = [Command(f"id-{number}", b'"%s"' % (b"x" * 1024 * 400)) for number in range(3)]
-    assert [handler.handle("c", submit(command)).send_local for command in large[:2]] == [(Propose((command,)),) for command in large[:2]]
+    assert [handler.handle("c", submit(command)).send_local for command in large[:2]] == [
+        (Propose((command,)),) for command in large[:2]
+    ]
     assert handler.handle("c", submit(large[2])) == sending("c", refused("id-2", OutcomeKind.NOT_DONE, OVERLOADED))
 
 

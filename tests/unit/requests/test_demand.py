@@ -20,7 +20,9 @@ def following(leader: str, time: CycleTime | None = None) -> Demand:
     return demand
 
 
-@pytest.mark.parametrize("question", [WATCH, Read(1, "kv", b"", linearizable=False), ReadLog(1, 1, waits=True), ReadSlots(1, 0)])
+@pytest.mark.parametrize(
+    "question", [WATCH, Read(1, "kv", b"", linearizable=False), ReadLog(1, 1, waits=True), ReadSlots(1, 0)]
+)
 def test_every_kind_of_reader_is_reported(question) -> None:
     assert following("p2").handle("client", question) == sending("p2", DEMAND)
 

@@ -30,10 +30,14 @@ def test_an_acceptor_drops_its_vote_and_never_votes_again():
         for message in (Prepare(RIVAL, 0), Accept(RIVAL, 0, batch(RED), 0)):
             assert said(store, acceptor, "p2", message) == [Nack(RIVAL, FORGOTTEN)]
     assert store.acceptor_state(COLOUR).votes == ()
-    assert [*map(release_of_record, (Promised(COLOUR, FORGOTTEN), Promised(COLOUR, FIRST), PeerStore("n1/log", "id")))] == [2, 1, 1]
+    assert [
+        *map(release_of_record, (Promised(COLOUR, FORGOTTEN), Promised(COLOUR, FIRST), PeerStore("n1/log", "id")))
+    ] == [2, 1, 1]
 
 
-@pytest.mark.parametrize("news", [Forget(), Nack(FIRST, FORGOTTEN), ChosenPage(0, (), 1, ((0, 1),))], ids=["client", "acceptor", "learner"])
+@pytest.mark.parametrize(
+    "news", [Forget(), Nack(FIRST, FORGOTTEN), ChosenPage(0, (), 1, ((0, 1),))], ids=["client", "acceptor", "learner"]
+)
 def test_a_proposer_that_finds_out_tells_every_client_and_learns_no_late_decision(news):
     store = empty_store()
     roles = assemble_proposer(context(), COLOUR, store)
@@ -49,8 +53,12 @@ def test_a_proposer_that_finds_out_tells_every_client_and_learns_no_late_decisio
 
 def test_an_acceptor_lists_its_votes_in_pages():
     store = empty_store()
-    votes = [Voted(decree_group(f"job/{number:03}"), 0, FIRST, b"v", inherited=number == 1) for number in range(NAME_COUNT)]
-    store.write([*votes, Promised(decree_group("job/x"), FORGOTTEN), Voted(decree_group("other"), 0, FIRST, b"")], sync=True)
+    votes = [
+        Voted(decree_group(f"job/{number:03}"), 0, FIRST, b"v", inherited=number == 1) for number in range(NAME_COUNT)
+    ]
+    store.write(
+        [*votes, Promised(decree_group("job/x"), FORGOTTEN), Voted(decree_group("other"), 0, FIRST, b"")], sync=True
+    )
     roles = assemble_acceptor(context("a1"), LOG, store)
     (first,) = said(store, roles, "c", ListDecrees(7, "job/", ""))
     (second,) = said(store, roles, "c", ListDecrees(7, "job/", first.decrees[-1].name))

@@ -15,7 +15,11 @@ from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, empty_store, end_cycle
 
-ENTRIES = (Entry(1, 0, FIRST, BLUE.id, BLUE.value), Entry(2, 2, FIRST, RED.id, RED.value), Entry(3, 2, FIRST, "", GREEN.value))
+ENTRIES = (
+    Entry(1, 0, FIRST, BLUE.id, BLUE.value),
+    Entry(2, 2, FIRST, RED.id, RED.value),
+    Entry(3, 2, FIRST, "", GREEN.value),
+)
 FOURTH = Entry(4, 3, FIRST, "", GREEN.value)
 
 
@@ -40,8 +44,12 @@ def pages(handler: LogPageHandler, first_revision: int) -> list[LogPage]:
     return found
 
 
-@pytest.mark.parametrize(("first_revision", "expected"), [(0, ENTRIES), (1, ENTRIES), (2, ENTRIES[1:]), (3, ENTRIES[2:]), (4, ()), (9, ())])
-def test_the_log_is_read_from_a_revision_on(store_reader: MemoryStorage, first_revision: int, expected: tuple[Entry, ...]) -> None:
+@pytest.mark.parametrize(
+    ("first_revision", "expected"), [(0, ENTRIES), (1, ENTRIES), (2, ENTRIES[1:]), (3, ENTRIES[2:]), (4, ()), (9, ())]
+)
+def test_the_log_is_read_from_a_revision_on(
+    store_reader: MemoryStorage, first_revision: int, expected: tuple[Entry, ...]
+) -> None:
     handler = LogPageHandler(LOG, store_reader, SETTINGS)
     assert handler.handle("c", ReadLog(7, first_revision)) == sending("c", LogPage(7, expected, 4))
 
@@ -96,7 +104,9 @@ def test_a_read_that_waits_for_a_decree_asks_the_acceptors() -> None:
 
 
 def test_a_read_of_existing_entries_does_not_wait(store_reader: MemoryStorage) -> None:
-    assert LogPageHandler(LOG, store_reader, SETTINGS).handle("c", ReadLog(7, 3, waits=True)) == sending("c", LogPage(7, ENTRIES[2:], 4))
+    assert LogPageHandler(LOG, store_reader, SETTINGS).handle("c", ReadLog(7, 3, waits=True)) == sending(
+        "c", LogPage(7, ENTRIES[2:], 4)
+    )
 
 
 def test_a_read_that_waits_for_another_revision_gets_an_empty_page() -> None:
@@ -125,7 +135,9 @@ def test_many_page_requests_are_answered_over_several_cycles(store_reader: Memor
     some = handler.handle("n", Expired(CONTINUE))
     assert ([send.message.number for send in some.send], some.timers) == (list(range(16, 32)), continuing.timers)  # type: ignore[union-attr]
     assert handler.flush() == NOTHING
-    assert handler.handle("n", Expired(CONTINUE)) == sending("c", SlotsPage(32, (), 3)) + sending("c", LogPage(33, ENTRIES[2:], 4))
+    assert handler.handle("n", Expired(CONTINUE)) == sending("c", SlotsPage(32, (), 3)) + sending(
+        "c", LogPage(33, ENTRIES[2:], 4)
+    )
     assert handler.handle("c", ReadLog(34, 3)) == sending("c", LogPage(34, ENTRIES[2:], 4))
 
 

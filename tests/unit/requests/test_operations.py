@@ -16,7 +16,16 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_COUNT
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import MAX_OPERATION_COUNT, Action, Batch, CloseSession, ExpireSession, OpenSession, Operations, Upgrade
+from redpaxos.paxos.values import (
+    MAX_OPERATION_COUNT,
+    Action,
+    Batch,
+    CloseSession,
+    ExpireSession,
+    OpenSession,
+    Operations,
+    Upgrade,
+)
 from tests.unit.node_context import FIRST, Unsaved, context, empty_store
 
 OPEN = OpenSession("c1", 7, 1000)
@@ -94,7 +103,9 @@ def test_the_actions_of_one_cycle_are_proposed_together_with_consecutive_operati
     stage.open()
     for action in (operation(1), operation(2, b"y"), OPEN, operation(4)):
         assert stage.call(action) == NOTHING
-    assert stage.handler.flush() == sending_local(Propose((Operations(1, 1, 0, "void", (b"x", b"y")), OPEN, operation(4))))
+    assert stage.handler.flush() == sending_local(
+        Propose((Operations(1, 1, 0, "void", (b"x", b"y")), OPEN, operation(4)))
+    )
 
 
 def test_all_results_of_a_cycle_for_one_client_are_sent_together() -> None:
@@ -102,13 +113,17 @@ def test_all_results_of_a_cycle_for_one_client_are_sent_together() -> None:
     stage.execute(0, OPEN, OpenSession("c2", 8, 1000))
     stage.execute(1, operation(1))
     opened = [Result(session, nonce, ResultKind.OPENED, (b"",)) for session, nonce in ((1, 7), (2, 8))]
-    assert stage.handler.flush() == Effects(send=(Send("c1", Results((opened[0], done(1)), 2)), Send("c2", Results((opened[1],), 2))))
+    assert stage.handler.flush() == Effects(
+        send=(Send("c1", Results((opened[0], done(1)), 2)), Send("c2", Results((opened[1],), 2)))
+    )
     assert stage.handler.flush() == NOTHING
 
 
 def test_results_that_do_not_fit_one_page_are_sent_in_several() -> None:
     stage = Stage()
-    big, small = (Result(1, number, ResultKind.DONE, (b"x" * size,)) for number, size in ((1, SETTINGS.page_bytes), (2, 1)))
+    big, small = (
+        Result(1, number, ResultKind.DONE, (b"x" * size,)) for number, size in ((1, SETTINGS.page_bytes), (2, 1))
+    )
     stage.handler.handle("p1", Executed(0, FIRST, (), (("c1", small), ("c1", big), ("c1", small))))
     assert stage.handler.flush().send == (Send("c1", Results((small, big))), Send("c1", Results((small,))))
     stage.handler.handle("p1", Executed(1, FIRST, (), (("c1", big),)))
@@ -136,7 +151,9 @@ def test_a_kept_result_is_sent_without_the_log() -> None:
     stage = Stage()
     stage.execute(0, OPEN, operation(1))
     stage.handler.flush()
-    assert stage.cycle(operation(1), operation(2)) == sending_local(Propose((operation(2),))) + sending("c1", Results((done(1),), 1))
+    assert stage.cycle(operation(1), operation(2)) == sending_local(Propose((operation(2),))) + sending(
+        "c1", Results((done(1),), 1)
+    )
     assert stage.cycle(Operations(1, 1, 0, "void", (b"x", b"x"))) == sending("c1", Results((done(1),), 1))
 
 
@@ -209,7 +226,11 @@ def test_an_overloaded_leader_still_renews_sessions() -> None:
     stage.open()
     stage.proposer.queue.size_bytes = 101
     assert stage.call(keep_alive(1)) == sending_local(KeepAlive("c1", keep_alive(1)))
-    assert stage.call(OPEN, operation(1)) == stage.call(operation(1)) == sending("c1", CallDeclined(3, "overloaded, try later", ""))
+    assert (
+        stage.call(OPEN, operation(1))
+        == stage.call(operation(1))
+        == sending("c1", CallDeclined(3, "overloaded, try later", ""))
+    )
     stage.time.milliseconds = 1200
     assert stage.handler.flush() == NOTHING
     # The operations of another client do not renew the session.
@@ -235,20 +256,26 @@ def test_an_overloaded_leader_still_renews_sessions() -> None:
 def test_the_key_of_a_value_comes_on_top_of_the_limit(write) -> None:
     stage = Stage()
     stage.open()
-    too_large, largest = (Operations(1, number, 0, "kv", (encode(write(b"x" * size)),)) for number, size in ((1, 11), (2, 10)))
+    too_large, largest = (
+        Operations(1, number, 0, "kv", (encode(write(b"x" * size)),)) for number, size in ((1, 11), (2, 10))
+    )
     reason = b"the value has 11 bytes, at most 10 are allowed"
     rejected = sending("c1", Results((Result(1, 1, ResultKind.REJECTED, (reason,)),), 1))
     assert stage.cycle(too_large, largest) == sending_local(Propose((largest,))) + rejected
 
 
 @pytest.mark.parametrize(
-    "body", [b"no command at all", encode(Transaction((), (Put("k" * 1024, b"x"),) + (Get("k" * 1024),) * 20, ()))], ids=len
+    "body",
+    [b"no command at all", encode(Transaction((), (Put("k" * 1024, b"x"),) + (Get("k" * 1024),) * 20, ()))],
+    ids=len,
 )
 def test_only_a_little_comes_on_top_of_the_limit(body: bytes) -> None:
     stage = Stage()
     stage.open()
     reason = f"the operation has {len(body)} bytes, at most 10 are allowed".encode()
-    assert stage.cycle(Operations(1, 1, 0, "kv", (body,))) == sending("c1", Results((Result(1, 1, ResultKind.REJECTED, (reason,)),), 1))
+    assert stage.cycle(Operations(1, 1, 0, "kv", (body,))) == sending(
+        "c1", Results((Result(1, 1, ResultKind.REJECTED, (reason,)),), 1)
+    )
 
 
 def test_an_operation_that_is_too_large_is_rejected() -> None:
@@ -354,7 +381,9 @@ def test_a_client_cannot_end_the_session_of_another_client(number: int) -> None:
 def test_operations_of_a_session_that_is_not_open_yet_are_declined() -> None:
     stage = Stage()
     assert stage.cycle(OPEN) == sending_local(Propose((OPEN,)))
-    assert stage.handler.handle("c2", Call((operation(1),), 3, 1)) == sending("c2", CallDeclined(3, UNKNOWN_SESSION, ""))
+    assert stage.handler.handle("c2", Call((operation(1),), 3, 1)) == sending(
+        "c2", CallDeclined(3, UNKNOWN_SESSION, "")
+    )
 
 
 def test_a_leader_declines_operations_of_a_session_that_it_may_not_know_yet() -> None:
@@ -383,7 +412,9 @@ def test_a_new_leader_tells_the_clients_of_open_sessions() -> None:
     stage = Stage(leads=False)
     stage.execute(0, OPEN, OpenSession("c2", 8, 1000), OpenSession("c1", 9, 1000))
     leader_info = LeaderInfo("p1", 1)
-    assert stage.handler.handle("p1", Elected(FIRST, 1)) == Effects(send=(Send("c1", leader_info), Send("c2", leader_info)))
+    assert stage.handler.handle("p1", Elected(FIRST, 1)) == Effects(
+        send=(Send("c1", leader_info), Send("c2", leader_info))
+    )
 
 
 def test_a_new_leader_tells_only_the_latest_clients_if_there_are_very_many(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -516,7 +547,15 @@ def test_a_client_cannot_renew_the_session_of_another_client() -> None:
         ("c1", Call((Operations(2, 2, 0, "void", (b"x",)),), 3, 1)),
         ("c1", Call((CloseSession(2),), 3, 1)),
     ],
-    ids=["another client", "for another incarnation", "sent twice", "too large", "no such machine", "no such session", "no operation"],
+    ids=[
+        "another client",
+        "for another incarnation",
+        "sent twice",
+        "too large",
+        "no such machine",
+        "no such session",
+        "no operation",
+    ],
 )
 def test_a_following_operation_is_checked_as_if_it_came_alone(client: str, next_call: Call) -> None:
     stage = Stage()
@@ -538,7 +577,9 @@ def test_an_operation_after_the_highest_number_is_declined() -> None:
     stage = Stage()
     stage.open()
     stage.call(Operations(1, END_SLOT - 1, 0, "void", (b"x",)))
-    assert stage.call(Operations(1, END_SLOT, 0, "void", (b"x",))) == sending("c1", CallDeclined(3, "too many operations", ""))
+    assert stage.call(Operations(1, END_SLOT, 0, "void", (b"x",))) == sending(
+        "c1", CallDeclined(3, "too many operations", "")
+    )
 
 
 def test_an_operation_after_the_end_of_its_session_is_expired() -> None:

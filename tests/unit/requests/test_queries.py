@@ -13,7 +13,17 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import Changes, Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.codec import FRAME_BYTES
-from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, Following, KeepAlive, Propose, SlotsAwaited, StartCampaign
+from redpaxos.paxos.messages.local import (
+    Deposed,
+    Elected,
+    Executed,
+    Expired,
+    Following,
+    KeepAlive,
+    Propose,
+    SlotsAwaited,
+    StartCampaign,
+)
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import Promise, Result, ResultKind, Results
 from redpaxos.paxos.replica.executor import Executor
@@ -31,7 +41,9 @@ CONFIRMING = Effects(send=(Send(ACCEPTORS, ConfirmLeader(FIRST, 1)),), timers=(S
 
 
 class Counter(Unsaved):
-    """A machine that replaces each question mark by its number of changes, and answers watches after the first change."""
+    """A machine that replaces each question mark by its number of changes, and answers watches after the
+    first change.
+    """
 
     def __init__(self) -> None:
         self.changes = 0
@@ -76,7 +88,9 @@ class Stage:
         return self.handler.handle("p1", Executed(slot, FIRST, (), (RESULT,)))
 
     def wait(self, cycles: int) -> Effects:
-        """The effects of the last of these cycles; each takes a quarter of the patience, and the others have no effects."""
+        """The effects of the last of these cycles; each takes a quarter of the patience, and the others have no
+        effects.
+        """
         effects = NOTHING
         for _ in range(cycles):
             assert effects == NOTHING
@@ -193,7 +207,8 @@ class Helpless(Counter):
 
 @pytest.mark.parametrize("waits", [False, True])
 @pytest.mark.parametrize(
-    ("question", "reason"), [(b"\xff", b"UnicodeDecodeError"), (b"all", b"at most 16776192 bytes"), (b"never", b"never")]
+    ("question", "reason"),
+    [(b"\xff", b"UnicodeDecodeError"), (b"all", b"at most 16776192 bytes"), (b"never", b"never")],
 )
 def test_an_error_of_a_query_concerns_only_its_client(question: bytes, reason: bytes, waits: bool) -> None:
     stage = Stage()
@@ -223,7 +238,9 @@ def answer_after(error, waits):
 
 
 @pytest.mark.parametrize("waits", [False, True])
-@pytest.mark.parametrize("error", [MuteError(), SystemExit(2), ValueError("\x1b[2J\ud83d" * 100_000)], ids=["mute", "exit", "huge"])
+@pytest.mark.parametrize(
+    "error", [MuteError(), SystemExit(2), ValueError("\x1b[2J\ud83d" * 100_000)], ids=["mute", "exit", "huge"]
+)
 def test_any_exception_of_a_query_gives_a_short_printable_reason(error, waits):
     reason = answer_after(error, waits).body.decode()
     assert reason.startswith(f"the state machine cannot answer: {type(error).__name__}: ")

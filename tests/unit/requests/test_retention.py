@@ -1,4 +1,6 @@
-"""Trimming: the leader decides, replicas forget the same, and a replica that is behind comes to the same revisions and ids."""
+"""Trimming: the leader decides, replicas forget the same, and a replica that is behind comes to the same revisions and
+ids.
+"""
 
 import pytest
 
@@ -9,7 +11,19 @@ from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Chosen, Expired, Propose, StartCampaign, StepDown
 from redpaxos.paxos.messages.log import LogStart, TrimLog
-from redpaxos.paxos.messages.wire import Accept, Accepted, AskChosen, ChosenPage, Decided, Echo, Outcome, Promise, ReadLog, Submit, Vote
+from redpaxos.paxos.messages.wire import (
+    Accept,
+    Accepted,
+    AskChosen,
+    ChosenPage,
+    Decided,
+    Echo,
+    Outcome,
+    Promise,
+    ReadLog,
+    Submit,
+    Vote,
+)
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.retention import Retention
@@ -111,12 +125,19 @@ def test_the_id_of_a_trimmed_entry_is_used_until_it_expires():
     leader.hear(TrimLog(7, 2, False), "c")
     leader.wait(1.5)
     again, other = leader.propose(command("a"), Command("a", b"0"))
-    assert (again.revision, again.value, other.revision, other.value) == (1, command("a").value, 1, trimmed_value(again.value))
+    assert (again.revision, again.value, other.revision, other.value) == (
+        1,
+        command("a").value,
+        1,
+        trimmed_value(again.value),
+    )
     leader.wait(1)
     assert [leader.propose(command(name))[0].revision for name in "aab"] == [3, 3, 2]
 
 
-@pytest.mark.parametrize("setting", [{"kept_entry_count": 2}, {"kept_entry_bytes": 20}, {"kept_entry_days": 1}], ids=str)
+@pytest.mark.parametrize(
+    "setting", [{"kept_entry_count": 2}, {"kept_entry_bytes": 20}, {"kept_entry_days": 1}], ids=str
+)
 def test_a_setting_keeps_the_latest_entries(setting):
     leader = leading("ab", "c", **setting)
     leader.hear(TrimLog(7, 2, False), "c")

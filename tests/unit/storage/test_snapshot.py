@@ -53,7 +53,9 @@ def test_a_snapshot_has_numbered_parts_and_a_digest_in_the_last() -> None:
         (7, 2, SEAL, True),
     ]
     assert check_snapshot(parts, 7, ORIGIN) == Verdict(7, 3 + len(SEAL), origin=ORIGIN)
-    assert check_snapshot(parts, 7, origin_of("store-1", ("votes", "kv"))).slot == 7, "the order of the machines does not matter"
+    assert check_snapshot(parts, 7, origin_of("store-1", ("votes", "kv"))).slot == 7, (
+        "the order of the machines does not matter"
+    )
 
 
 def test_a_snapshot_has_the_same_size_when_written_and_when_checked() -> None:

@@ -19,7 +19,9 @@ def test_each_item_of_a_page_gets_its_slot(slots: set[int], first_slot: int) -> 
 
 
 @pytest.mark.parametrize(("first_slot", "truncated_slots"), [(0, ((0, 3),)), (2, ((2, 3),)), (3, ()), (9, ())])
-def test_an_empty_page_misses_all_truncated_slots(first_slot: int, truncated_slots: tuple[tuple[int, int], ...]) -> None:
+def test_an_empty_page_misses_all_truncated_slots(
+    first_slot: int, truncated_slots: tuple[tuple[int, int], ...]
+) -> None:
     store_reader = empty_store()
     store_reader.write([Learned(LOG, slot, FIRST, batch(), 1, 0, ()) for slot in range(3)], sync=True)
     store_reader.write([Truncated(LOG, 3)], sync=True)
