@@ -246,8 +246,10 @@ def test_a_byte_order_mark_in_a_secret_file_is_reported_without_the_secret(
         file.write_bytes("hidden".encode(encoding))
         _read_secret(str(file), "--secret-file")
         assert caplog.messages == [
-            f"{file} begins with a byte order mark, which is a part of the secret: "
-            "every node and client needs the same file"
+            (
+                f"{file} begins with a byte order mark, which is a part of the secret: "
+                "every node and client needs the same file"
+            )
         ]
         caplog.clear()
 

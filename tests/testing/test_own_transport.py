@@ -175,8 +175,10 @@ class Odd:
         (Mute, "Mute is not a transport: it lacks publish(channel, payload); it lacks close()"),
         (
             Odd(),
-            "Odd is not a transport: its subscribe cannot be called as subscribe(channel, "
-            "deliver); its publish must not be async",
+            (
+                "Odd is not a transport: its subscribe cannot be called as subscribe(channel, "
+                "deliver); its publish must not be async"
+            ),
         ),
         (Bus, "Bus needs arguments to open a transport: pass a function without any, as lambda: Bus(…)"),
     ],

@@ -28,8 +28,10 @@ def _findings(facts: list[tuple[str, Fact]], majority_count: int) -> Iterator[tu
         if fact.kind == "learned" and fact.value not in chosen.get(fact.slot, {}):
             yield (
                 "agreement",
-                f"agreement: {actor} learned {describe_value(fact.value)} for slot {fact.slot}, "
-                "which no majority voted for",
+                (
+                    f"agreement: {actor} learned {describe_value(fact.value)} for slot {fact.slot}, "
+                    "which no majority voted for"
+                ),
             )
     values_of: dict[tuple[int, Ballot], bytes] = {}
     for _, fact in facts:
