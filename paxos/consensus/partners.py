@@ -4,7 +4,7 @@ A quorum of votes is enough, so the other acceptors need not sync that proposal.
 To Paxos this is a lost message.
 
 Now and then a proposal goes to all acceptors, and the first quorum that votes for it becomes the partners. If a partner
-is silent, the proposal goes to all after a moment, and so do the next ones for a while.
+is silent, the proposal goes to all after a moment, and so do the next 32.
 """
 
 from itertools import repeat
@@ -38,7 +38,6 @@ So an old copy of any member's store soon lacks a vote, and each member soon syn
 """
 
 _PATIENCE_SECONDS = 0.01
-_DISTRUST_MILLISECONDS = 1000
 # A larger value may outlast the patience on its way, and would then be sent twice.
 _VALUE_BYTES = 4096
 
@@ -60,9 +59,10 @@ class Partners:
         self._voters: list[str] = []
         # The target of each partner. It is empty while the last lone proposal has gone to all, and has no quorum yet.
         self._targets: tuple[str, ...] = ()
-        # When the partners have to be chosen again, and until when none are chosen because one was silent.
+        # When the partners have to be chosen again, in milliseconds.
         self._chosen_until = 0
-        self._distrusted_until = 0
+        # How many more lone proposals go to all without choosing partners, because a partner was silent.
+        self._to_all_count = 0
 
     def propose(self, accept: Accept) -> Effects:
         """Send a proposal that is alone in flight: to the partners, or to all acceptors to choose partners."""
@@ -98,7 +98,10 @@ class Partners:
         self._accept = None
         if self._targets:
             return _CANCEL_TIMER
-        self._targets = self._targets_of(voters)
+        if self._to_all_count:
+            self._to_all_count -= 1
+        else:
+            self._targets = self._targets_of(voters)
         return ()
 
     def _count(self, acceptor: str, vote: Accepted) -> Effects:
@@ -114,7 +117,7 @@ class Partners:
     def _targets_of(self, voters: list[str]) -> tuple[str, ...]:
         """Return the targets of these voters and of the own acceptor, or none if proposals have to go to all."""
         context = self._context
-        if not context.settings.quorum_first or self._time.milliseconds < self._distrusted_until:
+        if not context.settings.quorum_first:
             return ()
         # An acceptor listens for proposals to partners only from members.
         if not partners_listen(context) or context.node not in self._quorum.members:
@@ -133,5 +136,7 @@ class Partners:
             return NOTHING
         self._accept = None
         self._targets = ()
-        self._distrusted_until = self._time.milliseconds + _DISTRUST_MILLISECONDS
+        # Slots are counted instead of time. So where every vote is slow, few proposals are sent twice. And where a
+        # shared disk has only stalled for a moment, the partners are soon back.
+        self._to_all_count = ALL_EVERY_SLOTS
         return sending(ACCEPTORS, accept)

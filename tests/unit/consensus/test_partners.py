@@ -91,11 +91,11 @@ def test_the_timer_is_short_and_runs_until_a_quorum_has_voted():
     assert leader.lose_patience() is NOTHING
 
 
-def test_after_a_silent_partner_proposals_go_to_all_for_a_second():
+def test_after_a_silent_partner_32_proposals_go_to_all_before_new_partners_are_chosen():
     leader = Leader("a1", "a2")
     leader.propose()
     assert leader.lose_patience() == sending(ACCEPTORS, leader.accept)
-    for leader.context.time.milliseconds in (0, 999, 1000):
+    for _ in range(ALL_EVERY_SLOTS + 1):
         assert leader.propose() == TO_ALL
         assert leader.lose_patience() is NOTHING
         leader.vote("a3", "a1")
