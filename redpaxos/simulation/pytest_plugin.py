@@ -33,7 +33,9 @@ def redpaxos_cluster() -> Iterator[Client]:
             assert redpaxos_cluster.kv.get("colour").value == b"blue"
     """
     hub = MemoryHub()
-    node = Node(NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
+    node = Node(
+        NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1")
+    )
     node.start()
     try:
         with Client(MemoryTransport(hub), "test") as client:

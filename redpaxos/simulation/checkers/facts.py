@@ -71,9 +71,18 @@ class Group:
         if value == self.slots[number].value or number >= self.chosen_through or self.first_revision == 1:
             return value == self.slots[number].value
         chosen, found = decode_batch(self.slots[number].value), decode_batch(value)
-        kept = {Command(entry.id, entry.value) for entry in self.entries[self.first_revision - 1 :] if entry.slot == number}
-        allowed = [(one, Command(one.id, trimmed_value(one.value))) if isinstance(one, Command) else (one,) for one in chosen.actions]
-        is_same = (found.ballot, found.timestamp, len(found.actions)) == (chosen.ballot, chosen.timestamp, len(allowed) + 1)
+        kept = {
+            Command(entry.id, entry.value) for entry in self.entries[self.first_revision - 1 :] if entry.slot == number
+        }
+        allowed = [
+            (one, Command(one.id, trimmed_value(one.value))) if isinstance(one, Command) else (one,)
+            for one in chosen.actions
+        ]
+        is_same = (found.ballot, found.timestamp, len(found.actions)) == (
+            chosen.ballot,
+            chosen.timestamp,
+            len(allowed) + 1,
+        )
         return is_same and kept <= set(found.actions) and all(map(tuple.__contains__, allowed, found.actions))
 
     def is_execution(self, number: int, found: Execution) -> bool:

@@ -14,7 +14,13 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.values import Entry
 from redpaxos.simulation.checkers.facts import Group
-from redpaxos.simulation.checkers.machine_histories import store_history, sum_history, unexplained_answer, wrong_execution, wrong_revision
+from redpaxos.simulation.checkers.machine_histories import (
+    store_history,
+    sum_history,
+    unexplained_answer,
+    wrong_execution,
+    wrong_revision,
+)
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import Machines
 from redpaxos.simulation.linearizability.check import Inconclusive, NotLinearizable, check
@@ -60,7 +66,9 @@ def log_history(told: list[RecordedRequest], group: Group) -> list[Operation]:
         elif one.request.verb == "door":
             # Each node that gets a proposal without an id may have it executed.
             count = sum(1 for entry in group.entries if not entry.id and entry.value == one.request.value)
-            operations += [_operation(one, ("propose", one.request.value.decode()), RecordedOutcome.UNKNOWN) for _ in range(count)]
+            operations += [
+                _operation(one, ("propose", one.request.value.decode()), RecordedOutcome.UNKNOWN) for _ in range(count)
+            ]
     return [*operations, *proposals.values()]
 
 
@@ -107,7 +115,10 @@ def _page_read(one: RecordedRequest) -> list[Operation]:
 
 
 def _operation(
-    one: RecordedRequest, asked: tuple[str | int, ...], outcome: RecordedOutcome, output: str | int | tuple[str, ...] | None = None
+    one: RecordedRequest,
+    asked: tuple[str | int, ...],
+    outcome: RecordedOutcome,
+    output: str | int | tuple[str, ...] | None = None,
 ) -> Operation:
     responded = one.responded if outcome is RecordedOutcome.DONE else None
     return Operation(one.client, one.request.key or LOG, asked, output, one.invoked, responded, outcome)

@@ -37,7 +37,16 @@ from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.groups import FOUNDING, LOG, is_decree
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Deleted, Found, Range, Written, decode_result, encode, result_decoder
+from redpaxos.paxos.machines.kv.messages import (
+    KEY_VALUE,
+    Deleted,
+    Found,
+    Range,
+    Written,
+    decode_result,
+    encode,
+    result_decoder,
+)
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.membership import decode_members
@@ -51,7 +60,13 @@ from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Command, Entry, Operations
 from redpaxos.simulation.checkers.facts import AcceptorFacts, Execution, Group, Slot, shown
 from redpaxos.simulation.checkers.lives import Lives
-from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, Machines, ReferenceReplica, checksum_of, raised_body
+from redpaxos.simulation.checkers.reference_replica import (
+    ExecutedOperation,
+    Machines,
+    ReferenceReplica,
+    checksum_of,
+    raised_body,
+)
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 from redpaxos.simulation.world.disks import Disk
 from redpaxos.simulation.world.trace import render
@@ -134,7 +149,9 @@ class _RequestCounts:
 class Invariants:
     """Check all writes. redpaxos/simulation/checkers/message_checker.py checks all messages."""
 
-    def __init__(self, quorum: Quorum, machines: Machines, now: Callable[[], float] = lambda: 0.0, shortest_second: float = 1.0) -> None:
+    def __init__(
+        self, quorum: Quorum, machines: Machines, now: Callable[[], float] = lambda: 0.0, shortest_second: float = 1.0
+    ) -> None:
         """Start without any facts; `now` and `shortest_second` are those of LeaseChecker."""
         self.violation: Violation | None = None
         self.lives = Lives()
@@ -234,7 +251,10 @@ class Invariants:
                     self.truncation_count += disk.store == "log"
                 case PeerStore():
                     self._remembered.add((disk.key, record.store_id))
-                    if record.store.startswith("/members/") and (membership := decode_members(record.store_id)) is not None:
+                    if (
+                        record.store.startswith("/members/")
+                        and (membership := decode_members(record.store_id)) is not None
+                    ):
                         self._quorums[membership.number] = membership.quorum
                         self._numbers[disk.key] = membership.number
                 case _:
@@ -257,7 +277,11 @@ class Invariants:
     def copied(self, disk: Disk, other: Disk) -> None:
         """Let the copy of a disk begin with the facts of the original."""
         self.lives.copied(disk, other)
-        self._acceptors |= {(other.key, group): copy.deepcopy(facts) for (key, group), facts in self._acceptors.items() if key == disk.key}
+        self._acceptors |= {
+            (other.key, group): copy.deepcopy(facts)
+            for (key, group), facts in self._acceptors.items()
+            if key == disk.key
+        }
         self._rounds |= {(other.key, group): used for (key, group), used in self._rounds.items() if key == disk.key}
         self._remembered |= {(other.key, known) for key, known in self._remembered if key == disk.key}
         self._numbers[other.key] = self._numbers.get(disk.key, 0)
@@ -269,7 +293,10 @@ class Invariants:
     def _promised(self, disk: Disk, record: Promised) -> None:
         facts = self.acceptor(disk.key, record.group)
         if record.ballot < facts.promised:
-            self.fail("promises", f"{disk.node} promised {render(record.ballot)} after {render(facts.promised)} in {record.group}")
+            self.fail(
+                "promises",
+                f"{disk.node} promised {render(record.ballot)} after {render(facts.promised)} in {record.group}",
+            )
         facts.promised = record.ballot
         self.lives.act(disk.key)
 
@@ -277,7 +304,10 @@ class Invariants:
         """Check a vote of another acceptor that a new member has taken over."""
         facts = self.acceptor(disk.key, record.group)
         if record.ballot > facts.promised:
-            self.fail("promises", f"{disk.node} knows of a vote at {render(record.ballot)}, its promise is {render(facts.promised)}")
+            self.fail(
+                "promises",
+                f"{disk.node} knows of a vote at {render(record.ballot)}, its promise is {render(facts.promised)}",
+            )
         facts.votes[record.slot] = record
         facts.inherited.add((record.slot, record.ballot))
 
@@ -290,7 +320,10 @@ class Invariants:
             # The first vote of a decree implies the promise.
             facts.promised = max(facts.promised, record.ballot)
         if record.ballot != facts.promised:
-            self.fail("promises", f"{disk.node} voted at {render(record.ballot)} in {where}, its promise is {render(facts.promised)}")
+            self.fail(
+                "promises",
+                f"{disk.node} voted at {render(record.ballot)} in {where}, its promise is {render(facts.promised)}",
+            )
         facts.votes[record.slot] = record
         facts.all_votes.add((record.slot, record.ballot))
         group = self.group(record.group)
@@ -302,7 +335,10 @@ class Invariants:
         voters.add(disk.node)
         number = self._numbers.get(disk.key, 0)
         if self._membership_at_ballot.setdefault((record.group, record.ballot), number) != number:
-            self.fail("members", f"{disk.node} voted at {render(record.ballot)} in {where} with another membership than earlier voters")
+            self.fail(
+                "members",
+                f"{disk.node} voted at {render(record.ballot)} in {where} with another membership than earlier voters",
+            )
         if not self.has_decided(record.group, record.slot, record.ballot, record.value):
             return None
         if slot.chosen_at == record.ballot and slot.value != record.value:
@@ -314,11 +350,15 @@ class Invariants:
     def _chosen(self, group: Group, record: Voted, slot: Slot) -> None:
         """Record a chosen value, and check P2b for all higher ballots seen so far. `proposed` checks later ones."""
         where = f"{group.name} slot {record.slot}"
-        others = [(ballot, value) for ballot, values in slot.values.items() for value in values if value != record.value]
+        others = [
+            (ballot, value) for ballot, values in slot.values.items() for value in values if value != record.value
+        ]
         for ballot, value in others:
             if ballot > record.ballot:
                 seen = f"{shown(value)} was proposed at {render(ballot)}"
-                self.fail("chosen is for ever", f"{shown(record.value)} chosen at {render(record.ballot)} in {where}, {seen}")
+                self.fail(
+                    "chosen is for ever", f"{shown(record.value)} chosen at {render(record.ballot)} in {where}, {seen}"
+                )
         slot.chosen_at, slot.value = record.ballot, record.value
         entries, operations = group.execute()
         if inconsistency := self.session_leases.check_expired():
@@ -358,12 +398,16 @@ class Invariants:
         if record.slot >= group.chosen_through:
             return self.fail("agreement", f"{disk.node} learned {shown(record.value)} for {where}, which is not chosen")
         slot = group.slot(record.slot)
-        if not group.has_value(record.slot, record.value) or not self.has_decided(record.group, record.slot, record.ballot, slot.value):
+        if not group.has_value(record.slot, record.value) or not self.has_decided(
+            record.group, record.slot, record.ballot, slot.value
+        ):
             seen = f"{shown(record.value)} at {render(record.ballot)}"
             return self.fail("agreement", f"{disk.node} learned {seen} for {where}, chosen is {shown(slot.value)}")
         found = Execution(record.first_revision, record.command_count, record.new_ids)
         if not group.is_execution(record.slot, found):
-            return self.fail("one log", f"{disk.node} executed {where} as {found}, expected {group.executions[record.slot]}")
+            return self.fail(
+                "one log", f"{disk.node} executed {where} as {found}, expected {group.executions[record.slot]}"
+            )
         return None
 
     def executed(self, node: str, replica: Replica) -> None:
@@ -378,11 +422,15 @@ class Invariants:
             return self.fail("agreement", f"{node} executed slot {slot - 1}, which is not chosen")
         digest, first = self._result_digests.setdefault(slot, (executor.digest, node))
         if digest != executor.digest:
-            return self.fail("one state", f"before slot {slot} {node} has the digest {executor.digest}, {first} had {digest}")
+            return self.fail(
+                "one state", f"before slot {slot} {node} has the digest {executor.digest}, {first} had {digest}"
+            )
         if digest_after := executor.digest_after(slot - 1):
             digest, first = self._state_digests.setdefault(slot, (digest_after, node))
             if digest != digest_after:
-                return self.fail("one state", f"before slot {slot} {node} has the state digest {digest_after}, {first} had {digest}")
+                return self.fail(
+                    "one state", f"before slot {slot} {node} has the state digest {digest_after}, {first} had {digest}"
+                )
         if checksum_of(executor.sessions) != expected:
             return self.fail("one state", f"before slot {slot} {node} has other sessions than follow from the log")
         return self._check_ephemeral(node, slot, executor.machines.get(KEY_VALUE))
@@ -427,7 +475,10 @@ class Invariants:
         # The peers refuse a node on other disks. So its ballots count separately, and the other invariants check its proposals.
         first_incarnation = self._incarnations.setdefault((group, ballot, store_id, proposes), incarnation)
         if first_incarnation != incarnation:
-            self.fail("ballots", f"{source} uses {render(ballot)} in {group} in incarnations {first_incarnation} and {incarnation}")
+            self.fail(
+                "ballots",
+                f"{source} uses {render(ballot)} in {group} in incarnations {first_incarnation} and {incarnation}",
+            )
 
     def is_member(self, node: str) -> bool:
         """Return whether the node is among the latest members."""
@@ -440,7 +491,9 @@ class Invariants:
     def has_decided(self, group: str, number: int, ballot: Ballot, value: bytes) -> bool:
         """Return whether a quorum voted for this value in this slot at exactly this ballot."""
         slot = self.group(group).slots.get(number)
-        voters = self.lives.counted((group, ballot), (number, value), slot.voters.get((ballot, value), ()) if slot else ())
+        voters = self.lives.counted(
+            (group, ballot), (number, value), slot.voters.get((ballot, value), ()) if slot else ()
+        )
         return self._quorums[self._membership_at_ballot.get((group, ballot), 0)].accepted(voters)
 
     def _may_repeat(self, group: str, ballot: Ballot) -> bool:
@@ -474,7 +527,10 @@ class Invariants:
                 if inconsistency := self.session_leases.check_alive(result):
                     self.fail("leases", f"{who} tells {client}: {inconsistency}")
             case ResultKind.OPENED if result.session not in reference.opened.get((client, result.number), ()):
-                self.fail("outcomes", f"{who} tells {client} of session {result.session}, which was not opened for this client")
+                self.fail(
+                    "outcomes",
+                    f"{who} tells {client} of session {result.session}, which was not opened for this client",
+                )
             case ResultKind.ALIVE if inconsistency := self.session_leases.check_alive(result):
                 self.fail("leases", f"{who} tells {client}: {inconsistency}")
             case ResultKind.EXPIRED if result.session > reference.opened_count or reference.is_open(result.session):

@@ -77,7 +77,9 @@ class Lives:
     def copied(self, disk: Disk, copy: Disk) -> None:
         """Let the copy begin with the history of the original."""
         history = self._history(disk)
-        self._disks[copy.key] = DiskHistory(history.node, history.name, history.act_count, set(history.writes), history.recorded)
+        self._disks[copy.key] = DiskHistory(
+            history.node, history.name, history.act_count, set(history.writes), history.recorded
+        )
 
     def _history(self, disk: Disk) -> DiskHistory:
         if disk.key not in self._disks:
@@ -120,7 +122,9 @@ class Lives:
     def counted(self, ballot: Hashable, question: Hashable, names: Collection[str]) -> Collection[str]:
         """Return these acceptors without those that were behind, unless a quorum had no witness."""
         answers = self._answers.get((ballot, question), {})
-        return names if self.is_unwitnessed else [name for name in names if name not in answers or answers[name].is_sound]
+        return (
+            names if self.is_unwitnessed else [name for name in names if name not in answers or answers[name].is_sound]
+        )
 
 
 def _last_write(mark: Mark) -> Hashable:

@@ -68,9 +68,15 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
         if one.request.verb == "watch":
             continue
         least = max((end for when, end in known if when < one.invoked), default=0) if one.request.verb == "ask" else 0
-        right = [end for end in range(least, one.chosen_through + 1) if states[one.request.key, one.request.value][end] == one.body]
+        right = [
+            end
+            for end in range(least, one.chosen_through + 1)
+            if states[one.request.key, one.request.value][end] == one.body
+        ]
         if not right:
-            return Inconsistency(f"{one.client} {_describe_answer(one)}, which is right after no slot from {least} on", one)
+            return Inconsistency(
+                f"{one.client} {_describe_answer(one)}, which is right after no slot from {least} on", one
+            )
         if one.request.verb == "ask":
             known.append((one.responded, right[0]))
     return _wrong_watch(queries, log)
@@ -83,12 +89,16 @@ def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) ->
     """
     calls = [one for one in told if one.request.verb == "call" and one.request.key]
     asked = Counter(
-        (one.request.key, one.request.value) for one in calls if one.outcome not in (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED)
+        (one.request.key, one.request.value)
+        for one in calls
+        if one.outcome not in (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED)
     )
     executed = Counter((done.machine, done.command) for done in reference.done.values() if done.machine)
     for command, count in executed.items():
         if count > asked[command]:
-            return Inconsistency(f"{render(command[1])} was executed {count} times, but clients sent it {asked[command]} times")
+            return Inconsistency(
+                f"{render(command[1])} was executed {count} times, but clients sent it {asked[command]} times"
+            )
     results = {(done.machine, done.command, done.body) for done in reference.done.values()}
     for one in calls:
         if one.outcome is OutcomeKind.DONE and (one.request.key, one.request.value, one.body) not in results:
@@ -105,7 +115,9 @@ def _describe_answer(one: RecordedRequest) -> str:
     return f"asked {render(query)} and was told {render(answer)}"
 
 
-def _answers_over_time(queries: list[RecordedRequest], log: Group, machines: Machines) -> dict[tuple[str, bytes], list[bytes]]:
+def _answers_over_time(
+    queries: list[RecordedRequest], log: Group, machines: Machines
+) -> dict[tuple[str, bytes], list[bytes]]:
     """Return the answers to each query before the first slot, and after each slot."""
     asked = {(one.request.key, one.request.value) for one in queries if one.request.verb != "watch"}
     answers: dict[tuple[str, bytes], list[bytes]] = {query: [] for query in sorted(asked)}
@@ -130,7 +142,9 @@ def _slots_of(calls: list[RecordedRequest], reference: ReferenceReplica) -> list
     places: dict[tuple[str, bytes, bytes], int] = {}
     for done in reference.done.values():
         places.setdefault((done.machine, done.command, done.body), done.slot)
-    return [(one, places[place]) for one in calls if (place := (one.request.key, one.request.value, one.body)) in places]
+    return [
+        (one, places[place]) for one in calls if (place := (one.request.key, one.request.value, one.body)) in places
+    ]
 
 
 def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | None:
@@ -143,7 +157,9 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
             told, right = decode_result(one.body), decode_result(store.query(one.request.value))
             assert isinstance(right, Changed)
             if not isinstance(told, Changed) or not _is_prefix(told, right):
-                return Inconsistency(f"{one.client} watched {render(one.request.value)} and was told {told}, expected {right}", one)
+                return Inconsistency(
+                    f"{one.client} watched {render(one.request.value)} and was told {told}, expected {right}", one
+                )
     return None
 
 
@@ -167,7 +183,10 @@ def store_history(told: list[RecordedRequest]) -> list[Operation]:
 def sum_history(told: list[RecordedRequest]) -> Iterator[Operation]:
     """Yield the additions to each number, and the claims to each key as additions to the count of its claims."""
     for one in told:
-        if (one.request.key, one.request.verb) != (KEY_VALUE, "call") or one.outcome in (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED):
+        if (one.request.key, one.request.verb) != (KEY_VALUE, "call") or one.outcome in (
+            OutcomeKind.NOT_DONE,
+            OutcomeKind.REJECTED,
+        ):
             continue
         match _asked(one), decode_result(one.body) if one.outcome is OutcomeKind.DONE else None:
             case Add(key, amount), None:
@@ -220,11 +239,15 @@ def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
             yield _operation(one, key, ("get",), _content(result.items[0] if result.items else None))
         case Range(first) if isinstance(result, Found):
             items = {item.key: item for item in result.items}
-            yield from (_operation(one, key, ("get",), _content(items.get(key))) for key in keys if key.startswith(first))
+            yield from (
+                _operation(one, key, ("get",), _content(items.get(key))) for key in keys if key.startswith(first)
+            )
         case Delete(key, prefix, previous):
             touched = [each for each in keys if each.startswith(key)] if prefix else [key]
             nothing = isinstance(result, Deleted) and not result.count
-            output: Output = False if nothing else result.revision if isinstance(result, Deleted) and not prefix else None
+            output: Output = (
+                False if nothing else result.revision if isinstance(result, Deleted) and not prefix else None
+            )
             yield from (_operation(one, each, ("delete",), output) for each in touched)
             if previous and not prefix and isinstance(result, Deleted):
                 yield _operation(one, key, ("get",), _content(result.previous))
@@ -247,7 +270,9 @@ def _transaction_operations(
         if conditions and isinstance(conditions[0].operand, bytes):
             expected = conditions[0].operand.decode() or None
             refused = isinstance(result, Branch) and not result.succeeded
-            yield _operation(one, put.key, ("compare_and_set", expected, put.value.decode()), False if refused else told)
+            yield _operation(
+                one, put.key, ("compare_and_set", expected, put.value.decode()), False if refused else told
+            )
         else:
             yield _operation(one, put.key, ("put", put.value.decode()), told)
 
@@ -277,7 +302,9 @@ def wrong_revision(told: list[RecordedRequest]) -> Inconsistency | None:
     for one, revision in writes:
         highest = max((known for before, known in writes if before.responded < one.invoked), default=0)
         if highest >= revision:
-            return Inconsistency(f"{one.request.id} was told revision {revision} after another client had been told {highest}", one)
+            return Inconsistency(
+                f"{one.request.id} was told revision {revision} after another client had been told {highest}", one
+            )
     return None
 
 

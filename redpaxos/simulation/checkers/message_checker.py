@@ -85,7 +85,9 @@ class MessageChecker:
         if envelope.store_id and envelope.source == endpoint.name.removesuffix(CLONE):
             self._check_release(envelope, channel)
             # Each copy of a store has facts of its own.
-            from_disk = replace(envelope, store_id=self._invariants.lives.key_of(envelope.store_id, envelope.incarnation))
+            from_disk = replace(
+                envelope, store_id=self._invariants.lives.key_of(envelope.store_id, envelope.incarnation)
+            )
             for letter in envelope.letters:
                 self._check_message(from_disk, letter.group, letter.message)
                 if isinstance(letter.message, Results):
@@ -112,16 +114,24 @@ class MessageChecker:
         """Check that no node speaks as a release or with an id before that is decided, and that no voter lacks the decided release."""
         kinds = {type(letter.message) for letter in envelope.letters}
         if envelope.cluster_id in self._invariants.former_ids and kinds & {Promise, Accepted}:
-            self._invariants.fail(ONE_HISTORY, f"{envelope.source} takes part under the id {envelope.cluster_id} of a former cluster")
+            self._invariants.fail(
+                ONE_HISTORY, f"{envelope.source} takes part under the id {envelope.cluster_id} of a former cluster"
+            )
         decided = self._invariants.cluster_ids
         if envelope.cluster_id not in ("", *decided):
-            self._invariants.fail("releases", f"{envelope.source} has the cluster id {envelope.cluster_id}, decided is {decided}")
+            self._invariants.fail(
+                "releases", f"{envelope.source} has the cluster id {envelope.cluster_id}, decided is {decided}"
+            )
         release = self._invariants.release
         # A client of another cluster is refused as the release that it speaks.
         if envelope.release > release and OtherCluster not in kinds:
-            self._invariants.fail("releases", f"{envelope.source} speaks as release {envelope.release}, the log names {release}")
+            self._invariants.fail(
+                "releases", f"{envelope.source} speaks as release {envelope.release}, the log names {release}"
+            )
         if envelope.offer < release and LEARNER_SUFFIX in channel and self._invariants.is_member(envelope.source):
-            self._invariants.fail("releases", f"the log names release {release}, member {envelope.source} has {envelope.offer}")
+            self._invariants.fail(
+                "releases", f"the log names release {release}, member {envelope.source} has {envelope.offer}"
+            )
 
     def _check_chosen_text(self, who: str, payload: bytes) -> None:
         text = _chosen_decoder.decode(payload)
@@ -134,7 +144,9 @@ class MessageChecker:
                 self._check_durable(envelope, group, message)
             case Accept():
                 self._check_ballot(envelope, group, message.ballot)
-                self._invariants.proposed(envelope.store_id, self._invariants.group(group), message.slot, message.ballot, message.value)
+                self._invariants.proposed(
+                    envelope.store_id, self._invariants.group(group), message.slot, message.ballot, message.value
+                )
                 self._check_chosen_through(envelope, group, message.chosen_through)
             case Decided():
                 self._check_ballot(envelope, group, message.ballot)
@@ -159,7 +171,9 @@ class MessageChecker:
             case _:
                 pass
 
-    def _check_durable(self, envelope: Envelope, group: str, message: Accepted | Promise | Nack | StoreRegistered | VotesPage) -> None:
+    def _check_durable(
+        self, envelope: Envelope, group: str, message: Accepted | Promise | Nack | StoreRegistered | VotesPage
+    ) -> None:
         """Check that an acceptor has on disk what it says that it promised, voted for or registered."""
         match message:
             case Accepted():
@@ -170,11 +184,15 @@ class MessageChecker:
                 self._check_votes_page(envelope, group, message)
             case Nack(promised=promised):
                 if self._invariants.acceptor(envelope.store_id, group).promised < promised:
-                    text = f"{envelope.source} refuses because of its promise of {render(promised)} before that is on disk"
+                    text = (
+                        f"{envelope.source} refuses because of its promise of {render(promised)} before that is on disk"
+                    )
                     self._invariants.fail("durable first", text)
             case StoreRegistered(store_id):
                 if not self._invariants.remembers(envelope.store_id, store_id):
-                    self._invariants.fail("durable first", f"{envelope.source} says that {store_id} is registered before that is on disk")
+                    self._invariants.fail(
+                        "durable first", f"{envelope.source} says that {store_id} is registered before that is on disk"
+                    )
             case _:
                 assert_never(message)
 
@@ -185,7 +203,9 @@ class MessageChecker:
         frames = self._asking_frames[asked] | {envelope.sequence} if isinstance(message, AskChosen) else set()
         self._asking_frames[asked] = frames
         if len(frames) > _MOST_ASKS:
-            self._invariants.fail("progress", f"{envelope.source} keeps asking for slot {message.first_slot}, and never the acceptors")
+            self._invariants.fail(
+                "progress", f"{envelope.source} keeps asking for slot {message.first_slot}, and never the acceptors"
+            )
 
     def _check_results(self, who: str, channel: str, message: Results) -> None:
         client = channel.removeprefix(self._internal).partition(":from:")[0]
@@ -193,7 +213,9 @@ class MessageChecker:
             self._invariants.check_result(who, client, result)
 
     def _check_ballot(self, envelope: Envelope, group: str, ballot: Ballot, *, proposes: bool = True) -> None:
-        self._invariants.used(envelope.store_id, envelope.source, envelope.incarnation, group, ballot, proposes=proposes)
+        self._invariants.used(
+            envelope.store_id, envelope.source, envelope.incarnation, group, ballot, proposes=proposes
+        )
 
     def _check_accepted(self, envelope: Envelope, group: str, message: Accepted) -> None:
         all_votes = self._invariants.acceptor(envelope.store_id, group).all_votes
@@ -217,24 +239,38 @@ class MessageChecker:
         self._invariants.answered(envelope.store_id, group, message.ballot, Promise)
         facts = self._invariants.acceptor(envelope.store_id, group)
         if facts.promised < message.ballot:
-            self._invariants.fail("durable first", f"{envelope.source} sends a promise of {render(message.ballot)} before that is on disk")
+            self._invariants.fail(
+                "durable first", f"{envelope.source} sends a promise of {render(message.ballot)} before that is on disk"
+            )
         told = {vote.slot: vote.ballot for vote in message.votes}
         for slot, ballot in told.items():
             if (slot, ballot) not in facts.all_votes | facts.inherited:
-                self._invariants.fail("durable first", f"{envelope.source} reports a vote in slot {slot} that is not on disk")
+                self._invariants.fail(
+                    "durable first", f"{envelope.source} reports a vote in slot {slot} that is not on disk"
+                )
         for slot, vote in facts.votes.items():
-            if message.first_slot <= slot < message.end_slot and vote.ballot < message.ballot and told.get(slot) != vote.ballot:
-                self._invariants.fail("promises", f"{envelope.source} promises {render(message.ballot)} and omits its vote in slot {slot}")
+            if (
+                message.first_slot <= slot < message.end_slot
+                and vote.ballot < message.ballot
+                and told.get(slot) != vote.ballot
+            ):
+                self._invariants.fail(
+                    "promises", f"{envelope.source} promises {render(message.ballot)} and omits its vote in slot {slot}"
+                )
 
     def _check_votes_page(self, envelope: Envelope, group: str, message: VotesPage) -> None:
         all_votes = self._invariants.acceptor(envelope.store_id, group).all_votes
         for vote in message.votes:
             if (vote.slot, vote.ballot) not in all_votes:
-                self._invariants.fail("durable first", f"{envelope.source} reports a vote in slot {vote.slot} that is not on disk")
+                self._invariants.fail(
+                    "durable first", f"{envelope.source} reports a vote in slot {vote.slot} that is not on disk"
+                )
 
     def _check_chosen_through(self, envelope: Envelope, group: str, chosen_through: int) -> None:
         if chosen_through > self._invariants.group(group).chosen_through:
-            self._invariants.fail("agreement", f"{envelope.source} says that all slots below {chosen_through} of {group} are chosen")
+            self._invariants.fail(
+                "agreement", f"{envelope.source} says that all slots below {chosen_through} of {group} are chosen"
+            )
 
     def _check_chosen_page(self, envelope: Envelope, group: str, message: ChosenPage) -> None:
         found, end = assign_slots(message.first_slot, message.values, message.truncated_slots)
@@ -242,10 +278,14 @@ class MessageChecker:
         slots = self._invariants.group(group).slots
         for number, (_, value) in found:
             if number in slots and not self._invariants.group(group).has_value(number, value):
-                self._invariants.fail("agreement", f"{envelope.source} says that {shown(value)} is chosen in {group} slot {number}")
+                self._invariants.fail(
+                    "agreement", f"{envelope.source} says that {shown(value)} is chosen in {group} slot {number}"
+                )
 
     def _check_page(self, envelope: Envelope, group: str, message: LogPage) -> None:
         for offset, entry in enumerate(message.entries):
             self._invariants.check_entry(envelope.source, group, entry)
             if entry.revision != message.entries[0].revision + offset:
-                self._invariants.fail("one log", f"{envelope.source} omits a revision before {entry.revision} of {group}")
+                self._invariants.fail(
+                    "one log", f"{envelope.source} omits a revision before {entry.revision} of {group}"
+                )

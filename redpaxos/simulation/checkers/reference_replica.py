@@ -72,7 +72,9 @@ class EphemeralKeys:
         asked, ttl = command_decoder.decode(command), 0.0
         if isinstance(asked, Expiring):
             if isinstance(decode_result(body), Malformed) != (release == 1):
-                self.wrong_release = f"{asked} has the result {decode_result(body)}, while the log names release {release}"
+                self.wrong_release = (
+                    f"{asked} has the result {decode_result(body)}, while the log names release {release}"
+                )
             ttl, asked = asked.ttl, asked.write
         if not isinstance(asked, Put | CompareAndSet | Delete) or not asked.key.startswith(PREFIX):
             return
@@ -208,7 +210,9 @@ class ReferenceReplica:
         if (state := self._sessions.get(session)) is not None:
             state.ends_at = max(self._clock + state.expiry_milliseconds, state.ends_at + (1 if is_late else 0))
 
-    def _execute_operation(self, slot: int, run: Operations, number: int, command: bytes) -> tuple[ExecutedOperation, ...]:
+    def _execute_operation(
+        self, slot: int, run: Operations, number: int, command: bytes
+    ) -> tuple[ExecutedOperation, ...]:
         """Execute one of these operations. Return nothing if it was executed or settled before, or its session has ended."""
         state = self._sessions.get(run.session)
         if state is None:
@@ -232,7 +236,11 @@ class ReferenceReplica:
         try:
             return machine.execute(command)
         except (Exception, SystemExit) as error:
-            if self.release < RAISED_RELEASE or isinstance(error, MemoryError | OSError) or getattr(machine, "never_raises", False):
+            if (
+                self.release < RAISED_RELEASE
+                or isinstance(error, MemoryError | OSError)
+                or getattr(machine, "never_raises", False)
+            ):
                 raise
             return raised_body(type(error).__name__)
 
@@ -248,12 +256,22 @@ def checksum_of(sessions: Sessions) -> int:
 
 
 def _compared_results(session: _Session | Session) -> list[tuple[int, bytes | None]]:
-    return sorted((number, raised_body(body.type_name) if isinstance(body, Raised) else body) for number, body in session.results.items())
+    return sorted(
+        (number, raised_body(body.type_name) if isinstance(body, Raised) else body)
+        for number, body in session.results.items()
+    )
 
 
 def _checksum(clock: int, opened_count: int, sessions: Iterable[tuple[int, _Session | Session]]) -> int:
     rows = [
-        (number, session.client, session.expiry_milliseconds, session.ends_at, session.first_unanswered, _compared_results(session))
+        (
+            number,
+            session.client,
+            session.expiry_milliseconds,
+            session.ends_at,
+            session.first_unanswered,
+            _compared_results(session),
+        )
         for number, session in sorted(sessions, key=itemgetter(0))
     ]
     return zlib.crc32(repr((clock, opened_count, rows)).encode())

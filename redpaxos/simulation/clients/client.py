@@ -69,7 +69,9 @@ class SimulatedClient:
         settings = CallSettings(first_patience_seconds=plan.patience_seconds)
         chance = world.stream(f"client {plan.name}")
         name = CLIENT_PREFIX + plan.name  # By the prefix a node knows a client from which it has not heard yet.
-        self.engine = Engine(self._endpoint, CLUSTER, name, codec=codec, random=chance, only_node=plan.node, settings=settings)
+        self.engine = Engine(
+            self._endpoint, CLUSTER, name, codec=codec, random=chance, only_node=plan.node, settings=settings
+        )
         self.engine.loop.on_failure = partial(report_failure, invariants, plan.name)
         self._endpoint.subscribe(self.engine.connection.channel, self._deliver)
         self._lanes: list[Reply[None]] = []
@@ -88,7 +90,9 @@ class SimulatedClient:
     def start(self) -> None:
         """Send the first request of every lane."""
         count = self._plan.lane_count
-        self._lanes = [self.engine.loop.start(self._run_lane(self._plan.requests[first::count])) for first in range(count)]
+        self._lanes = [
+            self.engine.loop.start(self._run_lane(self._plan.requests[first::count])) for first in range(count)
+        ]
         self._turn()
 
     def cut_off_unless_protected(self) -> None:
@@ -156,11 +160,15 @@ class SimulatedClient:
         match request.verb:
             case "read":
                 question = ReadLog(next(engine.connection.numbers), int(request.value), waits=bool(request.id))
-                record.entries = (await engine.reads.read_page(group, question, LogPage, request.node, timeout))[1].entries
+                record.entries = (await engine.reads.read_page(group, question, LogPage, request.node, timeout))[
+                    1
+                ].entries
             case "call":
                 self.invariants.note_operation(request.key, request.value)
                 reply: Reply[bytes] = Reply()
-                engine.sessions.submit(self._plan.expiry_seconds, PendingOperation(request.key, request.value, bytes, reply, timeout))
+                engine.sessions.submit(
+                    self._plan.expiry_seconds, PendingOperation(request.key, request.value, bytes, reply, timeout)
+                )
                 await engine.loop.wait(reply)
                 record.body = reply.take()
             case "ask" | "ask-stale":
@@ -186,7 +194,9 @@ class SimulatedClient:
         if request.verb in ("door", "door-decree"):
             self.invariants.note_command(group_of(request), Command(request.id, request.value))
         try:
-            self._endpoint.publish(request.key if request.verb == "garbage" else CHANNELS.json_channel(PROPOSE), _json_payload(request))
+            self._endpoint.publish(
+                request.key if request.verb == "garbage" else CHANNELS.json_channel(PROPOSE), _json_payload(request)
+            )
         except TransportError:
             self._world.note(self.name, "could not publish")
 

@@ -23,7 +23,9 @@ _TIMEOUT_SECONDS = 3.0
 class MembershipChanger:
     """Have the cluster decide on new members, and start a new member afterwards."""
 
-    def __init__(self, world: World, network: Network, codec: Codec, invariants: Invariants, nodes: Mapping[str, SimulatedNode]) -> None:
+    def __init__(
+        self, world: World, network: Network, codec: Codec, invariants: Invariants, nodes: Mapping[str, SimulatedNode]
+    ) -> None:
         self._nodes = nodes
         self._world = world
         self._network = network
@@ -31,7 +33,9 @@ class MembershipChanger:
         self._invariants = invariants
         self._numbers = itertools.count(1)
 
-    def add_member(self, node: SimulatedNode, lost: str, members: Membership, then: Callable[[], None] = lambda: None) -> None:
+    def add_member(
+        self, node: SimulatedNode, lost: str, members: Membership, then: Callable[[], None] = lambda: None
+    ) -> None:
         """Let a node join the members, or replace a lost one. `members` may be an outdated membership."""
         store_id = node.disk(ACCEPTOR_STORE).store_id
         if members.store_of(node.name) == store_id:
@@ -53,19 +57,36 @@ class MembershipChanger:
             return
         proposer = proposers[members.number % len(proposers)]
         self._propose(
-            members.without(name, members.number + 1), name, proposer, lambda _: self.remove_member(name, members, proposers, then)
+            members.without(name, members.number + 1),
+            name,
+            proposer,
+            lambda _: self.remove_member(name, members, proposers, then),
         )
 
     def _propose(self, wanted: Membership, leaving: str, proposer: str, then: Callable[[Membership], None]) -> None:
         """Call `then` with the decided membership, which may be another one than was proposed."""
         name = f"seat-{next(self._numbers)}"
-        request = Request(self._world.now, "members", str(wanted.number), name, encode_members(wanted), _TIMEOUT_SECONDS, until_done=True)
-        client = SimulatedClient(ClientPlan(name, (request,), proposer), self._world, self._network, self._codec, self._invariants)
+        request = Request(
+            self._world.now,
+            "members",
+            str(wanted.number),
+            name,
+            encode_members(wanted),
+            _TIMEOUT_SECONDS,
+            until_done=True,
+        )
+        client = SimulatedClient(
+            ClientPlan(name, (request,), proposer), self._world, self._network, self._codec, self._invariants
+        )
         client.start()
 
         def look() -> None:
             told = client.told[-1] if client.told else None
-            if told is not None and told.outcome is OutcomeKind.DONE and (decided := decode_members(told.entries[0].value)):
+            if (
+                told is not None
+                and told.outcome is OutcomeKind.DONE
+                and (decided := decode_members(told.entries[0].value))
+            ):
                 then(decided)
                 return
             if wanted.needed_release > self._invariants.group(LOG).reference.release:

@@ -51,11 +51,17 @@ class Operation(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
         if self.outcome is RecordedOutcome.DONE and self.responded is None:
             raise HistoryError(f"{self.text()} is done but has no response time; give one, or call it unknown")
         if self.outcome is not RecordedOutcome.DONE and self.output is not None:
-            raise HistoryError(f"{self.text()} is {self.outcome} but has the output {text_of(self.output)}; only a done operation has one")
+            raise HistoryError(
+                f"{self.text()} is {self.outcome} but has the output {text_of(self.output)}; only a done operation has one"
+            )
         if self.outcome is RecordedOutcome.UNKNOWN and self.responded is not None:
-            raise HistoryError(f"{self.text()} is unknown but has a response time; give none, or call it done or not done")
+            raise HistoryError(
+                f"{self.text()} is unknown but has a response time; give none, or call it done or not done"
+            )
         if self.responded is not None and self.responded < self.invoked:
-            raise HistoryError(f"{self.text()} has its response at {self.responded}, before its invocation at {self.invoked}")
+            raise HistoryError(
+                f"{self.text()} has its response at {self.responded}, before its invocation at {self.invoked}"
+            )
 
     def text(self) -> str:
         """Return the operation as people write it: put("red") → 7."""

@@ -65,7 +65,10 @@ def run_page(
                 others.append(_key_section(model.name, key, part, verdict, culprit))
     for key, told in groupby(sorted(unordered, key=attrgetter("key")), key=attrgetter("key")):
         others.append(_key_section(key, key, list(told), Inconclusive((key,), 0), culprit))
-    rest = "".join(section for _, section in sorted(others, key=lambda other: not other[0])) or "<p>There is nothing to draw.</p>"
+    rest = (
+        "".join(section for _, section in sorted(others, key=lambda other: not other[0]))
+        or "<p>There is nothing to draw.</p>"
+    )
     introduction = _introduction(bool(broken), inconsistency, violation)
     return _page(title, f'<p class="run">{escape(title)}</p>{"".join(broken)}{introduction}{rest}')
 
@@ -98,13 +101,19 @@ that it needs. An operation that ended after the red one is drawn as unknown.</f
 def _shortly_before(culprit: Operation, operations: Sequence[Operation]) -> list[Operation]:
     """Return the culprit and the last operations that ended before it."""
     ended = [
-        one for one in operations if one.responded is not None and culprit.responded is not None and one.responded <= culprit.responded
+        one
+        for one in operations
+        if one.responded is not None and culprit.responded is not None and one.responded <= culprit.responded
     ]
     return sorted(ended, key=lambda one: one.responded or 0)[-_SHOWN_COUNT:]
 
 
 def _key_section(
-    model: str, key: str, operations: list[Operation], verdict: Linearizable | Inconclusive, culprit: tuple[str, int] | None
+    model: str,
+    key: str,
+    operations: list[Operation],
+    verdict: Linearizable | Inconclusive,
+    culprit: tuple[str, int] | None,
 ) -> tuple[bool, str]:
     """Return whether the culprit is on this key, and a section with the operations. With a culprit, it has only the last ones."""
     found = next((operation for operation in operations if (operation.client, operation.invoked) == culprit), None)
@@ -143,7 +152,9 @@ def _explanation(verdict: NotLinearizable) -> str:
 
 
 def _table(verdict: NotLinearizable) -> str:
-    rows = [f'<tr class="first"><td></td><td></td><td>at first</td><td><code>{escape(verdict.initial)}</code></td></tr>']
+    rows = [
+        f'<tr class="first"><td></td><td></td><td>at first</td><td><code>{escape(verdict.initial)}</code></td></tr>'
+    ]
     for number, step in enumerate(verdict.longest_order, start=1):
         operation = step.operation
         rows.append(
@@ -260,7 +271,9 @@ def _columns(operations: Sequence[Operation]) -> dict[_Event, float]:
     columns: dict[_Event, float] = {}
     x = 0.0
     for event in sorted({_begin(operation) for operation in operations} | ending.keys()):
-        columns[event] = x = max([x, *(columns[_begin(operation)] + _width(operation) for operation in ending.get(event, ()))])
+        columns[event] = x = max(
+            [x, *(columns[_begin(operation)] + _width(operation) for operation in ending.get(event, ()))]
+        )
         x += _STEP
     stretch = max(1.0, (_PAGE - _GUTTER) / max(columns.values()))
     return {event: _GUTTER + stretch * x for event, x in columns.items()}

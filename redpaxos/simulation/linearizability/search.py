@@ -390,7 +390,9 @@ class Search:
             self._budget.left -= 1
             after = self._model.step(node.state, call.input, UNKNOWN)
             if after is not None and after != node.state and self._is_justified(node, call, after):
-                placed = WalkPosition(node.moment, node.placed, node.used | call.bit, after, node.state, (node.trail, call))
+                placed = WalkPosition(
+                    node.moment, node.placed, node.used | call.bit, after, node.state, (node.trail, call)
+                )
                 if not self._is_dead_end(node, placed):
                     yield placed
 

@@ -90,8 +90,13 @@ def _ends(operations: Sequence[Operation]) -> list[int]:
 
 def _until(time: int, operations: Sequence[Operation]) -> list[Operation]:
     """Return the history as it was known at this time, by invocation."""
-    begun = sorted((operation for operation in operations if operation.invoked <= time), key=lambda operation: operation.invoked)
-    return [operation if operation.responded is None or operation.responded <= time else _unended(operation) for operation in begun]
+    begun = sorted(
+        (operation for operation in operations if operation.invoked <= time), key=lambda operation: operation.invoked
+    )
+    return [
+        operation if operation.responded is None or operation.responded <= time else _unended(operation)
+        for operation in begun
+    ]
 
 
 def _since(time: int, operations: Sequence[Operation]) -> list[Operation]:

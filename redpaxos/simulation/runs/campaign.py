@@ -76,7 +76,10 @@ class Campaign(Struct):
     def go_on(self, jobs: int) -> Iterator[Totals]:
         """Run the remaining seeds. Yield the summary of each part after it was added."""
         seeds = self.seeds
-        parts = (partial(run_seeds, seeds[at : at + SEEDS_PER_PART], self.scheduler) for at in range(0, len(seeds), SEEDS_PER_PART))
+        parts = (
+            partial(run_seeds, seeds[at : at + SEEDS_PER_PART], self.scheduler)
+            for at in range(0, len(seeds), SEEDS_PER_PART)
+        )
         # The summary has no gaps, so a part that ends early waits for those before it.
         early: dict[int, Totals] = {}
         with closing(side_by_side(parts, jobs)) as results:

@@ -10,7 +10,14 @@ from functools import partial
 from redpaxos.paxos.membership import first_members
 from redpaxos.paxos.storage.releases import LINEAGE_RELEASE, RELEASE, recorded_release
 from redpaxos.simulation.clients.client import SimulatedClient
-from redpaxos.simulation.scenarios.fault_kinds import CLONED, EMPTIED, FOUNDER, LOG_REVERTED, MEMORY_REVERTED, STOPPED_COPY
+from redpaxos.simulation.scenarios.fault_kinds import (
+    CLONED,
+    EMPTIED,
+    FOUNDER,
+    LOG_REVERTED,
+    MEMORY_REVERTED,
+    STOPPED_COPY,
+)
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
 from redpaxos.simulation.world.cluster import SimulatedCluster
 from redpaxos.simulation.world.disks import Disk
@@ -54,13 +61,17 @@ class Copies:
         """Copy a node's disks, and return the function that uses the copies."""
         if fault.kind == STOPPED_COPY:
             node.stop()
-        disks = {store: disk.copy() for store, disk in node.disks.items() if store == "log" or fault.kind != LOG_REVERTED}
+        disks = {
+            store: disk.copy() for store, disk in node.disks.items() if store == "log" or fault.kind != LOG_REVERTED
+        }
         for store, copy in disks.items():
             self._cluster.on_disk_copied(node.disks[store], copy)
         node.start()
         if fault.kind == CLONED:
             return partial(self._clone, node, disks, fault.amount)
-        return partial(self._revert, node, disks, fault.amount, node.save_memory(disks) if fault.kind == MEMORY_REVERTED else None)
+        return partial(
+            self._revert, node, disks, fault.amount, node.save_memory(disks) if fault.kind == MEMORY_REVERTED else None
+        )
 
     def _once_turned(self, fault: Fault, act: Callable[[], None]) -> None:
         if self._world.now >= self._calm_at:
@@ -73,7 +84,9 @@ class Copies:
         else:
             self._world.after(_LOOK_SECONDS, partial(self._once_turned, fault, act))
 
-    def _revert(self, node: SimulatedNode, disks: dict[str, Disk], down_seconds: float, resume: Callable[[], bool] | None) -> None:
+    def _revert(
+        self, node: SimulatedNode, disks: dict[str, Disk], down_seconds: float, resume: Callable[[], bool] | None
+    ) -> None:
         if resume is not None and resume():
             self._world.fired["memory taken back"] += 1
         elif disks:

@@ -28,7 +28,9 @@ def picture(result: Result, *, row_limit: int = 400) -> str:
     for time, who, what in result.trace.notes:
         builder.add(time, who, what)
     left_out = len(builder.rows) - row_limit
-    shown = [Remark(f"{left_out} earlier rows are not drawn"), *builder.rows[-row_limit:]] if left_out > 0 else builder.rows
+    shown = (
+        [Remark(f"{left_out} earlier rows are not drawn"), *builder.rows[-row_limit:]] if left_out > 0 else builder.rows
+    )
     named = {name: None for row in shown for name in _actors(row)}
     actors = [node.name for node in result.plan.nodes if node.name in named]
     actors += [name for name in named if name not in actors]
@@ -103,7 +105,9 @@ class _LadderBuilder:
 def _usual_group(result: Result) -> str:
     """Return the group that labels do not name: the only group in the drawing, or the log."""
     envelopes = [what for _, who, what in result.trace.notes if isinstance(what, Envelope) and " -> " in who]
-    groups = {letter.group for what in envelopes for letter in what.letters if type(letter.message).__name__ not in CHATTER}
+    groups = {
+        letter.group for what in envelopes for letter in what.letters if type(letter.message).__name__ not in CHATTER
+    }
     return groups.pop() if len(groups) == 1 else LOG
 
 

@@ -254,7 +254,9 @@ class Nemesis:
             node.crash()
             node.is_absent = not fault.amount
             self._later(fault.seconds + self._chance.random(), node.start)
-        self._world.after(fault.seconds, lambda: self.add_member(new_node, lost, self._chance.choice(others).membership))
+        self._world.after(
+            fault.seconds, lambda: self.add_member(new_node, lost, self._chance.choice(others).membership)
+        )
 
     def _flip_bit(self, fault: Fault) -> None:
         for node in self._running_targets(fault):
@@ -314,25 +316,34 @@ class Nemesis:
     def _burst(self, fault: Fault) -> None:
         """Make the links worse for a while."""
         self._record_fault(fault)
-        self._later(fault.seconds, self._network.worsen({name: share * fault.amount for name, share in BURSTS[fault.kind].items()}))
+        self._later(
+            fault.seconds,
+            self._network.worsen({name: share * fault.amount for name, share in BURSTS[fault.kind].items()}),
+        )
 
     def _garbage(self, fault: Fault) -> None:
         """Publish malformed frames on the internal channels."""
         for target in (ACCEPTORS, PROPOSERS, LEARNERS, EVERYONE, *fault.targets):
             self._record_fault(fault)
-            payload = self._chance.choice((b"", b"rp", b"rp\x02\x00")) + self._chance.randbytes(self._chance.randint(0, 60))
+            payload = self._chance.choice((b"", b"rp", b"rp\x02\x00")) + self._chance.randbytes(
+                self._chance.randint(0, 60)
+            )
             with contextlib.suppress(TransportError):
                 self._foreign_endpoint.publish(CHANNELS.outgoing(target, "evil"), payload)
 
     def _lose_subscriptions(self, fault: Fault) -> None:
         self._record_fault(fault)
-        self._network.drop_subscriptions(fault.targets or self._network.names, lambda: self._chance.random() * fault.seconds)
+        self._network.drop_subscriptions(
+            fault.targets or self._network.names, lambda: self._chance.random() * fault.seconds
+        )
 
     def _server_fault(self, fault: Fault) -> None:
         self._record_fault(fault)
         network, now = self._network, self._world.now
         if fault.kind in OUTAGES:
-            network.outages.append(Outage(int(fault.amount), fault.targets, now, now + fault.seconds, **OUTAGES[fault.kind]))
+            network.outages.append(
+                Outage(int(fault.amount), fault.targets, now, now + fault.seconds, **OUTAGES[fault.kind])
+            )
         elif fault.kind == "server frozen":
             network.frozen_until = now + fault.seconds
         else:
@@ -340,7 +351,9 @@ class Nemesis:
             self._later(fault.seconds, partial(setattr, network, "is_down", False))
         if fault.kind == "server killed":
             network.killed_at = now
-            network.drop_subscriptions(network.names, lambda: fault.seconds + self._chance.random() * _RESUBSCRIBE_SECONDS)
+            network.drop_subscriptions(
+                network.names, lambda: fault.seconds + self._chance.random() * _RESUBSCRIBE_SECONDS
+            )
 
     # ---- calm --------------------------------------------------------------------------------------------------------------------
 

@@ -42,13 +42,19 @@ _NOISE = LinkPlan(loss=0.2, duplication=0.05, spread_seconds=0.02, late_chance=0
 _CHAOS_SECONDS = 1.5
 # Any cluster with production settings makes progress much sooner.
 _CALM_SECONDS = 30.0
-_CRASHES = tuple(Fault(0.2 * number + 0.05 * place, "crash", (name,), 0.05) for number in range(1, 5) for place, name in enumerate(_NAMES))
+_CRASHES = tuple(
+    Fault(0.2 * number + 0.05 * place, "crash", (name,), 0.05)
+    for number in range(1, 5)
+    for place, name in enumerate(_NAMES)
+)
 
 
 class Minimizer:
     """Find the run with the fewest messages that violates the same invariant, within a budget of runs."""
 
-    def __init__(self, failing: Result, actors: Actors = PRODUCTION, run_count: int = 6000, machines: Machines = MACHINES) -> None:
+    def __init__(
+        self, failing: Result, actors: Actors = PRODUCTION, run_count: int = 6000, machines: Machines = MACHINES
+    ) -> None:
         assert failing.violation is not None, "only a failing run can be shrunk"
         self.best = failing
         self.run_count = 0
@@ -62,7 +68,11 @@ class Minimizer:
         """Return the smallest failing run that was found."""
         failing = self.best
         plan = failing.plan if self._invariant == "progress" else replace(failing.plan, calm_seconds=0.0)
-        plain = (result for plain in plain_plans(plan) for result in self._failing(plain, max(1, self._limit // _BUDGET_PART)))
+        plain = (
+            result
+            for plain in plain_plans(plan)
+            for result in self._failing(plain, max(1, self._limit // _BUDGET_PART))
+        )
         starts = list(islice(plain, _CANDIDATE_COUNT)) or [self._simplify_plan(failing)]
         # A run that is small after one round of passes usually becomes the smallest.
         begun = sorted((self._run_passes(start) for start in sorted(starts, key=size)), key=size)
@@ -93,7 +103,14 @@ class Minimizer:
     def _run_passes(self, start: Result) -> Result:
         """Apply all passes once."""
         self.best = start
-        removals = (self._drop_calm, self._drop_faults, self._drop_kinds, self._drop_deliveries, self._drop_requests, self._drop_nodes)
+        removals = (
+            self._drop_calm,
+            self._drop_faults,
+            self._drop_kinds,
+            self._drop_deliveries,
+            self._drop_requests,
+            self._drop_nodes,
+        )
         for simplify in (*removals, self._reset_settings):
             simplify()
         return self.best
@@ -129,7 +146,9 @@ class Minimizer:
     def _drop_units(self, unit: Callable[[Delivery], Hashable]) -> None:
         plan, carried = self.best.plan, self.best.carried
         units = list(dict.fromkeys(map(unit, carried)))
-        minimal_subset(units, lambda kept: self.fails(replace(plan, heard=tuple(one for one in carried if unit(one) in kept))))
+        minimal_subset(
+            units, lambda kept: self.fails(replace(plan, heard=tuple(one for one in carried if unit(one) in kept)))
+        )
 
     def _drop_deliveries(self) -> None:
         """Lose every message that the violation does not need."""
@@ -152,7 +171,10 @@ class Minimizer:
         for name in [node.name for node in self.best.plan.nodes]:
             for role in ROLES:
                 self.fails(
-                    with_nodes(self.best.plan, [_without(node, role) if node.name == name else node for node in self.best.plan.nodes])
+                    with_nodes(
+                        self.best.plan,
+                        [_without(node, role) if node.name == name else node for node in self.best.plan.nodes],
+                    )
                 )
 
     def _reset_settings(self) -> None:
@@ -223,7 +245,9 @@ def plain_plans(plan: Plan) -> Iterator[Plan]:
 
 def _simple_clients(verb: str, key: str) -> Iterator[tuple[ClientPlan, ...]]:
     """Yield one client with one request, then two clients that ask at the same time."""
-    clients = tuple(ClientPlan(f"c{value}", (Request(0.1, verb, key, f"id{value}", b"%d" % value),)) for value in (1, 2))
+    clients = tuple(
+        ClientPlan(f"c{value}", (Request(0.1, verb, key, f"id{value}", b"%d" % value),)) for value in (1, 2)
+    )
     yield clients[:1]
     yield clients
 
@@ -238,7 +262,9 @@ def _readers(plan: Plan) -> Iterator[tuple[ClientPlan, ...]]:
 
 def as_in_production(plan: Plan) -> Plan:
     """Return the plan with production settings, and with a calm that is long enough for them, if it has one."""
-    return replace(plan, settings=Settings(), calm_seconds=max(plan.calm_seconds, _CALM_SECONDS) if plan.calm_seconds else 0.0)
+    return replace(
+        plan, settings=Settings(), calm_seconds=max(plan.calm_seconds, _CALM_SECONDS) if plan.calm_seconds else 0.0
+    )
 
 
 CHANGES: tuple[Change, ...] = (
@@ -265,7 +291,9 @@ def with_nodes(plan: Plan, nodes: Collection[NodePlan]) -> Plan | None:
         nodes=tuple(nodes),
         members=members,
         core=core,
-        faults=tuple(fault for each in plan.faults if (fault := _without_missing_targets(each, [*names, LEADER])) is not None),
+        faults=tuple(
+            fault for each in plan.faults if (fault := _without_missing_targets(each, [*names, LEADER])) is not None
+        ),
         clients=tuple(_without_missing_nodes(client, names) for client in plan.clients),
     )
 

@@ -31,7 +31,9 @@ _ARRIVAL_SHARE = 0.4
 class RoundNetwork(Network):
     """Deliver the messages of one round at the beginning of the next. Only some nodes receive a sender in a round."""
 
-    def __init__(self, world: World, rounds: RoundPlan, nodes: Iterable[str], heard: Iterable[Delivery] | None = None) -> None:
+    def __init__(
+        self, world: World, rounds: RoundPlan, nodes: Iterable[str], heard: Iterable[Delivery] | None = None
+    ) -> None:
         super().__init__(world, LinkPlan(), heard)
         self._rounds = rounds
         self._nodes = frozenset(nodes)
@@ -67,7 +69,9 @@ def draw_rounds(seed: int) -> Plan:
     chance = Random(f"rounds {seed}")
     plan = chance.choice(DUELS)(draw_any(chance, seed), chance)
     names = [node.name for node in plan.nodes]
-    rounds = RoundPlan(_ROUND_SECONDS, heard=chance.choice((0.3, 0.5, 0.7, 0.9)), heard_clients=chance.choice((0.7, 1.0)))
+    rounds = RoundPlan(
+        _ROUND_SECONDS, heard=chance.choice((0.3, 0.5, 0.7, 0.9)), heard_clients=chance.choice((0.7, 1.0))
+    )
     crashes = chance.choice((0.0, 0.005, 0.02))
     count = int(plan.chaos_seconds / _ROUND_SECONDS)
     settings = _settings(plan.settings, chance)
@@ -79,7 +83,9 @@ def draw_rounds(seed: int) -> Plan:
         settings=settings,
         links=LinkPlan(),
         clients=tuple(_patient(client) for client in plan.clients),
-        faults=tuple(_crash(chance, name, number) for number in range(1, count) for name in names if chance.random() < crashes),
+        faults=tuple(
+            _crash(chance, name, number) for number in range(1, count) for name in names if chance.random() < crashes
+        ),
         rounds=rounds,
     )
     return with_fresh_values(in_rounds)
@@ -87,14 +93,18 @@ def draw_rounds(seed: int) -> Plan:
 
 def _patient(client: ClientPlan) -> ClientPlan:
     """Return the client with longer timeouts and at least four lanes, so that it sends other requests while it waits."""
-    requests = tuple(replace(request, timeout=max(request.timeout, _PATIENT_ROUNDS * _ROUND_SECONDS)) for request in client.requests)
+    requests = tuple(
+        replace(request, timeout=max(request.timeout, _PATIENT_ROUNDS * _ROUND_SECONDS)) for request in client.requests
+    )
     return replace(client, requests=requests, lane_count=max(client.lane_count, 4))
 
 
 def _crash(chance: Random, name: str, number: int) -> Fault:
     """Return a fault that keeps a node down for some rounds."""
     kind = chance.choice(("crash", "crash", "power cut while sending"))
-    return Fault(number * _ROUND_SECONDS, kind, (name,), chance.randint(1, 10) * _ROUND_SECONDS, float(chance.randint(0, 2)))
+    return Fault(
+        number * _ROUND_SECONDS, kind, (name,), chance.randint(1, 10) * _ROUND_SECONDS, float(chance.randint(0, 2))
+    )
 
 
 def _settings(settings: Settings, chance: Random) -> Settings:

@@ -17,7 +17,9 @@ _LOOK_SECONDS = 0.05
 class SeatChanges:
     """Carry out the faults REMOVED and RETURNED of a plan. They go on in the calm, where they have to come to an end."""
 
-    def __init__(self, plan: Plan, cluster: SimulatedCluster, nodes: dict[str, SimulatedNode], changer: MembershipChanger) -> None:
+    def __init__(
+        self, plan: Plan, cluster: SimulatedCluster, nodes: dict[str, SimulatedNode], changer: MembershipChanger
+    ) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._nodes = nodes
@@ -77,9 +79,15 @@ class SeatChanges:
         if fault.amount:
             node.crash()
             node.is_absent, disks = True, dict(node.disks)
-            self._world.after(fault.seconds, lambda: node.become_member(node.membership) if node.disks == disks else None)
+            self._world.after(
+                fault.seconds, lambda: node.become_member(node.membership) if node.disks == disks else None
+            )
         decide()
 
 
 def _may_lead(node: SimulatedNode, members: Membership) -> bool:
-    return "proposer" in node.plan.roles and node.plan.priority > 0 and (node.name in members.members or "acceptor" not in node.plan.roles)
+    return (
+        "proposer" in node.plan.roles
+        and node.plan.priority > 0
+        and (node.name in members.members or "acceptor" not in node.plan.roles)
+    )

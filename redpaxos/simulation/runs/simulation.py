@@ -29,7 +29,16 @@ from redpaxos.simulation.runs.fault_injection import Nemesis
 from redpaxos.simulation.runs.rounds import RoundNetwork, draw_rounds
 from redpaxos.simulation.runs.seat_changes import SeatChanges
 from redpaxos.simulation.scenarios.limits import limits_in_calm, overridden
-from redpaxos.simulation.scenarios.plan import CHANNELS, ROUNDS, WALK, ClientPlan, Delivery, Plan, Request, shortest_second_of
+from redpaxos.simulation.scenarios.plan import (
+    CHANNELS,
+    ROUNDS,
+    WALK,
+    ClientPlan,
+    Delivery,
+    Plan,
+    Request,
+    shortest_second_of,
+)
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.world.cluster import PRODUCTION, Actors, SimulatedCluster
 from redpaxos.simulation.world.network import Network
@@ -102,14 +111,19 @@ class Simulation:
         changer = MembershipChanger(self.world, self.network, self.cluster.codec, self.invariants, self.nodes)
         self.nemesis.add_member = changer.add_member
         self._seat_changes = SeatChanges(plan, self.cluster, self.nodes, changer)
-        self.clients = [SimulatedClient(client, self.world, self.network, self.cluster.codec, self.invariants) for client in plan.clients]
+        self.clients = [
+            SimulatedClient(client, self.world, self.network, self.cluster.codec, self.invariants)
+            for client in plan.clients
+        ]
         self.nemesis.copy = Copies(plan, self.cluster, self.nodes, self.clients, self._begin_history).inject
         self.prober = SimulatedClient(self._probe(), self.world, self.network, self.cluster.codec, self.invariants)
 
     def _watch(self) -> None:
         """Let new checkers watch the nodes."""
         cluster = self.cluster
-        self.invariants = Invariants(cluster.quorum, self._machines, lambda: self.world.now, shortest_second_of(self.plan))
+        self.invariants = Invariants(
+            cluster.quorum, self._machines, lambda: self.world.now, shortest_second_of(self.plan)
+        )
         cluster.disk_observer = self.invariants
         cluster.on_store_opened = self.invariants.opened
         cluster.on_disk_copied = self.invariants.copied
@@ -151,10 +165,14 @@ class Simulation:
         deadline = self.plan.chaos_seconds + self.plan.calm_seconds
         self._until(deadline, lambda: self._has_progressed() or self.invariants.has_heard_former)
         # After a violation no progress is required. The failed node may have closed its stores.
-        must_progress = self.invariants.violation is None and self.nemesis.must_progress and not self.invariants.has_heard_former
+        must_progress = (
+            self.invariants.violation is None and self.nemesis.must_progress and not self.invariants.has_heard_former
+        )
         recovery_seconds = self.world.now - self.plan.chaos_seconds if must_progress else 0.0
         if must_progress and not self._has_progressed():
-            self.invariants.fail("progress", f"the core made no progress within {self.plan.calm_seconds} s: {self._missing_progress()}")
+            self.invariants.fail(
+                "progress", f"the core made no progress within {self.plan.calm_seconds} s: {self._missing_progress()}"
+            )
         self._until(self.world.now + _FINAL_SECONDS, lambda: False)
         return recovery_seconds
 
@@ -176,7 +194,9 @@ class Simulation:
         while invariants.violation is None and world.next_time() <= time and not is_over():
             world.step()
             if world.step_count > _STEP_LIMIT:
-                invariants.fail("progress", f"{_STEP_LIMIT} steps in {world.now} virtual seconds: messages cause ever more messages")
+                invariants.fail(
+                    "progress", f"{_STEP_LIMIT} steps in {world.now} virtual seconds: messages cause ever more messages"
+                )
 
     def _probe(self) -> ClientPlan:
         """Return the requests that must succeed in the calm."""
@@ -193,23 +213,32 @@ class Simulation:
 
     def _has_progressed(self) -> bool:
         """Return whether all probes and changes of seats succeeded, and all replicas of the core have learned the whole log."""
-        if not self._seat_changes.is_over or not self.prober.is_done or self.prober.told[-1].outcome is not OutcomeKind.DONE:
+        if (
+            not self._seat_changes.is_over
+            or not self.prober.is_done
+            or self.prober.told[-1].outcome is not OutcomeKind.DONE
+        ):
             return False
         return all(self._is_complete(self.nodes[name]) for name in self.plan.core)
 
     def _is_complete(self, node: SimulatedNode) -> bool:
         known = None if node.is_absent else node.stores.get("log")
-        return known is None or (node.is_up and node.has_state and known.learned_end(LOG)[0] >= self.invariants.group(LOG).chosen_through)
+        return known is None or (
+            node.is_up and node.has_state and known.learned_end(LOG)[0] >= self.invariants.group(LOG).chosen_through
+        )
 
     def _missing_progress(self) -> str:
         """Describe the probes, and the nodes of the core that are behind."""
-        told = ", ".join(f"{one.request.id} {one.outcome.name if one.outcome is not None else 'waits'}" for one in self.prober.told)
+        told = ", ".join(
+            f"{one.request.id} {one.outcome.name if one.outcome is not None else 'waits'}" for one in self.prober.told
+        )
         behind = " ".join(name for name in self.plan.core if not self._is_complete(self.nodes[name]))
         return f"{told}; behind: {behind or 'none'}{'' if self._seat_changes.is_over else '; a change of seats has not ended'}"
 
     def _fail_node(self, node: str, error: BaseException) -> None:
         self.invariants.fail(
-            "no node fails by itself", f"{node}: {type(error).__name__}: {self.cluster.error_text(error)}{place_of(error)}"
+            "no node fails by itself",
+            f"{node}: {type(error).__name__}: {self.cluster.error_text(error)}{place_of(error)}",
         )
 
     def judge(self) -> None:
@@ -220,7 +249,9 @@ class Simulation:
             if self.invariants.violation is None and (inconsistency := judge(told, history.group(LOG), self._machines)):
                 self.invariants.fail(LINEARIZABILITY, inconsistency.text)
         if self.plan.has_witnesses and self.invariants.lives.is_unwitnessed:
-            self.invariants.fail("witnesses", "a copy that is behind met a quorum in which no member had recorded its later life")
+            self.invariants.fail(
+                "witnesses", "a copy that is behind met a quorum in which no member had recorded its later life"
+            )
 
     def _requests(self) -> list[RecordedRequest]:
         return [one for client in (*self.clients, self.prober) for one in client.told]
@@ -250,7 +281,12 @@ class Simulation:
 
 
 def run(
-    seed: int = 0, *, plan: Plan | None = None, actors: Actors = PRODUCTION, scheduler: str = WALK, machines: Machines = MACHINES
+    seed: int = 0,
+    *,
+    plan: Plan | None = None,
+    actors: Actors = PRODUCTION,
+    scheduler: str = WALK,
+    machines: Machines = MACHINES,
 ) -> Result:
     """Run the given plan, or the one drawn from this seed for a scheduler, and return the result."""
     return Simulation(plan_of(seed, scheduler) if plan is None else plan, actors, machines).run()

@@ -89,7 +89,12 @@ class Simulate:
         scheduler: str = WALK,
     ) -> Result:
         """Run one seed, and return the result even if it has a violation; `result.told` has every request with its answer."""
-        plan = self.plan(seed, _encoded(machine, calls, is_read=False), _encoded(machine, questions, is_read=True), scheduler=scheduler)
+        plan = self.plan(
+            seed,
+            _encoded(machine, calls, is_read=False),
+            _encoded(machine, questions, is_read=True),
+            scheduler=scheduler,
+        )
         return run(plan=plan, machines=_machines(machine))
 
     @staticmethod

@@ -23,7 +23,12 @@ SNAPSHOT_LOST = "snapshot lost"
 REPLACED, JOINED, REMOVED, RETURNED = "member replaced", "member added", "member removed", "member returned"
 """Changes of the members."""
 
-REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED = "disks reverted", "directory restored", "log reverted", "machine reverted"
+REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED = (
+    "disks reverted",
+    "directory restored",
+    "log reverted",
+    "machine reverted",
+)
 CLONED, EMPTIED, FOUNDER = "node cloned", "all disks emptied", "second founder"
 COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 """Faults that copy disks, and use the copies after `seconds`. `amount` is how long a reverted node is down, or how long a clone runs."""

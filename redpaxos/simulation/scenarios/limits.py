@@ -33,7 +33,11 @@ def draw_limits(chance: Random) -> tuple[Limit, ...]:
     """Return low limits: none in half of the runs, else each one with a chance of one half."""
     if chance.random() < 0.5:
         return ()
-    return tuple((module, name, chance.choice(values)) for (module, name), values in _SMALL_VALUES.items() if chance.random() < 0.5)
+    return tuple(
+        (module, name, chance.choice(values))
+        for (module, name), values in _SMALL_VALUES.items()
+        if chance.random() < 0.5
+    )
 
 
 def limits_in_calm(limits: Iterable[Limit]) -> tuple[Limit, ...]:

@@ -158,4 +158,6 @@ def shortest_second_of(plan: Plan) -> float:
     """Return the least time that elapses while any node's clock counts one second; 0 if a clock may jump."""
     if any(fault.kind == "clock jump" for fault in plan.faults):
         return 0.0
-    return min([node.clock_rate for node in plan.nodes] + [fault.amount for fault in plan.faults if fault.kind == "fast clock"])
+    return min(
+        [node.clock_rate for node in plan.nodes] + [fault.amount for fault in plan.faults if fault.kind == "fast clock"]
+    )

@@ -28,13 +28,27 @@ from redpaxos.simulation.scenarios.targeted.ephemeral_keys import with_ephemeral
 from redpaxos.simulation.scenarios.targeted.forgetting import with_forgetting, with_truncation
 from redpaxos.simulation.scenarios.targeted.members import with_replacements, with_seat_changes
 from redpaxos.simulation.scenarios.targeted.networks import with_several_servers, with_slow_links
-from redpaxos.simulation.scenarios.targeted.sequential import draw_copy_under_caller, draw_sequential_nodes, sequential, with_other_ways
+from redpaxos.simulation.scenarios.targeted.sequential import (
+    draw_copy_under_caller,
+    draw_sequential_nodes,
+    sequential,
+    with_other_ways,
+)
 from redpaxos.simulation.scenarios.targeted.upgrades import with_releases
 from redpaxos.simulation.scenarios.workloads import draw_clients, with_fresh_values
 
 _CLOCK_FAULTS = ("fast clock", "slow clock", "clock jump")
 _DISK_FAULTS = (BEFORE, AFTER, ERROR, FULL, "slow disk")
-_NODE_FAULTS = ("crash", "restart loop", "stop", "power cut while sending", "pause", "slow node", *_CLOCK_FAULTS, *_DISK_FAULTS)
+_NODE_FAULTS = (
+    "crash",
+    "restart loop",
+    "stop",
+    "power cut while sending",
+    "pause",
+    "slow node",
+    *_CLOCK_FAULTS,
+    *_DISK_FAULTS,
+)
 _SERVER_FAULTS = (*BURSTS, "server down", "server killed", "server frozen", "subscriptions lost")
 _PARTICIPANT_FAULTS = ("garbage frame", "subscriber cut off")
 
@@ -117,7 +131,9 @@ def with_priorities(plan: Plan, chance: Random) -> Plan:
         priorities[chance.choice(able)] = 0
     nodes = tuple(replace(node, priority=priorities[node.name]) for node in plan.nodes)
     return replace(
-        plan, nodes=nodes, limits=(*plan.limits, ("redpaxos.paxos.election.transferee", "_MIN_HEARTBEATS", chance.choice((1, 3))))
+        plan,
+        nodes=nodes,
+        limits=(*plan.limits, ("redpaxos.paxos.election.transferee", "_MIN_HEARTBEATS", chance.choice((1, 3)))),
     )
 
 
@@ -170,7 +186,9 @@ def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...]]:
         roles["n2"] = tuple(sorted({*roles["n2"], "proposer"}))
     drifts, lags = chance.random() < 0.3, chance.choice((0.0, 0.0, 0.002, 0.02))
     nodes = tuple(
-        NodePlan(name, played, clock_rate=chance.uniform(0.7, 1.4) if drifts else 1.0, lag_seconds=lags * chance.random())
+        NodePlan(
+            name, played, clock_rate=chance.uniform(0.7, 1.4) if drifts else 1.0, lag_seconds=lags * chance.random()
+        )
         for name, played in roles.items()
     )
     return nodes, tuple(name for name, played in roles.items() if "acceptor" in played)
@@ -242,7 +260,9 @@ def _draw_faults(chance: Random, names: list[str], core: tuple[str, ...], chaos_
     spare = [name for name in names if name not in core]
     if spare and chance.random() < 0.25:
         kind = chance.choice(("wipe", "wrong disk", "old copy"))
-        faults.append(Fault(chance.uniform(0.1, chaos_seconds), kind, (chance.choice(spare),), chance.uniform(0.0, 0.3)))
+        faults.append(
+            Fault(chance.uniform(0.1, chaos_seconds), kind, (chance.choice(spare),), chance.uniform(0.0, 0.3))
+        )
     return tuple(sorted(faults, key=lambda fault: fault.at))
 
 

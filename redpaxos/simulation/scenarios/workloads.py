@@ -73,7 +73,9 @@ def _draw_log_clients(chance: Random, chaos_seconds: float, proposers: list[str]
 
 
 def _draw_request(chance: Random, verb: str, request_id: str, at: float, decree: str) -> Request:
-    value = b"%d" % chance.randint(0, 99) if chance.random() < 0.8 else b'"%b"' % (b"x" * chance.choice((0, 5, 30, 200)))
+    value = (
+        b"%d" % chance.randint(0, 99) if chance.random() < 0.8 else b'"%b"' % (b"x" * chance.choice((0, 5, 30, 200)))
+    )
     timeout = chance.choice((0.3, 1.0, 3.0))
     match verb:
         case "query":
@@ -94,10 +96,14 @@ def _draw_request(chance: Random, verb: str, request_id: str, at: float, decree:
 def _draw_garbage(chance: Random) -> tuple[str, str, bytes]:
     """Draw a channel, an empty id, and a payload that is malformed, of another cluster, or from a forged sender."""
     letters = (Letter(LOG, FindLeader()),)
-    channel = chance.choice((CHANNELS.outgoing(ACCEPTORS, "evil"), CHANNELS.outgoing(PROPOSERS, "evil"), CHANNELS.json_channel("propose")))
+    channel = chance.choice(
+        (CHANNELS.outgoing(ACCEPTORS, "evil"), CHANNELS.outgoing(PROPOSERS, "evil"), CHANNELS.json_channel("propose"))
+    )
     foreign = Codec("elsewhere").encode(Envelope("elsewhere", "evil", "", "", 1, 1, letters))
     forged = Codec(CLUSTER).encode(Envelope(CLUSTER, "n1", "acceptor", "no-store", 1, 1, letters))
-    payload = chance.choice((foreign, forged, forged[:-3], b"rp\x01\x00", b"", chance.randbytes(40), b'{"value": }', b'{"decree": 7}'))
+    payload = chance.choice(
+        (foreign, forged, forged[:-3], b"rp\x01\x00", b"", chance.randbytes(40), b'{"value": }', b'{"decree": 7}')
+    )
     return channel, "", payload
 
 
@@ -112,7 +118,9 @@ class MachineWork(Struct, frozen=True):
     questions: tuple[bytes, ...] = ()
 
 
-def draw_machine_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...], work: MachineWork) -> tuple[ClientPlan, ...]:
+def draw_machine_clients(
+    chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...], work: MachineWork
+) -> tuple[ClientPlan, ...]:
     """Draw clients that send commands to a state machine and query its replicas."""
     readers = [node.name for node in nodes if {"proposer", "learner"} & set(node.roles)]
     clients = []
@@ -123,14 +131,20 @@ def draw_machine_clients(chance: Random, chaos_seconds: float, nodes: tuple[Node
             node = chance.choice(readers) if asks and chance.random() < 0.6 else ""
             body = chance.choice(work.questions if asks else work.calls)
             timeout = chance.choice((0.3, 1.0, 3.0))
-            requests.append(Request(at, "ask" if asks else "call", work.machine, f"m{number}-{count}", body, timeout, node=node))
+            requests.append(
+                Request(at, "ask" if asks else "call", work.machine, f"m{number}-{count}", body, timeout, node=node)
+            )
         clients.append(_with_session(chance, f"m{number}", requests))
     return tuple(clients)
 
 
 def _with_session(chance: Random, name: str, requests: list[Request]) -> ClientPlan:
     """Return a client with a random number of lanes, and a session with random expiry and patience."""
-    lane_count, expiry, patience = chance.choice((1, 1, 3)), chance.choice((0.5, 2.0, 60.0)), chance.choice((0.02, 0.25))
+    lane_count, expiry, patience = (
+        chance.choice((1, 1, 3)),
+        chance.choice((0.5, 2.0, 60.0)),
+        chance.choice((0.02, 0.25)),
+    )
     return ClientPlan(name, tuple(requests), "", lane_count, expiry, patience)
 
 
@@ -155,7 +169,11 @@ def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePl
                 verb, question, node = _draw_question(chance, keys, readers)
                 requests.append(Request(at, verb, KEY_VALUE, f"{name}-{count}", question, timeout, node=node))
             else:
-                value = chance.choice(_SMALL_VALUES) if chance.random() < 0.3 else b"%d-%d-%d" % (chance.randint(0, 99), number, count)
+                value = (
+                    chance.choice(_SMALL_VALUES)
+                    if chance.random() < 0.3
+                    else b"%d-%d-%d" % (chance.randint(0, 99), number, count)
+                )
                 body = encode(_draw_command(chance, chance.choice(commands), keys, value))
                 requests.append(Request(at, "call", KEY_VALUE, f"{name}-{count}", body, timeout))
         clients.append(_with_session(chance, name, requests))
@@ -218,13 +236,20 @@ def _draw_question(chance: Random, keys: list[str], readers: list[str]) -> tuple
 
 def with_fresh_values(plan: Plan) -> Plan:
     """Return the plan with a different value for each proposal."""
-    keys = [_proposal_key(request, f"{client.name} {place}") for client in plan.clients for place, request in enumerate(client.requests)]
+    keys = [
+        _proposal_key(request, f"{client.name} {place}")
+        for client in plan.clients
+        for place, request in enumerate(client.requests)
+    ]
     proposals = dict.fromkeys(key for key in keys if key)
-    numbers = Random(f"values {plan.seed}").sample(range(_FIRST_VALUE, max(_LAST_VALUE + 1, _FIRST_VALUE + len(proposals))), len(proposals))
+    numbers = Random(f"values {plan.seed}").sample(
+        range(_FIRST_VALUE, max(_LAST_VALUE + 1, _FIRST_VALUE + len(proposals))), len(proposals)
+    )
     new = dict(zip(proposals, numbers, strict=True))
     left = iter(keys)
     clients = tuple(
-        replace(client, requests=tuple(_with_value(request, new.get(next(left))) for request in client.requests)) for client in plan.clients
+        replace(client, requests=tuple(_with_value(request, new.get(next(left))) for request in client.requests))
+        for client in plan.clients
     )
     return replace(plan, clients=clients)
 

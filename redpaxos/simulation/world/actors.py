@@ -33,7 +33,11 @@ def exposing_roles(kind: type[RoleActor]) -> type[RoleActor]:
             self.log_partners = next((role for role in role_group.roles if isinstance(role, Partners)), None)
         return role_group
 
-    return type(f"Watched{kind.__name__}", (kind,), {"make_role_group": make_role_group, "log_replica": None, "log_partners": None})
+    return type(
+        f"Watched{kind.__name__}",
+        (kind,),
+        {"make_role_group": make_role_group, "log_replica": None, "log_partners": None},
+    )
 
 
 class SimulatedActor:
@@ -109,7 +113,9 @@ class Entrances:
         else:
             mailbox.hand_over(channel, payload)
 
-    def _vote_beside(self, endpoint: Endpoint, mailbox: Mailbox, channel: str, proposal: Envelope) -> tuple[str, Envelope] | None:
+    def _vote_beside(
+        self, endpoint: Endpoint, mailbox: Mailbox, channel: str, proposal: Envelope
+    ) -> tuple[str, Envelope] | None:
         if self.is_busy():
             return None
         encode = self._cluster.codec.encode

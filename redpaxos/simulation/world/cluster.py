@@ -50,7 +50,9 @@ class CachingCodec(Codec):
 class SimulatedCluster:
     """Hold what all nodes of a run share."""
 
-    def __init__(self, world: World, network: Network, members: tuple[str, ...], settings: Settings, secret: bytes = b"") -> None:
+    def __init__(
+        self, world: World, network: Network, members: tuple[str, ...], settings: Settings, secret: bytes = b""
+    ) -> None:
         self.world = world
         self.network = network
         self.codec = CachingCodec(CLUSTER, secret)

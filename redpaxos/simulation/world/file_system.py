@@ -64,7 +64,9 @@ class FileSystem:
             synced = self._synced.get((directory / name).stat().st_ino)
             if synced is None and chance.random() < _GONE_CHANCE:
                 continue
-            left[name] = content if content == synced else self._after_power_loss(name, synced or b"", content, chance, kept)
+            left[name] = (
+                content if content == synced else self._after_power_loss(name, synced or b"", content, chance, kept)
+            )
         return left
 
     def _after_power_loss(self, name: str, synced: bytes, content: bytes, chance: Random, kept: float) -> bytes:

@@ -47,5 +47,10 @@ def _restorers(found: Any) -> Iterator[Callable[[], object]]:
     elif isinstance(found, CellType):
         yield partial(setattr, found, "cell_contents", found.cell_contents)
     elif not getattr(getattr(found, "__struct_config__", None), "frozen", False):
-        names = (name for kind in type(found).__mro__ for name in vars(kind).get("__slots__", ()) if not name.startswith("__"))
+        names = (
+            name
+            for kind in type(found).__mro__
+            for name in vars(kind).get("__slots__", ())
+            if not name.startswith("__")
+        )
         yield from (partial(setattr, found, name, getattr(found, name)) for name in names if hasattr(found, name))

@@ -177,7 +177,9 @@ class Network:
 
     def _carry_over(self, server: int, packet: Packet) -> None:
         for target, deliver in self._route(packet.channel):
-            delay_seconds = max(end.connections.delay_seconds(server) for end in (packet.source, target) if end.connections)
+            delay_seconds = max(
+                end.connections.delay_seconds(server) for end in (packet.source, target) if end.connections
+            )
             if math.isinf(delay_seconds):
                 self.world.fired["loss in one server"] += 1
                 self.world.note(f"{packet.source.name} -x {target.name}", packet.traced)
@@ -205,7 +207,12 @@ class Network:
         if route is None:
             # Participants subscribe to the whole channel name, or to a prefix that ends before the sender's name.
             names = {channel, f"{channel[: channel.rfind(':') + 1]}*"}
-            found = [(endpoint, deliver) for endpoint in self._endpoints for name, deliver in endpoint.subscriptions if name in names]
+            found = [
+                (endpoint, deliver)
+                for endpoint in self._endpoints
+                for name, deliver in endpoint.subscriptions
+                if name in names
+            ]
             route = self._routes[channel] = found
         return route
 
@@ -215,7 +222,9 @@ class Network:
         link, delivery = self._next_delivery(source, heard_by, packet.kind)
         # Each delivery takes two random numbers, so that removing one does not change the next. Their later digits decide the rest.
         fate, pace = link.chance(), link.chance()
-        is_troubled = fate < plan.loss or self.cuts or self._heard is not None or self._unsubscribed_until > self.world.now
+        is_troubled = (
+            fate < plan.loss or self.cuts or self._heard is not None or self._unsubscribed_until > self.world.now
+        )
         if is_troubled and self._is_lost(target, delivery, fate):
             self.world.note(f"{source} -x {heard_by}", packet.traced)
             return

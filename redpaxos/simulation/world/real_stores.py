@@ -20,7 +20,17 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.storage.opening import beside
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.storage.records import KnownChosen, Learned, Marked, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.records import (
+    KnownChosen,
+    Learned,
+    Marked,
+    PeerStore,
+    Promised,
+    Record,
+    RoundUsed,
+    Truncated,
+    Voted,
+)
 from redpaxos.simulation.scenarios.fault_kinds import FLIP_HARMLESS, FLIP_REFUSED, LOST
 from redpaxos.simulation.world.disks import Disk, DiskObserver
 from redpaxos.simulation.world.file_system import Files, FileSystem, read_files
@@ -60,7 +70,15 @@ class _Journaled(_InterceptedStore, JournalStorage):
     """The default kind of store, with a small journal."""
 
     @classmethod
-    def open(cls, path: Path, *, cluster: str, node: str, before: CheckResult | None = None, journal_bytes: int = _JOURNAL_BYTES) -> Self:
+    def open(
+        cls,
+        path: Path,
+        *,
+        cluster: str,
+        node: str,
+        before: CheckResult | None = None,
+        journal_bytes: int = _JOURNAL_BYTES,
+    ) -> Self:
         return super().open(path, cluster=cluster, node=node, before=before, journal_bytes=journal_bytes)
 
 
@@ -261,7 +279,9 @@ def _answer(storage: Storage, query: tuple[str, ...]) -> object:
 def temporary_disks(world: World) -> Iterator[tuple[Path, Callable[..., Disk]]]:
     """Yield a temporary directory, in memory if possible, and a function that makes disks in it."""
     with contextlib.ExitStack() as undo:
-        name = undo.enter_context(TemporaryDirectory(prefix="redpaxos-sim-", dir=_RAM if os.access(_RAM, os.W_OK) else None))
+        name = undo.enter_context(
+            TemporaryDirectory(prefix="redpaxos-sim-", dir=_RAM if os.access(_RAM, os.W_OK) else None)
+        )
         file_system = FileSystem(Path(name), world.fired)
         undo.enter_context(reporting_syncs(file_system))
         yield file_system.path, partial(RealStoreDisk, world=world, file_system=file_system, undo=undo)

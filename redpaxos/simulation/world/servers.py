@@ -37,7 +37,11 @@ class Connections:
 
     def is_connected(self) -> bool:
         """Return whether the endpoint believes that it reaches any server, and tell its paths of a change."""
-        gone = {outage.server for outage in self._present_outages() if self._world.now >= outage.start + outage.noticed_seconds}
+        gone = {
+            outage.server
+            for outage in self._present_outages()
+            if self._world.now >= outage.start + outage.noticed_seconds
+        }
         if (up := [server for server in self._servers if server not in gone]) != self._up:
             self._up = up
             self.paths.set_up(up)
@@ -45,7 +49,11 @@ class Connections:
 
     def delay_seconds(self, server: int) -> float:
         """Return how much longer a payload takes between the endpoint and a server; infinite if it is lost."""
-        delays = [(outage.delay_seconds, outage.end - self._world.now) for outage in self._present_outages() if outage.server == server]
+        delays = [
+            (outage.delay_seconds, outage.end - self._world.now)
+            for outage in self._present_outages()
+            if outage.server == server
+        ]
         return max((delay if math.isinf(delay) else min(delay, left) for delay, left in delays), default=0.0)
 
     def review_later(self, publish: Callable[[int, str, bytes], None]) -> None:
@@ -63,4 +71,8 @@ class Connections:
             self._world.after(REVIEW_SECONDS, review)
 
     def _present_outages(self) -> list[Outage]:
-        return [outage for outage in self._outages if self._world.now < outage.end and (not outage.names or self._name in outage.names)]
+        return [
+            outage
+            for outage in self._outages
+            if self._world.now < outage.end and (not outage.names or self._name in outage.names)
+        ]

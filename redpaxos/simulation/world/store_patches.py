@@ -45,7 +45,9 @@ def reporting_syncs(file_system: FileSystem) -> contextlib.AbstractContextManage
 def seeded_secrets(chance: Random, store_id: str) -> contextlib.AbstractContextManager[None]:
     """Replace the random numbers of the stores, and give this id to a store that is created."""
     secrets = _Secrets(chance, store_id)
-    return overridden((f"redpaxos.actors.storage.{module}", "secrets", secrets) for module in ("opening", "journal", "sqlite"))
+    return overridden(
+        (f"redpaxos.actors.storage.{module}", "secrets", secrets) for module in ("opening", "journal", "sqlite")
+    )
 
 
 class _SyncReportingDatabase(Database):

@@ -92,7 +92,11 @@ class Model(ABC, Generic[State]):
 
     def removable(self, operations: Sequence[Operation]) -> list[frozenset[int]]:
         """Return sets of operations, by index. Promise: a linearizable history stays linearizable if whole sets are removed."""
-        return [frozenset((index,)) for index, operation in enumerate(operations) if self.observes(operation.input, heard(operation))]
+        return [
+            frozenset((index,))
+            for index, operation in enumerate(operations)
+            if self.observes(operation.input, heard(operation))
+        ]
 
     def describe(self, state: State) -> str:
         """Return the state in a few words, for people."""

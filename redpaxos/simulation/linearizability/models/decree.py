@@ -37,7 +37,11 @@ class Decree(Model[Winner]):
             case ("query",):
                 good = output is UNKNOWN or is_value(output)
             case ("decide", value):
-                good = is_value(value) and value is not None and (output is UNKNOWN or (is_value(output) and output is not None))
+                good = (
+                    is_value(value)
+                    and value is not None
+                    and (output is UNKNOWN or (is_value(output) and output is not None))
+                )
             case _:
                 good = False
         if not good:

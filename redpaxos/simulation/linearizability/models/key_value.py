@@ -12,7 +12,17 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import NamedTuple, Self
 
 from redpaxos.simulation.linearizability.history import Input, Operation, Output, Scalar, text_of
-from redpaxos.simulation.linearizability.models.base import ANYTHING, NOTHING, UNKNOWN, UNSEEN, Heard, Model, is_number, is_value, refuse
+from redpaxos.simulation.linearizability.models.base import (
+    ANYTHING,
+    NOTHING,
+    UNKNOWN,
+    UNSEEN,
+    Heard,
+    Model,
+    is_number,
+    is_value,
+    refuse,
+)
 
 _USAGE = "put(value), get(), delete(), compare_and_set(expected, value) and compare_and_set_revision(expected, value)"
 
@@ -125,7 +135,9 @@ class KeyValueModel(Model[KeyState]):
             raise refuse(self, input, output, _USAGE)
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
-        mentioned = frozenset(value for operation in operations for value in _mentions(operation.input, operation.output))
+        mentioned = frozenset(
+            value for operation in operations for value in _mentions(operation.input, operation.output)
+        )
         return type(self)(mentioned, self._initial)
 
     def midway(self) -> Self:
@@ -169,7 +181,11 @@ class KeyValueModel(Model[KeyState]):
     def describe(self, state: KeyState) -> str:
         if state.value is None or state.value is ANYTHING:
             return "absent" if state.value is None else "anything"
-        return f"{text_of(state.value)} at revision {state.revision.told}" if state.revision.exact else text_of(state.value)
+        return (
+            f"{text_of(state.value)} at revision {state.revision.told}"
+            if state.revision.exact
+            else text_of(state.value)
+        )
 
 
 def _get(state: KeyState, output: Heard) -> KeyState | None:

@@ -60,7 +60,10 @@ class AppendOnlyLog(Model[Entries]):
     unknown_only_enables = True
 
     def __init__(
-        self, told: dict[int, Scalar] | None = None, seen: frozenset[Scalar] | None = None, reserved: frozenset[Scalar] = frozenset()
+        self,
+        told: dict[int, Scalar] | None = None,
+        seen: frozenset[Scalar] | None = None,
+        reserved: frozenset[Scalar] = frozenset(),
     ) -> None:
         # The values at the revisions that any answer mentions. Every order must have them there.
         self._told = {} if told is None else told
@@ -97,7 +100,11 @@ class AppendOnlyLog(Model[Entries]):
             case ("length",):
                 good = output is UNKNOWN or is_number(output)
             case ("read", int(first), int(count)):
-                good = first >= 1 and count >= 0 and (output is UNKNOWN or (isinstance(output, tuple) and all(map(is_value, output))))
+                good = (
+                    first >= 1
+                    and count >= 0
+                    and (output is UNKNOWN or (isinstance(output, tuple) and all(map(is_value, output))))
+                )
             case _:
                 good = False
         if not good:
@@ -109,7 +116,9 @@ class AppendOnlyLog(Model[Entries]):
             told |= _told(operation)
         proposed = Counter(operation.input[1] for operation in operations if operation.input[0] == "propose")
         needed = Counter(told.values())
-        return type(self)(told, frozenset(needed), frozenset(value for value in needed if proposed[value] <= needed[value]))
+        return type(self)(
+            told, frozenset(needed), frozenset(value for value in needed if proposed[value] <= needed[value])
+        )
 
     def canonical(self, input: Input) -> tuple[object, ...]:
         hidden = input[0] == "propose" and self._seen is not None and input[1] not in self._seen

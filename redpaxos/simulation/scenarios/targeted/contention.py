@@ -7,7 +7,17 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.messages import CLAIM_MARK, CLAIM_RELEASE, KEY_VALUE, Add, ClaimFree, CompareAndSet, Delete, Free, encode
+from redpaxos.paxos.machines.kv.messages import (
+    CLAIM_MARK,
+    CLAIM_RELEASE,
+    KEY_VALUE,
+    Add,
+    ClaimFree,
+    CompareAndSet,
+    Delete,
+    Free,
+    encode,
+)
 from redpaxos.simulation.scenarios.plan import ClientPlan, Plan, Request
 
 _JOBS = "job/"

@@ -15,7 +15,15 @@ from msgspec.structs import replace
 from redpaxos.paxos.context import RIVAL_TIMEOUTS
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.settings import Settings
-from redpaxos.simulation.scenarios.fault_kinds import CLONED, COPIES, EMPTIED, FOUNDER, MEMORY_REVERTED, REVERTED, STOPPED_COPY
+from redpaxos.simulation.scenarios.fault_kinds import (
+    CLONED,
+    COPIES,
+    EMPTIED,
+    FOUNDER,
+    MEMORY_REVERTED,
+    REVERTED,
+    STOPPED_COPY,
+)
 from redpaxos.simulation.scenarios.plan import CLONE, LEADER, ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.disks import deciding_client
 from redpaxos.simulation.scenarios.targeted.members import tolerates_changes
@@ -26,7 +34,13 @@ from redpaxos.simulation.scenarios.workloads import with_fresh_values
 TURN_SECONDS = 0.8
 # How long members have to hear a store, until they have recorded its life.
 _WITNESS_SECONDS = 1.0
-QUICK = Settings(heartbeat_seconds=0.05, election_timeout_seconds=0.3, election_jitter_seconds=0.1, ask_seconds=0.05, retry_seconds=0.1)
+QUICK = Settings(
+    heartbeat_seconds=0.05,
+    election_timeout_seconds=0.3,
+    election_jitter_seconds=0.1,
+    ask_seconds=0.05,
+    retry_seconds=0.1,
+)
 
 
 def with_copies(plan: Plan) -> Plan:
@@ -50,11 +64,15 @@ def copying(plan: Plan, chance: Random) -> Plan:
         kind, name = chance.choice((*COPIES, CLONED)), chance.choice(spare)
         used_at = chance.uniform(TURN_SECONDS, plan.chaos_seconds - 0.1)
         at = max(0.0, used_at - chance.choice((0.0, 0.05, 0.3, 1.0)) * chance.uniform(0.5, 1.5))
-        faults.append(Fault(at, kind, (name,), used_at - at, chance.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1))))
+        faults.append(
+            Fault(at, kind, (name,), used_at - at, chance.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1)))
+        )
         if chance.random() < 0.3:
             machines = [name + CLONE, *(node.name for node in plan.nodes)]
             chance.shuffle(machines)
-            faults.append(Fault(used_at, "split", tuple(machines), chance.choice((0.1, 0.6)), float(len(machines) // 2)))
+            faults.append(
+                Fault(used_at, "split", tuple(machines), chance.choice((0.1, 0.6)), float(len(machines) // 2))
+            )
     return _with_faults(plan, *faults)
 
 
@@ -63,16 +81,34 @@ def emptying(plan: Plan, chance: Random) -> Plan:
     if not tolerates_changes(plan):
         return plan
     plan = after_the_turn(plan)
-    clients = tuple(replace(client, requests=tuple(one for one in client.requests if "door" not in one.verb)) for client in plan.clients)
+    clients = tuple(
+        replace(client, requests=tuple(one for one in client.requests if "door" not in one.verb))
+        for client in plan.clients
+    )
     # Each client meets the first cluster, and comes back when the second one answers.
     first, last = Request(0.9 * TURN_SECONDS, "read", value=b"1", timeout=0.2), plan.chaos_seconds + TURN_SECONDS
-    again = [tuple(replace(one, at=last, id=one.id and f"{one.id}-again", timeout=0.3) for one in each.requests[:2]) for each in clients]
-    clients = tuple(replace(client, requests=(first, *client.requests, *more)) for client, more in zip(clients, again, strict=True))
-    fault = Fault(chance.uniform(TURN_SECONDS, plan.chaos_seconds), EMPTIED, (), chance.choice((0.0, 0.1)), chance.choice((0.0, 1.0)))
+    again = [
+        tuple(replace(one, at=last, id=one.id and f"{one.id}-again", timeout=0.3) for one in each.requests[:2])
+        for each in clients
+    ]
+    clients = tuple(
+        replace(client, requests=(first, *client.requests, *more)) for client, more in zip(clients, again, strict=True)
+    )
+    fault = Fault(
+        chance.uniform(TURN_SECONDS, plan.chaos_seconds),
+        EMPTIED,
+        (),
+        chance.choice((0.0, 0.1)),
+        chance.choice((0.0, 1.0)),
+    )
     # After a frame of the former cluster, a founder waits until that has been silent, and then for its next request to be registered.
     wait_seconds = RIVAL_TIMEOUTS * plan.settings.election_timeout_seconds + 2 * plan.settings.backoff_cap_seconds
-    longer_seconds = wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
-    return _with_faults(replace(plan, clients=clients, chaos_seconds=last + 0.6, calm_seconds=plan.calm_seconds + longer_seconds), fault)
+    longer_seconds = (
+        wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
+    )
+    return _with_faults(
+        replace(plan, clients=clients, chaos_seconds=last + 0.6, calm_seconds=plan.calm_seconds + longer_seconds), fault
+    )
 
 
 def revert_voter(plan: Plan, chance: Random) -> Plan:
@@ -95,16 +131,25 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
         faults.append(Fault(reverted_at + 0.01, "restart loop", (voter,), 0.2, 0.005))
     if len(others) > 1 and chance.random() < 0.7:
         # The next proposer is no witness itself, and the witness never reaches the copy.
-        faults.append(Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), healed_at - TURN_SECONDS))
+        faults.append(
+            Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), healed_at - TURN_SECONDS)
+        )
         faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), 9.0))
     clients = (
         _writer(voters[0], split_at),
         deciding_client("c1", voters[0], b"1", split_at),
         deciding_client("c2", others[0], b"2", healed_at),
         # With these, a machine that is reverted with its memory overtakes the counts without a restart.
-        ClientPlan("c3", tuple(Request(reverted_at + 0.1, "decide", f"e{step}", f"e{step}", b"3", 0.1) for step in range(40)), voter, 40),
+        ClientPlan(
+            "c3",
+            tuple(Request(reverted_at + 0.1, "decide", f"e{step}", f"e{step}", b"3", 0.1) for step in range(40)),
+            voter,
+            40,
+        ),
     )
-    return _with_faults(replace(plan, clients=clients, chaos_seconds=healed_at + 1.0, core=tuple(sorted((*voters, *others)))), *faults)
+    return _with_faults(
+        replace(plan, clients=clients, chaos_seconds=healed_at + 1.0, core=tuple(sorted((*voters, *others)))), *faults
+    )
 
 
 def clone_beside_original(plan: Plan, chance: Random) -> Plan:
@@ -121,25 +166,50 @@ def _healthy(plan: Plan, chance: Random) -> Plan:
     """Return a plan of three or five nodes of the latest release, on links that lose nothing."""
     names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1))
     links = LinkPlan(spread_seconds=chance.choice((0.0, 0.01)), duplication=chance.choice((0.0, 0.1)), reorders=True)
-    return upgraded(Plan(plan.seed, tuple(map(NodePlan, names)), names, QUICK, links, core=names, calm_seconds=10.0, has_witnesses=True))
+    return upgraded(
+        Plan(
+            plan.seed,
+            tuple(map(NodePlan, names)),
+            names,
+            QUICK,
+            links,
+            core=names,
+            calm_seconds=10.0,
+            has_witnesses=True,
+        )
+    )
 
 
 def _writer(node: str, until: float) -> ClientPlan:
     """Return a client that has a decree decided five times a second, so that the stores move on."""
     steps = range(round((until - TURN_SECONDS) * 5))
     return ClientPlan(
-        "c0", tuple(Request(TURN_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", 0.2) for step in steps), node
+        "c0",
+        tuple(Request(TURN_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", 0.2) for step in steps),
+        node,
     )
 
 
 def after_the_turn(plan: Plan) -> Plan:
     """Return the plan with nodes of the latest release, and with its faults and requests put off until they have probably turned."""
     clients = tuple(
-        replace(client, requests=tuple(replace(one, at=one.at + TURN_SECONDS) for one in client.requests)) for client in plan.clients
+        replace(client, requests=tuple(replace(one, at=one.at + TURN_SECONDS) for one in client.requests))
+        for client in plan.clients
     )
     faults = tuple(replace(fault, at=fault.at + TURN_SECONDS) for fault in plan.faults)
-    plan = replace(plan, settings=replace(plan.settings, heartbeat_seconds=0.05, election_timeout_seconds=0.3, election_jitter_seconds=0.1))
-    return replace(upgraded(plan), clients=clients, faults=faults, chaos_seconds=plan.chaos_seconds + TURN_SECONDS, is_admitted=True)
+    plan = replace(
+        plan,
+        settings=replace(
+            plan.settings, heartbeat_seconds=0.05, election_timeout_seconds=0.3, election_jitter_seconds=0.1
+        ),
+    )
+    return replace(
+        upgraded(plan),
+        clients=clients,
+        faults=faults,
+        chaos_seconds=plan.chaos_seconds + TURN_SECONDS,
+        is_admitted=True,
+    )
 
 
 def _with_faults(plan: Plan, *faults: Fault) -> Plan:

@@ -117,7 +117,12 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
         plan,
         nodes=tuple(NodePlan(name) for name in sorted(names)),
         members=tuple(sorted(names)),
-        links=LinkPlan(delay_seconds=0.001, spread_seconds=chance.choice((0.0, 0.01)), loss=chance.choice((0.0, 0.02)), reorders=True),
+        links=LinkPlan(
+            delay_seconds=0.001,
+            spread_seconds=chance.choice((0.0, 0.01)),
+            loss=chance.choice((0.0, 0.02)),
+            reorders=True,
+        ),
         clients=clients,
         faults=faults,
         chaos_seconds=healed_at + 1.5,
@@ -127,7 +132,9 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
 
 def deciding_client(name: str, node: str, value: bytes, at: float) -> ClientPlan:
     """Return a client that has decrees decided through one node, and then proposes an entry to the log."""
-    wants = tuple(Request(at, "decide", f"d{number}", f"{name}-{number}", value, 0.3) for number in range(_DECREE_COUNT))
+    wants = tuple(
+        Request(at, "decide", f"d{number}", f"{name}-{number}", value, 0.3) for number in range(_DECREE_COUNT)
+    )
     return ClientPlan(name, (*wants, Request(at, "propose", "", name, value, 0.5)), node)
 
 
@@ -145,5 +152,10 @@ def on_real_stores(plan: Plan, chance: Random) -> Plan:
     strikes = [(kind, chance.choice(names)) for kind in kinds]
     if spare and chance.random() < 0.8:
         strikes.append((chance.choice((FLIPPED, FLIPPED, "old copy")), chance.choice(spare)))
-    faults = [Fault(chance.uniform(0.1, plan.chaos_seconds), kind, (name,), chance.uniform(0.0, 0.3)) for kind, name in strikes]
-    return replace(plan, faults=tuple(sorted((*plan.faults, *faults), key=lambda fault: fault.at)), has_real_stores=True)
+    faults = [
+        Fault(chance.uniform(0.1, plan.chaos_seconds), kind, (name,), chance.uniform(0.0, 0.3))
+        for kind, name in strikes
+    ]
+    return replace(
+        plan, faults=tuple(sorted((*plan.faults, *faults), key=lambda fault: fault.at)), has_real_stores=True
+    )

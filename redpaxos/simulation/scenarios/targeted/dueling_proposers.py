@@ -12,7 +12,16 @@ from msgspec.structs import replace
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.settings import Settings
-from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
+from redpaxos.simulation.scenarios.plan import (
+    CATCH_UP_ASKS,
+    LEADER,
+    ClientPlan,
+    Fault,
+    LinkPlan,
+    NodePlan,
+    Plan,
+    Request,
+)
 from redpaxos.simulation.scenarios.workloads import draw_store_clients
 
 
@@ -23,9 +32,13 @@ def duel_for_decrees(plan: Plan, chance: Random) -> Plan:
     count = chance.randint(8, 20)
     clients = []
     for number in range(1, chance.choice((2, 3, 3, 5)) + 1):
-        requests = [_draw_request(chance, number, index, 0.2 + index * gap_seconds, gap_seconds) for index in range(count)]
+        requests = [
+            _draw_request(chance, number, index, 0.2 + index * gap_seconds, gap_seconds) for index in range(count)
+        ]
         clients.append(ClientPlan(f"c{number}", tuple(requests), proposers[number % len(proposers)]))
-    return _with_duel_faults(replace(plan, nodes=nodes, members=members, clients=tuple(clients)), chance, 0.4 + count * gap_seconds)
+    return _with_duel_faults(
+        replace(plan, nodes=nodes, members=members, clients=tuple(clients)), chance, 0.4 + count * gap_seconds
+    )
 
 
 def _draw_request(chance: Random, number: int, index: int, at: float, gap_seconds: float) -> Request:
@@ -41,11 +54,20 @@ def duel_for_the_log(plan: Plan, chance: Random) -> Plan:
     clients = []
     for number in range(1, chance.randint(2, 4) + 1):
         requests = [
-            Request(0.1, "propose", "", f"c{number}-{index}" if chance.random() < 0.6 else f"shared-{index}", b"%d" % index, 0.2)
+            Request(
+                0.1,
+                "propose",
+                "",
+                f"c{number}-{index}" if chance.random() < 0.6 else f"shared-{index}",
+                b"%d" % index,
+                0.2,
+            )
             for index in range(chance.randint(2, 8))
         ]
         clients.append(ClientPlan(f"c{number}", tuple(requests)))
-    duel = replace(plan, nodes=nodes, members=members, settings=with_short_timeouts(plan.settings, chance), clients=tuple(clients))
+    duel = replace(
+        plan, nodes=nodes, members=members, settings=with_short_timeouts(plan.settings, chance), clients=tuple(clients)
+    )
     return _with_duel_faults(duel, chance, 0.8)
 
 
@@ -57,12 +79,17 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
     nodes, members, _ = _draw_nodes(chance)
     settings, clients = with_short_timeouts(plan.settings, chance), draw_store_clients(chance, 0.7, nodes)
     impatient = tuple(replace(client, patience_seconds=chance.choice((0.02, 0.05))) for client in clients)
-    duel = _with_duel_faults(replace(plan, nodes=nodes, members=members, settings=settings, clients=impatient), chance, 0.7)
+    duel = _with_duel_faults(
+        replace(plan, nodes=nodes, members=members, settings=settings, clients=impatient), chance, 0.7
+    )
     if chance.random() < 0.5:
         return duel
     names = tuple(node.name for node in nodes)
     slow = tuple(replace(node, clock_rate=chance.choice((1.0, 1.0, 4.0))) for node in nodes)
-    alone = [Fault(number * 0.15, chance.choice(("isolated", "one way", "split")), (LEADER, *names), 0.12, 1.0) for number in (1, 2, 3, 4)]
+    alone = [
+        Fault(number * 0.15, chance.choice(("isolated", "one way", "split")), (LEADER, *names), 0.12, 1.0)
+        for number in (1, 2, 3, 4)
+    ]
     links = LinkPlan(delay_seconds=0.001, spread_seconds=0.004, reorders=True)
     # These clocks stay slow in the calm, which was measured for clocks that are about right.
     longer_seconds = CATCH_UP_ASKS * settings.ask_seconds * (max(node.clock_rate for node in slow) - 1.0)
@@ -76,23 +103,32 @@ def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
     writes = tuple(Request(at, "call", KEY_VALUE, value=encode(Put("k1", b"%.2f" % at)), timeout=0.2) for at in times)
     clients = [ClientPlan("c0", writes, lane_count=3, patience_seconds=0.02)]
     for number, node in enumerate((node for node in plan.nodes if "proposer" in node.roles), 1):
-        reads = tuple(Request(at, "ask", KEY_VALUE, value=encode(Get("k1")), timeout=0.04, node=node.name) for at in times)
+        reads = tuple(
+            Request(at, "ask", KEY_VALUE, value=encode(Get("k1")), timeout=0.04, node=node.name) for at in times
+        )
         clients.append(ClientPlan(f"c{number}", reads))
     nodes = tuple(replace(node, clock_rate=1.0) for node in plan.nodes)
     faults = (Fault(0.5, "slow clock", (LEADER,), 0.8, 20.0), Fault(0.6, "isolated", (LEADER, *names), 0.7, 1.0))
-    return replace(plan, nodes=nodes, clients=tuple(clients), faults=faults, links=LinkPlan(delay_seconds=0.001), chaos_seconds=1.3)
+    return replace(
+        plan, nodes=nodes, clients=tuple(clients), faults=faults, links=LinkPlan(delay_seconds=0.001), chaos_seconds=1.3
+    )
 
 
 def leave_successor_behind(plan: Plan, chance: Random) -> Plan:
     """A leader with a fast clock restarts again and again, and then is gone. Its only successor was cut off, and is many rounds behind."""
     acceptors, seconds = ("a1", "a2", "a3"), 4.0
-    nodes = (*(NodePlan(name, ("acceptor",)) for name in acceptors), *(NodePlan(name, ("proposer",)) for name in ("p1", "p2")))
+    nodes = (
+        *(NodePlan(name, ("acceptor",)) for name in acceptors),
+        *(NodePlan(name, ("proposer",)) for name in ("p1", "p2")),
+    )
     faults = (
         Fault(0.0, "isolated", ("p2", "p1", *acceptors), seconds),
         Fault(0.0, "fast clock", ("p1",), seconds, 0.05),
         Fault(0.1, "restart loop", ("p1",), seconds, chance.uniform(0.04, 0.06)),
     )
-    return Plan(plan.seed, nodes, acceptors, faults=faults, chaos_seconds=seconds, core=(*acceptors, "p2"), calm_seconds=5.0)
+    return Plan(
+        plan.seed, nodes, acceptors, faults=faults, chaos_seconds=seconds, core=(*acceptors, "p2"), calm_seconds=5.0
+    )
 
 
 DUELS = (duel_for_decrees, duel_for_the_log, duel_for_the_store)
@@ -115,7 +151,9 @@ def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...], 
     """Draw three or five nodes with all roles, or three acceptors and three proposers. Return them, the members and the proposers."""
     if chance.random() < 0.3:
         acceptors, proposers = ["a1", "a2", "a3"], ["p1", "p2", "p3"]
-        roles = [NodePlan(name, ("acceptor",)) for name in acceptors] + [NodePlan(name, ("proposer",)) for name in proposers]
+        roles = [NodePlan(name, ("acceptor",)) for name in acceptors] + [
+            NodePlan(name, ("proposer",)) for name in proposers
+        ]
         return tuple(roles), tuple(acceptors), proposers
     names = [f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1)]
     return tuple(NodePlan(name) for name in names), tuple(names), names
@@ -124,8 +162,16 @@ def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...], 
 def _with_duel_faults(plan: Plan, chance: Random, chaos_seconds: float) -> Plan:
     """Return the plan with the links and faults of a duel."""
     names = tuple(node.name for node in plan.nodes)
-    faults = [Fault(0.1, "patchwork", names, chaos_seconds, chance.choice((0.01, 0.03, 0.1)))] if chance.random() < 0.7 else []
-    kinds = [kind for kind in ("crash", "power cut while sending", "power cut after a write", "wipe") if chance.random() < 0.2]
+    faults = (
+        [Fault(0.1, "patchwork", names, chaos_seconds, chance.choice((0.01, 0.03, 0.1)))]
+        if chance.random() < 0.7
+        else []
+    )
+    kinds = [
+        kind
+        for kind in ("crash", "power cut while sending", "power cut after a write", "wipe")
+        if chance.random() < 0.2
+    ]
     faults += [_draw_fault(chance, kind, names, chaos_seconds) for kind in kinds]
     members = plan.members[: majority(plan.members).accept_count]
     core = tuple(name for name in names if name in members or name not in plan.members)

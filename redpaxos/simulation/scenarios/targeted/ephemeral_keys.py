@@ -9,7 +9,16 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, CompareAndSet, Delete, Expiring, Get, Put, command_decoder, encode
+from redpaxos.paxos.machines.kv.messages import (
+    KEY_VALUE,
+    CompareAndSet,
+    Delete,
+    Expiring,
+    Get,
+    Put,
+    command_decoder,
+    encode,
+)
 from redpaxos.simulation.scenarios.plan import ClientPlan, Plan, Request
 
 PREFIX = "e"
@@ -33,8 +42,13 @@ def with_ephemeral_keys(plan: Plan) -> Plan:
 
 def _with_short_session(client: ClientPlan, chance: Random) -> ClientPlan:
     """Return the client with requests for ephemeral keys and a session so short that lost messages let it expire."""
-    requests = tuple(_for_ephemeral_key(request, chance) if chance.random() < _REQUEST_SHARE else request for request in client.requests)
-    return replace(client, requests=requests, expiry_seconds=min(client.expiry_seconds, chance.choice((0.05, 0.1, 0.3))))
+    requests = tuple(
+        _for_ephemeral_key(request, chance) if chance.random() < _REQUEST_SHARE else request
+        for request in client.requests
+    )
+    return replace(
+        client, requests=requests, expiry_seconds=min(client.expiry_seconds, chance.choice((0.05, 0.1, 0.3)))
+    )
 
 
 def _for_ephemeral_key(request: Request, chance: Random) -> Request:

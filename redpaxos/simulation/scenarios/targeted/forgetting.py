@@ -45,13 +45,18 @@ def truncating(plan: Plan, chance: Random) -> Plan:
     if chance.random() < 0.5:
         # A lost snapshot does as much harm as a lost disk, so all nodes must be there in the calm.
         core = names
-        faults.append(Fault(chance.uniform(0.5, chaos_seconds), SNAPSHOT_LOST, (chance.choice(names),), chance.choice((0.0, 0.5))))
+        faults.append(
+            Fault(chance.uniform(0.5, chaos_seconds), SNAPSHOT_LOST, (chance.choice(names),), chance.choice((0.0, 0.5)))
+        )
     return replace(
         plan,
         nodes=nodes,
         members=names,
         settings=settings,
-        limits=(*plan.limits, *((_TRANSFER, limit, chance.choice((50, 1000))) for limit in ("_PIECE_BYTES", "_ANSWER_BYTES"))),
+        limits=(
+            *plan.limits,
+            *((_TRANSFER, limit, chance.choice((50, 1000))) for limit in ("_PIECE_BYTES", "_ANSWER_BYTES")),
+        ),
         clients=(*clients, *plan.clients),
         faults=tuple(sorted(faults, key=lambda fault: fault.at)),
         chaos_seconds=chaos_seconds,
@@ -65,12 +70,16 @@ def _draw_absence(chance: Random, names: tuple[str, ...], chaos_seconds: float) 
     kind = chance.choice(("crash", "crash", "stop", "isolated", "pause", "power cut while sending"))
     victim = chance.choice(names)
     targets = (victim, *(name for name in names if name != victim)) if kind == "isolated" else (victim,)
-    return Fault(chance.uniform(0.0, chaos_seconds), kind, targets, chance.choice((0.1, 0.8, 2.0)), chance.randint(0, 3))
+    return Fault(
+        chance.uniform(0.0, chaos_seconds), kind, targets, chance.choice((0.1, 0.8, 2.0)), chance.randint(0, 3)
+    )
 
 
 def _named(client: ClientPlan, name: str) -> ClientPlan:
     """Return the same client under another name, with request ids of its own."""
-    return replace(client, name=name, requests=tuple(replace(request, id=f"{name}-{request.id}") for request in client.requests))
+    return replace(
+        client, name=name, requests=tuple(replace(request, id=f"{name}-{request.id}") for request in client.requests)
+    )
 
 
 def with_forgetting(plan: Plan) -> Plan:
@@ -88,12 +97,26 @@ def forgetting(plan: Plan, chance: Random) -> Plan:
     for place, at in enumerate(sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(40))):
         number = chance.randrange(12)
         if chance.random() < 0.7:
-            requests.append(Request(at, chance.choice(("propose", "door")), "", f"again-{number}", b'"a%d"' % number, 0.5))
+            requests.append(
+                Request(at, chance.choice(("propose", "door")), "", f"again-{number}", b'"a%d"' % number, 0.5)
+            )
         else:
             requests.append(
-                Request(at, chance.choice(("decide", "forget")), f"brief-{number % 2}", f"brief-{place}", b'"b%d"' % place, 0.5)
+                Request(
+                    at,
+                    chance.choice(("decide", "forget")),
+                    f"brief-{number % 2}",
+                    f"brief-{place}",
+                    b'"b%d"' % place,
+                    0.5,
+                )
             )
     limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", chance.choice((1, 3))))
     return upgraded(
-        replace(plan, settings=settings, limits=limits, clients=(*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3)))
+        replace(
+            plan,
+            settings=settings,
+            limits=limits,
+            clients=(*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3)),
+        )
     )

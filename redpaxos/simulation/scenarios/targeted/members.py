@@ -8,13 +8,24 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.paxos.storage.releases import RELEASE
-from redpaxos.simulation.scenarios.fault_kinds import COPIES, EMPTIED, FLIPPED, JOINED, REMOVED, REPLACED, RETURNED, SNAPSHOT_LOST
+from redpaxos.simulation.scenarios.fault_kinds import (
+    COPIES,
+    EMPTIED,
+    FLIPPED,
+    JOINED,
+    REMOVED,
+    REPLACED,
+    RETURNED,
+    SNAPSHOT_LOST,
+)
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 
 _REPLACEMENT_SHARE = 0.04
 # Another lost disk may be one too many, and an old log may contradict what a new member was told.
-_OTHER_LOSSES = frozenset(("wipe", "wrong disk", "old copy", "old log", FLIPPED, SNAPSHOT_LOST, REMOVED, RETURNED, *COPIES, EMPTIED))
+_OTHER_LOSSES = frozenset(
+    ("wipe", "wrong disk", "old copy", "old log", FLIPPED, SNAPSHOT_LOST, REMOVED, RETURNED, *COPIES, EMPTIED)
+)
 _MIN_MEMBER_COUNT = 3
 _LOSS_SHARE = 0.7
 _SEAT_CHANGE_SHARE = 0.03
@@ -30,7 +41,9 @@ def with_replacements(plan: Plan) -> Plan:
 
 def tolerates_changes(plan: Plan) -> bool:
     """Return whether the plan's cluster can lose a member, and loses or changes none yet."""
-    is_changing = any(node.comes_later for node in plan.nodes) or any(fault.kind in _OTHER_LOSSES for fault in plan.faults)
+    is_changing = any(node.comes_later for node in plan.nodes) or any(
+        fault.kind in _OTHER_LOSSES for fault in plan.faults
+    )
     return not is_changing and len(plan.members) >= _MIN_MEMBER_COUNT
 
 

@@ -28,8 +28,16 @@ def with_several_servers(plan: Plan) -> Plan:
     for kind in chance.choices(list(OUTAGES), k=chance.randint(1, 5)):
         targets = tuple(chance.sample(names, chance.randint(1, len(names)))) if kind == ONE_CUT_OFF else ()
         seconds = chance.choice((0.1, 0.5, 2.0))
-        faults.append(Fault(chance.uniform(0.0, plan.chaos_seconds), kind, targets, seconds, float(chance.randrange(server_count))))
-    return replace(plan, links=replace(plan.links, server_count=server_count), faults=tuple(sorted(faults, key=lambda fault: fault.at)))
+        faults.append(
+            Fault(
+                chance.uniform(0.0, plan.chaos_seconds), kind, targets, seconds, float(chance.randrange(server_count))
+            )
+        )
+    return replace(
+        plan,
+        links=replace(plan.links, server_count=server_count),
+        faults=tuple(sorted(faults, key=lambda fault: fault.at)),
+    )
 
 
 def with_slow_links(plan: Plan) -> Plan:
@@ -41,5 +49,9 @@ def with_slow_links(plan: Plan) -> Plan:
     # Each page of votes takes a round trip. With one vote a page, the run would end too early.
     limits = tuple(limit for limit in plan.limits if limit[1] != "_PAGE_BYTES")
     return replace(
-        plan, settings=Settings(), limits=limits, calm_delay_seconds=delay_seconds, calm_seconds=plan.calm_seconds + _DELAYS * delay_seconds
+        plan,
+        settings=Settings(),
+        limits=limits,
+        calm_delay_seconds=delay_seconds,
+        calm_seconds=plan.calm_seconds + _DELAYS * delay_seconds,
     )

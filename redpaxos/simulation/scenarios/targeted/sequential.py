@@ -78,7 +78,10 @@ def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, me
     """Return a plan without other faults, in which this member is reverted or cloned while one caller writes."""
     chance = Random(f"copy under a caller {seed}")
     names = tuple(f"n{number}" for number in range(1, member_count + 1))
-    special = {LEADING: NodePlan(LEADING, priority=2), BYSTANDER: NodePlan(BYSTANDER, lag_seconds=_BYSTANDER_LAG_SECONDS)}
+    special = {
+        LEADING: NodePlan(LEADING, priority=2),
+        BYSTANDER: NodePlan(BYSTANDER, lag_seconds=_BYSTANDER_LAG_SECONDS),
+    }
     nodes = tuple(special.get(each, NodePlan(each)) for each in names)
     copied_at = _COPIED_AT + chance.uniform(0.0, QUICK.heartbeat_seconds)
     end = copied_at + age_seconds + _AFTER_COPY_SECONDS
@@ -87,4 +90,6 @@ def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, me
     core = tuple(each for each in names if is_clone or each != name)
     fault = Fault(copied_at, kind, (name,), age_seconds, _AFTER_COPY_SECONDS if is_clone else 0.0)
     caller = draw_sequential_caller(chance, TURN_SECONDS, end)
-    return upgraded(Plan(seed, nodes, names, QUICK, LinkPlan(), (caller,), (fault,), end, core, calm_seconds=10.0, is_admitted=True))
+    return upgraded(
+        Plan(seed, nodes, names, QUICK, LinkPlan(), (caller,), (fault,), end, core, calm_seconds=10.0, is_admitted=True)
+    )
