@@ -1,8 +1,8 @@
 """Run whole clusters under faults, to find mistakes in redpaxos and in what you build on it.
 
-`run(seed)` runs a cluster of the production actors in one thread and virtual time. The seed decides the faults. Every step checks all
-invariants. `run(plan=…)` runs a plan of your own, and `Simulate` runs clusters of your own state machine. Start reading with
-runs/simulation, world/node and checkers/invariants.
+`run(seed)` runs a cluster of the production actors in one thread and virtual time. The seed decides the faults. Every
+step checks all invariants. `run(plan=…)` runs a plan of your own, and `Simulate` runs clusters of your own state
+machine. Start reading with runs/simulation, world/node and checkers/invariants.
 
     scenarios/        plans of runs: drawn from a seed or written by hand
     world/            virtual time, disks, clocks, links, and the production actors of a cluster

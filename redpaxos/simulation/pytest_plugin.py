@@ -4,8 +4,8 @@ Load them like this::
 
     pytest_plugins = ["redpaxos.simulation.pytest_plugin"]      # in conftest.py
 
-`redpaxos_cluster` is a client of one node, and `redpaxos_nodes` a whole cluster; docs/testing-your-program.md shows both. `simulate` is for
-your own state machines; docs/state-machines.md shows it.
+`redpaxos_cluster` is a client of one node, and `redpaxos_nodes` a whole cluster; docs/testing-your-program.md shows
+both. `simulate` is for your own state machines; docs/state-machines.md shows it.
 """
 
 from collections.abc import Iterator
@@ -24,7 +24,9 @@ from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
 @pytest.fixture
 def redpaxos_cluster() -> Iterator[Client]:
-    """Yield a client, as from `redpaxos.connect`, of a cluster with one node in this process. It needs no Redis and no disk.
+    """Yield a client, as from `redpaxos.connect`, of a cluster with one node in this process.
+
+    It needs no Redis and no disk.
 
     Name it as an argument of a test::
 

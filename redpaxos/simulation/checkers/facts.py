@@ -1,6 +1,7 @@
 """The facts of a simulated run: the votes on disk, what they have chosen, and its execution.
 
-They come from all writes to disks and from all messages. They share no code with the roles that they check, except the encoding of batches.
+They come from all writes to disks and from all messages. They share no code with the roles that they check, except the
+encoding of batches.
 """
 
 from msgspec import Struct
@@ -67,7 +68,9 @@ class Group:
         return known
 
     def has_value(self, number: int, value: bytes) -> bool:
-        """Return whether this is the value that was chosen for a slot, but for digests in place of entries that are trimmed."""
+        """Return whether this is the value that was chosen for a slot, but for digests in place of entries that are
+        trimmed.
+        """
         if value == self.slots[number].value or number >= self.chosen_through or self.first_revision == 1:
             return value == self.slots[number].value
         chosen, found = decode_batch(self.slots[number].value), decode_batch(value)

@@ -1,8 +1,8 @@
 """Make histories for the linearizability checker from what clients got in a run.
 
-An entry is named by its id, or by its value if it has no id. All requests with the same id count as one proposal. It took effect between
-the first request and the first answer; each further answer reads the revision of the entry. A read of the log covers only the entries on
-its page, because a replica may be behind.
+An entry is named by its id, or by its value if it has no id. All requests with the same id count as one proposal. It
+took effect between the first request and the first answer; each further answer reads the revision of the entry. A read
+of the log covers only the entries on its page, because a replica may be behind.
 """
 
 from collections.abc import Iterator

@@ -1,28 +1,34 @@
 """Check the invariants of consensus at every write and every message of a simulated run.
 
-- agreement: At most one value is chosen for a slot, and all learners, readers and clients get that value. If a node says that a value was
-  decided at a ballot, a quorum voted for it at that ballot.
+- agreement: At most one value is chosen for a slot, and all learners, readers and clients get that value. If a node
+  says that a value was decided at a ballot, a quorum voted for it at that ballot.
 - validity: Only proposed values are chosen.
-- one value a ballot: All Accepts and votes for one slot and ballot have the same value. Decrees of a node on an old log are exempt.
+- one value a ballot: All Accepts and votes for one slot and ballot have the same value. Decrees of a node on an old log
+  are exempt.
 - promises: A promise never falls, not even in a restart. A vote has the ballot of the promise on disk.
 - members: All acceptors that vote at one ballot have the same membership.
-- chosen is for ever: Once a value is chosen, all Accepts and votes at higher ballots have it. This is claim P2b of Lamport, "Paxos Made
-  Simple", section 2.2.
-- durable first: A Prepare, Promise, Accepted, Nack, StoreRegistered or VotesPage says only what its sender has on disk, and omits nothing.
+- chosen is for ever: Once a value is chosen, all Accepts and votes at higher ballots have it. This is claim P2b of
+  Lamport, "Paxos Made Simple", section 2.2.
+- durable first: A Prepare, Promise, Accepted, Nack, StoreRegistered or VotesPage says only what its sender has on disk,
+  and omits nothing.
 - synced is on disk: A store that is opened has a prefix of what was written, with everything that was synced.
-- ballots: A proposer uses only its own ballots, and none again after a restart. A node on an old log may repeat ballots of decrees.
+- ballots: A proposer uses only its own ballots, and none again after a restart. A node on an old log may repeat ballots
+  of decrees.
 - one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same.
 - one state: After the same slot all replicas have the same digest, and the sessions that follow from the log.
-- releases: The log names a release only when every member has it, and no node speaks or executes as that release before.
+- releases: The log names a release only when every member has it, and no node speaks or executes as that release
+  before.
 - one history: A cluster on emptied disks never has the id of the one before.
-- ephemeral: An ephemeral key exists exactly as long as its session, and a key with a time to live until the tick that ends it.
-- leases: A session that was reported alive, or a key with a time to live, lasts its whole time from when the client asked.
+- ephemeral: An ephemeral key exists exactly as long as its session, and a key with a time to live until the tick that
+  ends it.
+- leases: A session that was reported alive, or a key with a time to live, lasts its whole time from when the client
+  asked.
 - fencing: Each write to the key-value store has a higher revision than all before.
-- outcomes: DONE names an entry of the log, and NOT_DONE a command that never appears there. An operation has the result of its one
-  execution. Only a session that has ended is reported as ended.
+- outcomes: DONE names an entry of the log, and NOT_DONE a command that never appears there. An operation has the result
+  of its one execution. Only a session that has ended is reported as ended.
 
-The votes of a copy that is behind count for nothing, and its own proposals are not judged. If it meets a quorum without a witness
-(lives.py), they count, and no violation after that is held against the nodes.
+The votes of a copy that is behind count for nothing, and its own proposals are not judged. If it meets a quorum without
+a witness (lives.py), they count, and no violation after that is held against the nodes.
 """
 
 import copy
@@ -81,7 +87,9 @@ class LeaseChecker:
     """Check that a session, or a key with a time to live, lasts as long as its client was told."""
 
     def __init__(self, reference: ReferenceReplica, now: Callable[[], float], shortest_second: float) -> None:
-        """`shortest_second` is the least time that elapses while any node's clock counts one second; 0 if a clock may jump."""
+        """`shortest_second` is the least time that elapses while any node's clock counts one second; 0 if a clock may
+        jump.
+        """
         self._reference = reference
         self._now = now
         self._shortest_second = shortest_second
@@ -159,14 +167,17 @@ class Invariants:
         self.given_ids: list[str] = []
         # Whether the violation came after a quorum without a witness.
         self.is_excused = False
-        # The ids of the cluster before the disks were emptied, and whether a node without an acceptor has taken one from a late frame.
-        # That node belongs to the former history, of which these facts know nothing. It may keep the others from founding a cluster.
+        # The ids of the cluster before the disks were emptied, and whether a node without an acceptor has taken one
+        # from a late frame.
+        # That node belongs to the former history, of which these facts know nothing. It may keep the others from
+        # founding a cluster.
         self.former_ids: list[str] = []
         self.has_heard_former = False
         reference = ReferenceReplica(machines)
         self.groups: dict[str, Group] = {LOG: Group(LOG, reference)}
         self.session_leases = LeaseChecker(reference, now, shortest_second)
-        # Each membership's quorum by its number, the number in each acceptor's store, and the number that counts at each ballot of a group.
+        # Each membership's quorum by its number, the number in each acceptor's store, and the number that counts at
+        # each ballot of a group.
         self._quorums = {quorum.number: quorum}
         self._numbers: dict[str, int] = {}
         self._membership_at_ballot: dict[tuple[str, Ballot], int] = {}
@@ -185,7 +196,8 @@ class Invariants:
         self._operations: set[tuple[str, bytes]] = {("", b"")}
         # The first digest of all results before each slot, and the node that had it.
         self._result_digests: dict[int, tuple[int, str]] = {}
-        # The first digest of the whole state before each slot, and the node that had it. Only slots with a digest request have one.
+        # The first digest of the whole state before each slot, and the node that had it. Only slots with a digest
+        # request have one.
         self._state_digests: dict[int, tuple[int, str]] = {}
         # How often nodes truncated the log.
         self.truncation_count = 0
@@ -223,7 +235,7 @@ class Invariants:
             known = self._acceptors[key] = AcceptorFacts()
         return known
 
-    # ---- writes ------------------------------------------------------------------------------------------------------------------
+    # ---- writes ------------------------------------------------------------------------------------------------------
 
     def written(self, disk: Disk, records: Sequence[Record]) -> None:
         """Check what a replica has executed, before it is synced."""
@@ -261,7 +273,10 @@ class Invariants:
                     pass
 
     def opened(self, disk: Disk, storage: Storage) -> None:
-        """Check that an opened store has its promises. A log that was replaced by an old copy may have forgotten rounds."""
+        """Check that an opened store has its promises.
+
+        A log that was replaced by an old copy may have forgotten rounds.
+        """
         self.lives.opened(disk, storage)
         if disk.inconsistency:
             self.fail("synced is on disk", disk.inconsistency)
@@ -443,7 +458,7 @@ class Invariants:
             if names != (right := self.groups[LOG].reference.ephemeral_before(slot)):
                 self.fail("ephemeral", f"before slot {slot} {node} has the ephemeral keys {names}, expected {right}")
 
-    # ---- proposals ---------------------------------------------------------------------------------------------------------------
+    # ---- proposals ---------------------------------------------------------------------------------------------------
 
     def proposed(self, key: str, group: Group, number: int, ballot: Ballot, value: bytes) -> None:
         """Check a proposal or vote: one value a ballot, and only the chosen value above the ballot that chose it."""
@@ -452,7 +467,8 @@ class Invariants:
         slot = group.slot(number)
         values = slot.values.setdefault(ballot, set())
         if values and self.lives.is_behind(self.lives.askers.get((group.name, ballot), "")):
-            # A reverted leader cannot know what it has proposed, nor can an acceptor that was cut off. Its value must not be chosen.
+            # A reverted leader cannot know what it has proposed, nor can an acceptor that was cut off. Its value must
+            # not be chosen.
             return
         values.add(value)
         if len(values) > 1 and not self._may_repeat(group.name, ballot):
@@ -462,7 +478,10 @@ class Invariants:
             self.fail("chosen is for ever", f"{text} is {shown(slot.value)}")
 
     def used(self, store_id: str, source: str, incarnation: int, group: str, ballot: Ballot, *, proposes: bool) -> None:
-        """Check that the sender owns this ballot, has its round on disk and has not used it before. `proposes` is False for a Prepare."""
+        """Check that the sender owns this ballot, has its round on disk and has not used it before.
+
+        `proposes` is False for a Prepare.
+        """
         self.lives.act(store_id)
         self.lives.askers[group, ballot] = store_id
         if ballot.node != source:
@@ -472,7 +491,8 @@ class Invariants:
         # A proposer on an old log may repeat a Prepare at a ballot that no quorum promised.
         if self._may_repeat(group, ballot) or (source in self._rolled_back_nodes and not proposes):
             return
-        # The peers refuse a node on other disks. So its ballots count separately, and the other invariants check its proposals.
+        # The peers refuse a node on other disks. So its ballots count separately, and the other invariants check its
+        # proposals.
         first_incarnation = self._incarnations.setdefault((group, ballot, store_id, proposes), incarnation)
         if first_incarnation != incarnation:
             self.fail(
@@ -497,10 +517,13 @@ class Invariants:
         return self._quorums[self._membership_at_ballot.get((group, ballot), 0)].accepted(voters)
 
     def _may_repeat(self, group: str, ballot: Ballot) -> bool:
-        """Return whether a node on an old log may repeat this ballot. It may not in the log, where a leader needs new promises first."""
+        """Return whether a node on an old log may repeat this ballot.
+
+        It may not in the log, where a leader needs new promises first.
+        """
         return ballot.node in self._rolled_back_nodes and is_decree(group)
 
-    # ---- answers to clients ------------------------------------------------------------------------------------------------------
+    # ---- answers to clients ------------------------------------------------------------------------------------------
 
     def note_command(self, group: str, command: Command) -> None:
         """Record a command that a client is about to send."""

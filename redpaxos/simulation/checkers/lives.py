@@ -1,8 +1,8 @@
 """Tell from the disks which copy of a store is behind, which members know that, and whether a quorum had none of them.
 
-A copy is behind if another copy of its store has promised, voted or proposed something that it lacks. A witness is a member whose disk has
-recorded a write of that store which the copy has not made. Safety is promised unless a copy that is behind meets a quorum without a
-witness (docs/guarantees.md). What the nodes themselves conclude plays no part here.
+A copy is behind if another copy of its store has promised, voted or proposed something that it lacks. A witness is a
+member whose disk has recorded a write of that store which the copy has not made. Safety is promised unless a copy that
+is behind meets a quorum without a witness (docs/guarantees.md). What the nodes themselves conclude plays no part here.
 """
 
 from collections import Counter
@@ -39,7 +39,9 @@ class DiskHistory(Struct):
 
 
 class QuorumAnswer(Struct, frozen=True):
-    """An acceptor's part in a quorum: what it had recorded then, and the disks that were behind, of its own and the proposer's."""
+    """An acceptor's part in a quorum: what it had recorded then, and the disks that were behind, of its own and the
+    proposer's.
+    """
 
     recorded: Recorded
     behind: tuple[DiskHistory, ...]
@@ -107,7 +109,10 @@ class Lives:
         return self.is_behind(disk.key) or any(history.is_outlived_by(other.recorded) for other in self._disks.values())
 
     def answered(self, key: str, ballot: Hashable, question: Hashable, quorum: Quorum) -> None:
-        """Note an acceptor's promise, vote or confirmation at a ballot. Answers to the same question may form a quorum."""
+        """Note an acceptor's promise, vote or confirmation at a ballot.
+
+        Answers to the same question may form a quorum.
+        """
         if (history := self._disks.get(key)) is None:
             return
         behind = tuple(self._disks[each] for each in (key, self.askers.get(ballot, "")) if self.is_behind(each))

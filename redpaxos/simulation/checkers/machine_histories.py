@@ -50,7 +50,7 @@ from redpaxos.simulation.world.trace import render
 _QUERY_VERBS = ("ask", "ask-stale", "watch")
 
 
-# ---- comparison with the log -------------------------------------------------------------------------------------------------
+# ---- comparison with the log -----------------------------------------------------------------------------------------
 
 
 def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machines) -> Inconsistency | None:
@@ -138,7 +138,10 @@ def _replay(log: Group, machines: Machines) -> Iterator[ReferenceReplica]:
 
 
 def _slots_of(calls: list[RecordedRequest], reference: ReferenceReplica) -> list[tuple[RecordedRequest, int]]:
-    """Return each answered operation with its slot. For identical operations this is the first slot with that result."""
+    """Return each answered operation with its slot.
+
+    For identical operations this is the first slot with that result.
+    """
     places: dict[tuple[str, bytes, bytes], int] = {}
     for done in reference.done.values():
         places.setdefault((done.machine, done.command, done.body), done.slot)
@@ -170,11 +173,14 @@ def _is_prefix(told: Changed, right: Changed) -> bool:
     return told.changes == right.changes[: len(told.changes)] and not missing and not told.lost
 
 
-# ---- histories of keys -------------------------------------------------------------------------------------------------------
+# ---- histories of keys -----------------------------------------------------------------------------------------------
 
 
 def store_history(told: list[RecordedRequest]) -> list[Operation]:
-    """Return the operations on each key of the key-value store. Left out are keys that change without a request for them."""
+    """Return the operations on each key of the key-value store.
+
+    Left out are keys that change without a request for them.
+    """
     mine = [one for one in told if one.request.key == KEY_VALUE and one.request.verb in ("call", "ask")]
     keys = sorted({key for one in mine for key in _keys(one) if not key.startswith(PREFIX)} - set(JOB_KEYS))
     return [operation for one in mine for operation in _operations(one, keys) if operation.key in keys]
@@ -292,7 +298,9 @@ def _content(item: Item | None) -> tuple[str | None, int]:
 
 
 def wrong_revision(told: list[RecordedRequest]) -> Inconsistency | None:
-    """Return two writes that have the same revision, or whose revisions contradict their order; None if there are none."""
+    """Return two writes that have the same revision, or whose revisions contradict their order; None if
+    there are none.
+    """
     writes = [(one, revision) for one in told if (revision := _written(one))]
     by_revision: dict[int, RecordedRequest] = {}
     for one, revision in writes:

@@ -98,7 +98,10 @@ class MessageChecker:
         return envelope
 
     def corrupt(self, channel: str, payload: bytes, drawn: float) -> bytes:
-        """Return a corrupted payload that receivers must detect. It is cut short or, if frames are signed, has a flipped bit."""
+        """Return a corrupted payload that receivers must detect.
+
+        It is cut short or, if frames are signed, has a flipped bit.
+        """
         place = int(len(payload) * drawn)
         bad = payload[:place]
         if self._codec.is_signed and payload.startswith(b"rp") and place < len(payload):
@@ -111,7 +114,9 @@ class MessageChecker:
         return bad
 
     def _check_release(self, envelope: Envelope, channel: str) -> None:
-        """Check that no node speaks as a release or with an id before that is decided, and that no voter lacks the decided release."""
+        """Check that no node speaks as a release or with an id before that is decided, and that no voter lacks the
+        decided release.
+        """
         kinds = {type(letter.message) for letter in envelope.letters}
         if envelope.cluster_id in self._invariants.former_ids and kinds & {Promise, Accepted}:
             self._invariants.fail(

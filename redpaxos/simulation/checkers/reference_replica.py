@@ -1,7 +1,7 @@
 """Execute the chosen slots as every replica must, to compare the replicas with the result.
 
-This module shares no code with paxos/replica/sessions.py and paxos/replica/executor.py, which it checks. It uses the same state machines,
-so the histories of clients check those.
+This module shares no code with paxos/replica/sessions.py and paxos/replica/executor.py, which it checks. It uses the
+same state machines, so the histories of clients check those.
 """
 
 import zlib
@@ -35,12 +35,18 @@ Machines = Mapping[str, Callable[[], Machine]]
 
 
 def raised_body(type_name: str) -> bytes:
-    """Return what the checkers take for the result of a command that raised. The text is left out, since replicas may differ in it."""
+    """Return what the checkers take for the result of a command that raised.
+
+    The text is left out, since replicas may differ in it.
+    """
     return f"raised {type_name}".encode()
 
 
 class Write(Struct):
-    """The last write to a key. `session` is 0 unless the key is ephemeral, and `ttl` is 0 unless it has a time to live."""
+    """The last write to a key.
+
+    `session` is 0 unless the key is ephemeral, and `ttl` is 0 unless it has a time to live.
+    """
 
     command: bytes
     revision: int
@@ -50,7 +56,10 @@ class Write(Struct):
 
 
 class EphemeralKeys:
-    """Know which keys must exist of those that end with their last writer's session, or with a time to live. No transaction writes them."""
+    """Know which keys must exist of those that end with their last writer's session, or with a time to live.
+
+    No transaction writes them.
+    """
 
     def __init__(self) -> None:
         self._writes: dict[str, Write] = {}
@@ -206,14 +215,20 @@ class ReferenceReplica:
         return self._ephemeral_names[slot]
 
     def _extend(self, session: int, *, is_late: bool) -> None:
-        """Extend a session. After a late batch its end changes at least by 1, so that an ExpireSession proposed before is void."""
+        """Extend a session.
+
+        After a late batch its end changes at least by 1, so that an ExpireSession proposed before is void.
+        """
         if (state := self._sessions.get(session)) is not None:
             state.ends_at = max(self._clock + state.expiry_milliseconds, state.ends_at + (1 if is_late else 0))
 
     def _execute_operation(
         self, slot: int, run: Operations, number: int, command: bytes
     ) -> tuple[ExecutedOperation, ...]:
-        """Execute one of these operations. Return nothing if it was executed or settled before, or its session has ended."""
+        """Execute one of these operations.
+
+        Return nothing if it was executed or settled before, or its session has ended.
+        """
         state = self._sessions.get(run.session)
         if state is None:
             return ()

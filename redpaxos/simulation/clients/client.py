@@ -1,6 +1,7 @@
 """Send a simulated client's requests through the engine of the real client (redpaxos/rpc/engine.py), on virtual time.
 
-Each lane sends one request after the other. The requests and their results become the history that is checked at the end of the run.
+Each lane sends one request after the other. The requests and their results become the history that is checked at the
+end of the run.
 
     propose, decide, query      a request to the log or to a decree
     members                     a request to decide on a membership; `key` is its number

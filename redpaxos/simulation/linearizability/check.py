@@ -1,8 +1,9 @@
 """Check whether a history is linearizable. Simulated runs and runs against real servers both use this.
 
-A history is linearizable if its operations fit an order that the model allows, and in which an operation that ended before another one
-began comes first. So each operation seems to take effect at one instant between its invocation and its response. Keys are independent, so
-each is judged alone (Herlihy and Wing, "Linearizability: a correctness condition for concurrent objects", 1990, section 3.1: locality).
+A history is linearizable if its operations fit an order that the model allows, and in which an operation that ended
+before another one began comes first. So each operation seems to take effect at one instant between its invocation and
+its response. Keys are independent, so each is judged alone (Herlihy and Wing, "Linearizability: a correctness condition
+for concurrent objects", 1990, section 3.1: locality).
 
     verdict = check(read_history(open("history.jsonl")), KeyValue())
 
@@ -49,7 +50,8 @@ class NotLinearizable:
 
     model: str
     key: str
-    # The operations of the key that the contradiction needs, by invocation. An operation that ended after the culprit is unknown here.
+    # The operations of the key that the contradiction needs, by invocation. An operation that ended after the culprit
+    # is unknown here.
     region: tuple[Operation, ...]
     # The first state of the object, or "anything" if the earlier operations do not matter.
     initial: str
@@ -104,7 +106,10 @@ def check(operations: Iterable[Operation], model: Model[Any], step_budget: int =
 
 
 def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordered | Broken | OutOfSteps:
-    """Search for an order. Whenever the search makes no progress, look for a contradiction nearby before it continues."""
+    """Search for an order.
+
+    Whenever the search makes no progress, look for a contradiction nearby before it continues.
+    """
     budget, patience = Budget(step_budget), _PATIENCE
     search = Search(model, part, budget)
     while True:

@@ -1,10 +1,10 @@
 """Histories: the operations of clients, with their answers and times.
 
-A history is a list of operations, from a simulated run or from clients of real servers. A file has one operation on each line, as JSON.
-linearizability/check.py judges histories.
+A history is a list of operations, from a simulated run or from clients of real servers. A file has one operation on
+each line, as JSON. linearizability/check.py judges histories.
 
-Times are integers of any unit, from one monotonic clock. Only their order counts. An operation comes before another one if its response is
-earlier than the other's invocation. If these times are equal, the two overlap.
+Times are integers of any unit, from one monotonic clock. Only their order counts. An operation comes before another one
+if its response is earlier than the other's invocation. If these times are equal, the two overlap.
 """
 
 from collections.abc import Iterable
@@ -86,7 +86,10 @@ def write_history(operations: Iterable[Operation]) -> bytes:
 
 
 def read_history(lines: Iterable[bytes | str]) -> list[Operation]:
-    """Return the operations of JSON lines or an open file. Skip empty lines. Raise HistoryError with the number of a bad line."""
+    """Return the operations of JSON lines or an open file.
+
+    Skip empty lines. Raise HistoryError with the number of a bad line.
+    """
     operations = []
     for number, line in enumerate(lines, start=1):
         if not line.strip():

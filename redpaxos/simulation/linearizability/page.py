@@ -1,7 +1,8 @@
 """Draw histories as an HTML page, and show why one is not linearizable. The page is one file without references.
 
-Each client has a lane, and each operation is a bar. Time runs to the right with one step for each event, so only overlaps matter. The dots
-show when operations take effect in the longest order that the model allows. The red bar is the operation that fits nowhere.
+Each client has a lane, and each operation is a bar. Time runs to the right with one step for each event, so only
+overlaps matter. The dots show when operations take effect in the longest order that the model allows. The red bar is
+the operation that fits nowhere.
 """
 
 import re
@@ -50,8 +51,9 @@ def run_page(
 ) -> str:
     """Return the HTML page with all histories of a run. Those that are not linearizable come first.
 
-    `unordered` has operations without a model. `inconsistency` is a contradiction with the log although each key has an order; `culprit` is
-    the client and invocation of the wrong answer. `violation` is another invariant that the run violated.
+    `unordered` has operations without a model. `inconsistency` is a contradiction with the log although each key has an
+    order; `culprit` is the client and invocation of the wrong answer. `violation` is another invariant that the run
+    violated.
     """
     broken, others = [], []
     for model, operations in histories:
@@ -115,7 +117,10 @@ def _key_section(
     verdict: Linearizable | Inconclusive,
     culprit: tuple[str, int] | None,
 ) -> tuple[bool, str]:
-    """Return whether the culprit is on this key, and a section with the operations. With a culprit, it has only the last ones."""
+    """Return whether the culprit is on this key, and a section with the operations.
+
+    With a culprit, it has only the last ones.
+    """
     found = next((operation for operation in operations if (operation.client, operation.invoked) == culprit), None)
     shown = operations if found is None else _shortly_before(found, operations)
     order = [one for one in verdict.orders[key] if one in shown] if isinstance(verdict, Linearizable) else []
@@ -228,7 +233,10 @@ class _Drawing:
         )
 
     def _lay_out(self, operations: Sequence[Operation], top: float) -> int:
-        """Place the bars of one client, by invocation, in as few rows as possible without overlaps. Return the number of rows."""
+        """Place the bars of one client, by invocation, in as few rows as possible without overlaps.
+
+        Return the number of rows.
+        """
         row_ends: list[float] = []
         for operation in operations:
             left, right = self._columns[_begin(operation)], self._columns[_end(operation)]
@@ -264,7 +272,10 @@ _FADE = (
 
 
 def _columns(operations: Sequence[Operation]) -> dict[_Event, float]:
-    """Return the position of each event, with enough space for every label. At equal times responses come after invocations."""
+    """Return the position of each event, with enough space for every label.
+
+    At equal times responses come after invocations.
+    """
     ending: dict[_Event, list[Operation]] = {}
     for operation in operations:
         ending.setdefault(_end(operation), []).append(operation)

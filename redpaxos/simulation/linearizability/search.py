@@ -1,14 +1,15 @@
 """Search for an order of the operations on one key that the model allows.
 
-The method is from Wing and Gong, "Testing and verifying concurrent objects" (1993), and Lowe, "Testing for linearizability" (2017). A walk
-passes the responses in the order of time, and places an operation in the order only when a response needs it. A Node is the position of a
-walk. Two walks at the same node have the same future, so only one continues.
+The method is from Wing and Gong, "Testing and verifying concurrent objects" (1993), and Lowe, "Testing for
+linearizability" (2017). A walk passes the responses in the order of time, and places an operation in the order only
+when a response needs it. A Node is the position of a walk. Two walks at the same node have the same future, so only one
+continues.
 
 Operations of unknown outcome have no response. These rules limit how often they are tried:
 - Equivalent operations, which the model cannot distinguish, are used in the order of their invocation.
 - If two nodes differ only in the unknown operations used, the one that used fewer can do everything that the other can.
-- If the model promises it, an unknown operation is placed only right before one that is impossible without it. Then only operations that
-  show what the impossible one needs are tried.
+- If the model promises it, an unknown operation is placed only right before one that is impossible without it. Then
+  only operations that show what the impossible one needs are tried.
 
 An operation that only observes is placed as soon as its answer fits, because that never prevents a later operation.
 """
@@ -23,7 +24,8 @@ from typing import Any, NamedTuple
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
 from redpaxos.simulation.linearizability.models.base import ANYTHING, UNKNOWN, Model
 
-# How many responses ahead to look for needs. This ends useless walks early, but a larger number stops too far from the contradiction.
+# How many responses ahead to look for needs. This ends useless walks early, but a larger number stops too far from the
+# contradiction.
 _LOOKAHEAD_COUNT = 100
 
 # The calls placed so far as nested pairs, the latest first, so that nodes share their beginnings.
@@ -39,7 +41,8 @@ class Placeable:
     input: Any
     # UNKNOWN if the outcome is unknown.
     output: Any
-    # A bit in the masks of the search. It is unique among the calls running at the same time, or among the unknown operations.
+    # A bit in the masks of the search. It is unique among the calls running at the same time, or among the unknown
+    # operations.
     bit: int
     # Equal for calls that differ only in their times.
     kind: int
@@ -48,7 +51,8 @@ class Placeable:
     shows: Hashable
     # The number in the answer, or None. Calls with a number take effect in rising order.
     number: int | None
-    # The indexes of the first response after the invocation, and of the own response or, for an unknown operation, after the last one.
+    # The indexes of the first response after the invocation, and of the own response or, for an unknown operation,
+    # after the last one.
     first_moment: int
     last_moment: int
 
@@ -87,7 +91,9 @@ class EquivalentCalls:
         self._mask |= call.bit
 
     def next_unused(self, used: int, unknown_count: int) -> Placeable | None:
-        """Return the first call that has not taken effect, if it is among the first `unknown_count` unknown operations."""
+        """Return the first call that has not taken effect, if it is among the first `unknown_count` unknown
+        operations.
+        """
         count = (used & self._mask).bit_count()
         if count < len(self.calls) and self.calls[count].bit >> unknown_count == 0:
             return self.calls[count]
@@ -202,7 +208,10 @@ class Timeline:
 
 
 def _events(operations: Sequence[Operation]) -> list[tuple[int, bool, int]]:
-    """Return the time, kind and operation of each event. At equal times invocations come first, so that the operations overlap."""
+    """Return the time, kind and operation of each event.
+
+    At equal times invocations come first, so that the operations overlap.
+    """
     events = []
     for index, operation in enumerate(operations):
         if operation.outcome is not RecordedOutcome.NOT_DONE:
@@ -235,7 +244,10 @@ class Ordered(NamedTuple):
 
 
 class Stuck(NamedTuple):
-    """The history is not linearizable. This is the longest order, and the next operation to respond, which fits nowhere."""
+    """The history is not linearizable.
+
+    This is the longest order, and the next operation to respond, which fits nowhere.
+    """
 
     order: list[Operation]
     culprit: Operation
@@ -363,7 +375,9 @@ class Search:
                 yield placed
 
     def _is_dead_end(self, node: WalkPosition, after: WalkPosition) -> bool:
-        """Return whether the walk must fail: an operation soon needs what the state no longer shows, and nothing can restore it."""
+        """Return whether the walk must fail: an operation soon needs what the state no longer shows, and nothing can
+        restore it.
+        """
         shown = self._model.shown(node.state)
         if shown is ANYTHING or shown == self._model.shown(after.state):
             return False
@@ -397,7 +411,9 @@ class Search:
                     yield placed
 
     def _helpers(self, node: WalkPosition, moment: Response, stuck: list[Placeable]) -> Sequence[EquivalentCalls]:
-        """Return the unknown operations that may make a stuck call possible, directly or through another unknown operation."""
+        """Return the unknown operations that may make a stuck call possible, directly or through another unknown
+        operation.
+        """
         timeline = self._timeline
         if not self._model.unknown_only_enables:
             return timeline.unknown_groups

@@ -5,8 +5,8 @@ Removing an operation can create a new contradiction, such as a read without its
 - Operations before a moment, if the model has a state for an unknown past. Again, running operations become unknown.
 - Sets of operations that the model declares removable.
 
-So if the rest is not linearizable, the whole is not. The method is delta debugging, with ever smaller pieces: Zeller and Hildebrandt,
-"Simplifying and isolating failure-inducing input" (2002).
+So if the rest is not linearizable, the whole is not. The method is delta debugging, with ever smaller pieces: Zeller
+and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002).
 """
 
 from bisect import bisect_left
@@ -46,7 +46,10 @@ class Broken:
 
 
 def look_nearby(model: Model[Any], operations: Sequence[Operation], culprit: Operation) -> Broken | None:
-    """Search for a contradiction shortly before and after the end of an operation. None does not prove that there is no contradiction."""
+    """Search for a contradiction shortly before and after the end of an operation.
+
+    None does not prove that there is no contradiction.
+    """
     midway = model.midway()
     ends = _ends(operations)
     at = bisect_left(ends, _end(culprit))
@@ -70,7 +73,10 @@ def shrink(broken: Broken, step_budget: int) -> Contradiction:
 
 
 def _cut_end(broken: Broken, budget: Budget) -> list[Operation]:
-    """Return the operations up to the first response that makes an order impossible. The search was often stuck at that one."""
+    """Return the operations up to the first response that makes an order impossible.
+
+    The search was often stuck at that one.
+    """
     ends = _ends(broken.operations)
     fine, bad = -1, len(ends) - 1
     guess = ends.index(_end(broken.culprit))
@@ -110,7 +116,10 @@ def _unended(operation: Operation) -> Operation:
 
 
 def _leave_out(model: Model[Any], region: list[Operation], budget: Budget) -> Broken | None:
-    """Remove as many removable sets as possible, first half of them at once, in the end one by one. Return None if none can go."""
+    """Remove as many removable sets as possible, first half of them at once, in the end one by one.
+
+    Return None if none can go.
+    """
     smaller: Broken | None = None
     left_out: frozenset[int] = frozenset()
     sets = model.removable(region)

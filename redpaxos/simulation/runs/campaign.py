@@ -134,7 +134,10 @@ def summarize(seed: int, result: Result) -> Totals:
 
 
 def side_by_side(parts: Iterable[Callable[[], T]], jobs: int) -> Generator[tuple[int, T]]:
-    """Do the parts in this many processes, and yield the index and result of each as it ends. One job needs no other process."""
+    """Do the parts in this many processes, and yield the index and result of each as it ends.
+
+    One job needs no other process.
+    """
     left = enumerate(parts)
     if jobs <= 1:
         yield from ((index, part()) for index, part in left)

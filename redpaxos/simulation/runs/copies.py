@@ -1,7 +1,7 @@
 """Revert the disks of nodes to copies, start clones of nodes, and empty all disks.
 
-A copy is taken when its fault begins, and used after the fault's `seconds`. It waits until the cluster has turned to the release that
-knows old copies, and is dropped if the calm comes first.
+A copy is taken when its fault begins, and used after the fault's `seconds`. It waits until the cluster has turned to
+the release that knows old copies, and is dropped if the calm comes first.
 """
 
 from collections.abc import Callable
@@ -109,14 +109,20 @@ class Copies:
         self._world.at(min(self._world.now + fault.seconds, self._calm_at), founder.crash)
 
     def _prepare_emptying(self, fault: Fault) -> None:
-        """Lose what is on its way, since it may not have the cluster's id yet. What is sent from now on may reach the next cluster."""
+        """Lose what is on its way, since it may not have the cluster's id yet.
+
+        What is sent from now on may reach the next cluster.
+        """
         self._cluster.network.killed_at = self._world.now
         for client in self._clients:
             client.cut_off_unless_protected()
         self._world.after(min(_EMPTY_SECONDS, self._calm_at - self._world.now) / 2, partial(self._empty, fault))
 
     def _empty(self, fault: Fault) -> None:
-        """Let all nodes found another cluster on empty disks. Only with an `amount`, frames of the former one may reach them."""
+        """Let all nodes found another cluster on empty disks.
+
+        Only with an `amount`, frames of the former one may reach them.
+        """
         if not fault.amount:
             self._cluster.network.killed_at = self._world.now
         for node in self._nodes.values():

@@ -1,7 +1,7 @@
 """Draw a run as a message ladder, with its violation.
 
-A message that reached several receivers is one arrow, unless something else happened to them in between. Heartbeats and elections are only
-counted. So are repetitions in the calm, which is long if there is no progress.
+A message that reached several receivers is one arrow, unless something else happened to them in between. Heartbeats and
+elections are only counted. So are repetitions in the calm, which is long if there is no progress.
 """
 
 from collections.abc import Iterator

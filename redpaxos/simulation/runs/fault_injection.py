@@ -120,7 +120,7 @@ class Nemesis:
         """Call `act` after this time, unless the calm has begun."""
         self._world.after(seconds, lambda: None if self._is_calm else act())
 
-    # ---- nodes -------------------------------------------------------------------------------------------------------------------
+    # ---- nodes -------------------------------------------------------------------------------------------------------
 
     def _running_targets(self, fault: Fault) -> list[SimulatedNode]:
         return [node for name in fault.targets if (node := self._nodes[name]).is_up]
@@ -236,7 +236,10 @@ class Nemesis:
             self._restart_later(node, fault)
 
     def _replace(self, fault: Fault) -> None:
-        """Replace a member by a new node, or add one. A replacement waits until all other members are up and admitted."""
+        """Replace a member by a new node, or add one.
+
+        A replacement waits until all other members are up and admitted.
+        """
         *leaving, new_node = (self._nodes[name] for name in fault.targets)
         if len(leaving) != (fault.kind == REPLACED):
             # The plan was shrunk, and one of the nodes is missing.
@@ -265,7 +268,7 @@ class Nemesis:
                 self._has_lost_disk = True
             self._restart_later(node, fault)
 
-    # ---- the network -------------------------------------------------------------------------------------------------------------
+    # ---- the network -------------------------------------------------------------------------------------------------
 
     def _cut(self, fault: Fault) -> None:
         self._record_fault(fault)
@@ -355,11 +358,14 @@ class Nemesis:
                 network.names, lambda: fault.seconds + self._chance.random() * _RESUBSCRIBE_SECONDS
             )
 
-    # ---- calm --------------------------------------------------------------------------------------------------------------------
+    # ---- calm --------------------------------------------------------------------------------------------------------
 
     @property
     def must_progress(self) -> bool:
-        """Return whether the core must make progress. A disk that was lost before the core was admitted may prevent it."""
+        """Return whether the core must make progress.
+
+        A disk that was lost before the core was admitted may prevent it.
+        """
         return not self._has_lost_disk or self._is_core_admitted()
 
     def calm(self) -> None:

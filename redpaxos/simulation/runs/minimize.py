@@ -1,12 +1,13 @@
 """Reduce a failing run to the few faults, requests and messages that the violation needs.
 
-First, find the same violation in simpler clusters with other seeds. Then remove parts of the plan, as long as the same invariant is
-violated. In the end all messages are lost except the necessary ones. The method is delta debugging: Zeller and Hildebrandt, "Simplifying
-and isolating failure-inducing input" (2002). Each link has its own random stream, so removing a part hardly changes the rest of a run.
+First, find the same violation in simpler clusters with other seeds. Then remove parts of the plan, as long as the same
+invariant is violated. In the end all messages are lost except the necessary ones. The method is delta debugging: Zeller
+and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002). Each link has its own random stream, so
+removing a part hardly changes the rest of a run.
 
-A plain cluster has one node or three, all with all roles, admitted acceptors and production settings. Its links have a little of each kind
-of trouble. It has one or two clients with one request each, or those of the failing plan. Most mistakes also show there, with another
-seed, and take far fewer messages.
+A plain cluster has one node or three, all with all roles, admitted acceptors and production settings. Its links have a
+little of each kind of trouble. It has one or two clients with one request each, or those of the failing plan. Most
+mistakes also show there, with another seed, and take far fewer messages.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
@@ -79,7 +80,7 @@ class Minimizer:
         self.best = min(failing, *(self._repeat_passes(start) for start in begun[:_FINALIST_COUNT]), key=size)
         return self.best
 
-    # ---- candidates --------------------------------------------------------------------------------------------------------------
+    # ---- candidates --------------------------------------------------------------------------------------------------
 
     def _failing(self, plan: Plan, tries: int) -> Iterator[Result]:
         """Yield runs of a plan that fail, each with another seed."""
@@ -92,7 +93,7 @@ class Minimizer:
             failing = next(self._failing(change(failing.plan), max(1, self._limit // _BUDGET_PART // 2)), failing)
         return failing
 
-    # ---- reduction ---------------------------------------------------------------------------------------------------------------
+    # ---- reduction ---------------------------------------------------------------------------------------------------
 
     def _repeat_passes(self, start: Result) -> Result:
         """Repeat all passes as long as they remove something."""
@@ -225,7 +226,10 @@ def _clients(asked: Iterable[tuple[str, Request]]) -> tuple[ClientPlan, ...]:
 
 
 def plain_plans(plan: Plan) -> Iterator[Plan]:
-    """Yield plain clusters, the simplest first: without crashes, then with crashes. The last ones have the clients of this plan."""
+    """Yield plain clusters, the simplest first: without crashes, then with crashes.
+
+    The last ones have the clients of this plan.
+    """
     asking = (*_simple_clients("decide", "d"), *_simple_clients("propose", ""), *_readers(plan), plan.clients)
     for faults, clients, names in product(((), _CRASHES), asking, (_NAMES[:1], _NAMES)):
         yield Plan(
@@ -277,7 +281,10 @@ CHANGES: tuple[Change, ...] = (
 
 
 def with_nodes(plan: Plan, nodes: Collection[NodePlan]) -> Plan | None:
-    """Return the plan with only these nodes. Return None if they cannot form a cluster, or their core cannot make progress."""
+    """Return the plan with only these nodes.
+
+    Return None if they cannot form a cluster, or their core cannot make progress.
+    """
     names = [node.name for node in nodes]
     members = tuple(node.name for node in nodes if "acceptor" in node.roles and not node.comes_later)
     proposers = {node.name for node in nodes if "proposer" in node.roles and node.priority}

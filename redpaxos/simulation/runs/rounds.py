@@ -1,8 +1,9 @@
 """Run a cluster in lossy synchronous rounds, to reach faults that random delays rarely cause.
 
-What a node sends in one round arrives in the next, at a random subset of the nodes, in any order. Each actor processes all of it in one
-cycle. Nodes crash and restart between rounds. So losses are correlated, as with a bad link or node, and many nodes act at the same time on
-different information. Charron-Bost and Schiper, "The Heard-Of model: computing in distributed systems with benign faults" (2009).
+What a node sends in one round arrives in the next, at a random subset of the nodes, in any order. Each actor processes
+all of it in one cycle. Nodes crash and restart between rounds. So losses are correlated, as with a bad link or node,
+and many nodes act at the same time on different information. Charron-Bost and Schiper, "The Heard-Of model: computing
+in distributed systems with benign faults" (2009).
 """
 
 from collections.abc import Iterable
@@ -21,7 +22,8 @@ from redpaxos.transport.base import Deliver
 
 _ROUND_SECONDS = 0.02
 _PATIENT_ROUNDS = 20
-# A pre-vote, its reply, a Prepare and its Promise take a round each. A candidate with a shorter timeout interrupts itself repeatedly.
+# A pre-vote, its reply, a Prepare and its Promise take a round each. A candidate with a shorter timeout interrupts
+# itself repeatedly.
 _ELECTION_ROUNDS = 4
 _HASTY_CALM = 4
 # Messages arrive in this first part of a round. Actors process them in the middle of it.
@@ -92,7 +94,9 @@ def draw_rounds(seed: int) -> Plan:
 
 
 def _patient(client: ClientPlan) -> ClientPlan:
-    """Return the client with longer timeouts and at least four lanes, so that it sends other requests while it waits."""
+    """Return the client with longer timeouts and at least four lanes, so that it sends other requests while
+    it waits.
+    """
     requests = tuple(
         replace(request, timeout=max(request.timeout, _PATIENT_ROUNDS * _ROUND_SECONDS)) for request in client.requests
     )

@@ -15,7 +15,10 @@ _LOOK_SECONDS = 0.05
 
 
 class SeatChanges:
-    """Carry out the faults REMOVED and RETURNED of a plan. They go on in the calm, where they have to come to an end."""
+    """Carry out the faults REMOVED and RETURNED of a plan.
+
+    They go on in the calm, where they have to come to an end.
+    """
 
     def __init__(
         self, plan: Plan, cluster: SimulatedCluster, nodes: dict[str, SimulatedNode], changer: MembershipChanger
@@ -66,7 +69,10 @@ class SeatChanges:
         return True
 
     def _empty(self, node: SimulatedNode, fault: Fault) -> None:
-        """Give the node empty disks. With an `amount`, its old ones turn up after `seconds` in another process, which knows no better."""
+        """Give the node empty disks.
+
+        With an `amount`, its old ones turn up after `seconds` in another process, which knows no better.
+        """
         node.crash()
         old, node.is_absent = SimulatedNode(node.plan, self._cluster), True
         old.membership, old.disks = node.membership, node.take_out_disks()

@@ -3,8 +3,9 @@
     result = run(seed=7)
     assert result.violation is None, result.report()
 
-A run has two parts. In the chaos all faults may happen, and every step checks every invariant. In the calm a quorum of acceptors and a
-proposer are up and well connected, and all other nodes are down. This core must make progress within a bound of virtual time.
+A run has two parts. In the chaos all faults may happen, and every step checks every invariant. In the calm a quorum of
+acceptors and a proposer are up and well connected, and all other nodes are down. This core must make progress within a
+bound of virtual time.
 """
 
 from collections import Counter
@@ -134,7 +135,10 @@ class Simulation:
         self.network.corrupt = self._observer.corrupt
 
     def _begin_history(self) -> None:
-        """Check the cluster on the emptied disks afresh. The clients so far belong to the former one, and must leave no trace in it."""
+        """Check the cluster on the emptied disks afresh.
+
+        The clients so far belong to the former one, and must leave no trace in it.
+        """
         former = self.invariants
         self._watch()
         self.invariants.former_ids = former.cluster_ids
@@ -207,12 +211,15 @@ class Simulation:
             Request(at, "call", "", "probe-session", b"", timeout, until_done=True),
         ]
         if KEY_VALUE in self._machines:
-            # This comes last, because a later write could make a node answer a query that it had forgotten, and hide that mistake.
+            # This comes last, because a later write could make a node answer a query that it had forgotten, and hide
+            # that mistake.
             requests.append(Request(at, "ask", KEY_VALUE, "probe-read", encode(Get("probe")), timeout, until_done=True))
         return ClientPlan(_PROBER, tuple(requests))
 
     def _has_progressed(self) -> bool:
-        """Return whether all probes and changes of seats succeeded, and all replicas of the core have learned the whole log."""
+        """Return whether all probes and changes of seats succeeded, and all replicas of the core have learned the whole
+        log.
+        """
         if (
             not self._seat_changes.is_over
             or not self.prober.is_done

@@ -1,7 +1,8 @@
 """Test your own state machine: replicate it in simulated clusters under all faults, and check everything.
 
-paxos/machines/port.py has the requirements. A trial finds replicas with different results, snapshots that restore another state, and
-answers that no order of the commands explains. The error has the seed, and a drawing of the smallest failing run.
+paxos/machines/port.py has the requirements. A trial finds replicas with different results, snapshots that restore
+another state, and answers that no order of the commands explains. The error has the seed, and a drawing of the smallest
+failing run.
 """
 
 from collections.abc import Callable, Iterable
@@ -60,7 +61,9 @@ class Simulate:
         seeds: Iterable[int] = range(20),
         scheduler: str = WALK,
     ) -> Totals:
-        """Replicate a state machine in one cluster for each seed. Clients draw commands from `calls` and fresh queries from `questions`.
+        """Replicate a state machine in one cluster for each seed.
+
+        Clients draw commands from `calls` and fresh queries from `questions`.
 
         For a replicated class, each of them is a function that calls one method: `lambda account: account.deposit(5)`.
 
@@ -88,7 +91,9 @@ class Simulate:
         *,
         scheduler: str = WALK,
     ) -> Result:
-        """Run one seed, and return the result even if it has a violation; `result.told` has every request with its answer."""
+        """Run one seed, and return the result even if it has a violation; `result.told` has every request with its
+        answer.
+        """
         plan = self.plan(
             seed,
             _encoded(machine, calls, is_read=False),

@@ -1,7 +1,9 @@
-"""Name every kind of fault and every consequence that a run counts, describe it, and say which links each partition cuts.
+"""Name every kind of fault and every consequence that a run counts, describe it, and say which links each partition
+cuts.
 
-The last partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (2023), section 2. In
-these, no node reaches all others, or the only node that does has an old log. Still at least one node has a quorum.
+The last partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (2023),
+section 2. In these, no node reaches all others, or the only node that does has an old log. Still at least one node has
+a quorum.
 """
 
 from itertools import pairwise
@@ -31,7 +33,10 @@ REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED = (
 )
 CLONED, EMPTIED, FOUNDER = "node cloned", "all disks emptied", "second founder"
 COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
-"""Faults that copy disks, and use the copies after `seconds`. `amount` is how long a reverted node is down, or how long a clone runs."""
+"""Faults that copy disks, and use the copies after `seconds`.
+
+`amount` is how long a reverted node is down, or how long a clone runs.
+"""
 
 IN_LANE, OWN_VOTE, VISIT = "frame in a lane", "own vote in the lane", "visit"
 TO_PARTNERS, SILENT_PARTNER = "proposal to partners", "silent partner"
@@ -166,9 +171,9 @@ Pair = tuple[str, str]
 LINKS = ("one way", "isolated", "split", "flapping", "patchwork", "ring", "star", "bridge", "chain", "constrained")
 """The kinds of fault that cut links.
 
-`targets` has the nodes in order. For a split, `amount` is the number of nodes on one side. For a patchwork, other random links are cut
-every `amount` seconds, so that each message reaches other nodes. In a constrained partition the first node is isolated for half of the
-time. Then its log is old, and it is the only node that the others reach.
+`targets` has the nodes in order. For a split, `amount` is the number of nodes on one side. For a patchwork, other
+random links are cut every `amount` seconds, so that each message reaches other nodes. In a constrained partition the
+first node is isolated for half of the time. Then its log is old, and it is the only node that the others reach.
 """
 
 

@@ -54,7 +54,8 @@ class LinkPlan(Struct, frozen=True):
     late_chance: float = 0.0
     late_seconds: float = 0.0
     reorders: bool = False
-    # The chances that publishing raises an error although the message is delivered, and that it does so because the message is lost.
+    # The chances that publishing raises an error although the message is delivered, and that it does so because the
+    # message is lost.
     error_delivered: float = 0.0
     error_lost: float = 0.0
     corruption: float = 0.0
@@ -73,7 +74,10 @@ class RoundPlan(Struct, frozen=True):
 
 LEADER = "leader"
 CLONE = "'"
-"""Follows a node's name in the name of its clone's machine, such as n1'. Faults that cut links may name that machine."""
+"""Follows a node's name in the name of its clone's machine, such as n1'.
+
+Faults that cut links may name that machine.
+"""
 
 
 class Fault(Struct, frozen=True):
@@ -88,7 +92,10 @@ class Fault(Struct, frozen=True):
 
 
 class Request(Struct, frozen=True):
-    """One request of a client. `key` names a decree or a state machine, or is empty for the log. `value` is the value, command or query."""
+    """One request of a client.
+
+    `key` names a decree or a state machine, or is empty for the log. `value` is the value, command or query.
+    """
 
     at: float
     verb: str
@@ -110,7 +117,8 @@ class ClientPlan(Struct, frozen=True):
     # The only node to ask about the log and decrees, even if it rejects every request. Empty to ask the leader.
     node: str = ""
     lane_count: int = 1
-    # The session expires after this time without an operation. The client repeats an operation after `patience_seconds` without an answer.
+    # The session expires after this time without an operation. The client repeats an operation after `patience_seconds`
+    # without an answer.
     expiry_seconds: float = 60.0
     patience_seconds: float = 0.25
 
@@ -126,7 +134,8 @@ class Plan(Struct, frozen=True):
     clients: tuple[ClientPlan, ...] = ()
     faults: tuple[Fault, ...] = ()
     chaos_seconds: float = 3.0
-    # The nodes that run and are connected in the calm: a quorum of acceptors and at least one proposer. All others are stopped.
+    # The nodes that run and are connected in the calm: a quorum of acceptors and at least one proposer. All others are
+    # stopped.
     core: tuple[str, ...] = ()
     # The longest time until progress. 0 ends the run with the chaos, and no progress is required.
     calm_seconds: float = 30.0
@@ -144,9 +153,11 @@ class Plan(Struct, frozen=True):
     heard: tuple[Delivery, ...] | None = None
     # Whether the nodes have production stores on real files; see redpaxos/simulation/world/real_stores.py.
     has_real_stores: bool = False
-    # Whether every quorum has a member that had the time to record the later life of each copy. Then no violation is excused.
+    # Whether every quorum has a member that had the time to record the later life of each copy. Then no violation is
+    # excused.
     has_witnesses: bool = False
-    # Whether the cluster has its id before the run begins, and has turned to this release. Its acceptors have to be admitted.
+    # Whether the cluster has its id before the run begins, and has turned to this release. Its acceptors have to be
+    # admitted.
     is_founded: bool = False
     # Whether the transport offers lone frames to the actors' lanes. A user's transport does not.
     offers_frames: bool = True

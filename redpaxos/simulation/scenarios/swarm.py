@@ -1,7 +1,7 @@
 """Draw the whole plan of a run from a seed.
 
-Each run first draws which kinds of fault it has, then how often they happen. Runs with fewer kinds of fault find mistakes that runs with
-all kinds hide. Groce and others, "Swarm Testing" (2012).
+Each run first draws which kinds of fault it has, then how often they happen. Runs with fewer kinds of fault find
+mistakes that runs with all kinds hide. Groce and others, "Swarm Testing" (2012).
 """
 
 from random import Random
@@ -124,7 +124,10 @@ def _draw_kind(seed: int) -> Plan:
 
 
 def with_priorities(plan: Plan, chance: Random) -> Plan:
-    """Draw priorities and an early leadership transfer. One node may get priority 0, if another proposer of the core can lead."""
+    """Draw priorities and an early leadership transfer.
+
+    One node may get priority 0, if another proposer of the core can lead.
+    """
     priorities = {node.name: chance.choice((1, 1, 2, 3)) for node in plan.nodes}
     able = [node.name for node in plan.nodes if node.name in plan.core and "proposer" in node.roles]
     if len(able) > 1 and chance.random() < 0.4:
@@ -146,7 +149,8 @@ def draw_any(chance: Random, seed: int) -> Plan:
 def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: tuple[str, ...]) -> Plan:
     """Draw any faults and requests for these nodes."""
     core = _draw_core(chance, nodes, members)
-    # Most runs are short, because many short runs find more than a few long ones. Some faults need a long run to do harm.
+    # Most runs are short, because many short runs find more than a few long ones. Some faults need a long run to do
+    # harm.
     chaos_seconds = chance.uniform(0.4, 1.2) if chance.random() < 0.75 else chance.uniform(1.5, 3.0)
     settings = _draw_settings(chance, seed)
     return Plan(
@@ -159,8 +163,9 @@ def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: t
         faults=_draw_faults(chance, [node.name for node in nodes], core, chaos_seconds),
         chaos_seconds=chaos_seconds,
         core=core,
-        # Enough for some election timeouts, for clients and messages still on their way, and for a learner on the slowest clock that
-        # asks several times for missing slots, because the nodes that it asks first are down or do not know them.
+        # Enough for some election timeouts, for clients and messages still on their way, and for a learner on the
+        # slowest clock that asks several times for missing slots, because the nodes that it asks first are down or do
+        # not know them.
         calm_seconds=5.0
         + 4 * (settings.election_timeout_seconds + settings.election_jitter_seconds)
         + CATCH_UP_ASKS * settings.ask_seconds * max(node.clock_rate for node in nodes),
@@ -170,7 +175,10 @@ def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: t
 
 
 def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...]]:
-    """Draw nodes that have all roles, nodes that have one role each, or a random mixture. Return them and the members."""
+    """Draw nodes that have all roles, nodes that have one role each, or a random mixture.
+
+    Return them and the members.
+    """
     layout = chance.choice(("together", "together", "spread", "mixed"))
     roles: dict[str, tuple[str, ...]] = {}
     if layout == "together":
@@ -250,7 +258,7 @@ def _draw_links(chance: Random) -> LinkPlan:
     )
 
 
-# ---- faults ----------------------------------------------------------------------------------------------------------------------
+# ---- faults ----------------------------------------------------------------------------------------------------------
 
 
 def _draw_faults(chance: Random, names: list[str], core: tuple[str, ...], chaos_seconds: float) -> tuple[Fault, ...]:

@@ -1,8 +1,9 @@
 """Draw the requests of the clients of a run.
 
-Clients propose entries and decrees, use the key-value store, and send garbage. Most values written to the store are different and have no
-order. Each proposal gets a random value of its own too, which reveals code that keeps the first, latest or greatest value instead of the
-chosen one. Drawn plans have small numbers, which repeat. Requests with the same id and value count as one proposal and keep a common value.
+Clients propose entries and decrees, use the key-value store, and send garbage. Most values written to the store are
+different and have no order. Each proposal gets a random value of its own too, which reveals code that keeps the first,
+latest or greatest value instead of the chosen one. Drawn plans have small numbers, which repeat. Requests with the same
+id and value count as one proposal and keep a common value.
 """
 
 from random import Random
@@ -107,7 +108,7 @@ def _draw_garbage(chance: Random) -> tuple[str, str, bytes]:
     return channel, "", payload
 
 
-# ---- any state machine -----------------------------------------------------------------------------------------------------------
+# ---- any state machine -----------------------------------------------------------------------------------------------
 
 
 class MachineWork(Struct, frozen=True):
@@ -148,11 +149,13 @@ def _with_session(chance: Random, name: str, requests: list[Request]) -> ClientP
     return ClientPlan(name, tuple(requests), "", lane_count, expiry, patience)
 
 
-# ---- the key-value store ---------------------------------------------------------------------------------------------------------
+# ---- the key-value store ---------------------------------------------------------------------------------------------
 
 
 def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...]) -> tuple[ClientPlan, ...]:
-    """Draw sessions with different expiry times, patience and numbers of concurrent operations, and queries to any replica."""
+    """Draw sessions with different expiry times, patience and numbers of concurrent operations, and queries to any
+    replica.
+    """
     readers = [node.name for node in nodes if {"proposer", "learner"} & set(node.roles)]
     commands = [command for command in _COMMANDS if chance.random() < 0.6] or ["put"]
     keys = [f"k{number}" for number in range(chance.choice((1, 2, 3)))]

@@ -1,7 +1,8 @@
 """Hold the production actors of a simulated node, and let frames into them as a real node does.
 
-A frame that comes alone is offered to the actor's lane. A frame for the node's other actor visits that actor. The leader's lane lets
-its own acceptor vote beside it. All this happens in the middle of the caller's step, so a power cut there ends both actors.
+A frame that comes alone is offered to the actor's lane. A frame for the node's other actor visits that actor. The
+leader's lane lets its own acceptor vote beside it. All this happens in the middle of the caller's step, so a power cut
+there ends both actors.
 """
 
 from collections.abc import Callable

@@ -60,7 +60,8 @@ class SimulatedCluster:
         self.settings = settings
         self.actors: Actors = PRODUCTION
         self.machines = STANDARD_MACHINES
-        # The length of a synchronous round; each actor processes its mailbox in the middle of it. 0 if the run has no rounds.
+        # The length of a synchronous round; each actor processes its mailbox in the middle of it. 0 if the run has no
+        # rounds.
         self.round_seconds = 0.0
         # As in `Plan`.
         self.offers_frames = True
@@ -75,7 +76,8 @@ class SimulatedCluster:
         self.on_store_opened: Callable[[Disk, Storage], None] = lambda disk, storage: None
         # Called with a disk and its new copy.
         self.on_disk_copied: Callable[[Disk, Disk], None] = lambda disk, copy: None
-        # Returns whether another copy of a disk has taken part, or was recorded by a member. Then the disk's node may stop.
+        # Returns whether another copy of a disk has taken part, or was recorded by a member. Then the disk's node may
+        # stop.
         self.is_outlived: Callable[[Disk], bool] = lambda disk: False
         # Called when the log's replica on a node has executed slots.
         self.on_replica_progress: Callable[[str, Replica], None] = lambda node, replica: None

@@ -1,7 +1,7 @@
 """Simulate disks that keep synced writes in a crash, may lose unsynced ones, and may fail to write.
 
-A disk is a journal of batches. Opening it replays the journal into a store, so the store has exactly what the disk has. A crash may lose
-unsynced batches, the latest first, as actors/storage/base.py allows.
+A disk is a journal of batches. Opening it replays the journal into a store, so the store has exactly what the disk has.
+A crash may lose unsynced batches, the latest first, as actors/storage/base.py allows.
 """
 
 import copy
@@ -125,7 +125,10 @@ class Disk:
         return lost
 
     def copy(self) -> Self:
-        """Return a snapshot of the volume, which has every write so far, synced or not. Its opening does not notice that it is a copy."""
+        """Return a snapshot of the volume, which has every write so far, synced or not.
+
+        Its opening does not notice that it is a copy.
+        """
         self._copy_count += 1
         other = copy.copy(self)
         other.detach(f"{self.key}.{self._copy_count}")

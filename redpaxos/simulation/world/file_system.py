@@ -1,8 +1,8 @@
 """Simulate power failures on real files, from a record of what was synced.
 
-After a power failure each sector that changed since the last sync is new, partly new, or old, independent of its neighbours. So writes are
-lost, torn and reordered. A file that was never synced may be gone. The sector of a guard is written whole or not at all, as
-actors/storage/guard.py requires. Names in a directory count as synced.
+After a power failure each sector that changed since the last sync is new, partly new, or old, independent of its
+neighbours. So writes are lost, torn and reordered. A file that was never synced may be gone. The sector of a guard is
+written whole or not at all, as actors/storage/guard.py requires. Names in a directory count as synced.
 """
 
 import os
@@ -70,7 +70,10 @@ class FileSystem:
         return left
 
     def _after_power_loss(self, name: str, synced: bytes, content: bytes, chance: Random, kept: float) -> bytes:
-        """Return the file after a power failure. A random part of the changed sectors is written, the others are old or zero."""
+        """Return the file after a power failure.
+
+        A random part of the changed sectors is written, the others are old or zero.
+        """
         torn = 0.0 if name.endswith("-guard") else _TORN_CHANCE
         sectors: list[bytes] = []
         is_lost = is_kept = is_reordered = False

@@ -15,7 +15,10 @@ _UNCHANGING = (type, ModuleType, Enum, str, bytes, int, float)
 
 
 def save_memory(root: object, outside: tuple[type, ...]) -> Callable[[], None] | None:
-    """Return a function that restores all that `root` reaches, except objects of the types `outside`. None if that cannot be done."""
+    """Return a function that restores all that `root` reaches, except objects of the types `outside`.
+
+    None if that cannot be done.
+    """
     restorers: list[Callable[[], object]] = []
     seen: dict[int, object] = {}
     waiting = [root]
@@ -39,7 +42,10 @@ def save_memory(root: object, outside: tuple[type, ...]) -> Callable[[], None] |
 
 
 def _restorers(found: Any) -> Iterator[Callable[[], object]]:
-    """Yield the calls that give one object its present content again. Attributes in a `__dict__` come back with that dictionary."""
+    """Yield the calls that give one object its present content again.
+
+    Attributes in a `__dict__` come back with that dictionary.
+    """
     if isinstance(found, dict | set):
         yield from (found.clear, partial(found.update, found.copy()))
     elif isinstance(found, list | deque | bytearray):

@@ -1,8 +1,9 @@
 """Simulate a network with one endpoint for each node and client, and links that lose, repeat, delay and reorder.
 
-The network keeps the contract of transport/base.py, and is as unreliable as that allows. A plan may also have payloads corrupted, which
-receivers must detect. Each direction between two endpoints is a link with its own random stream. A cut link loses what is sent during the
-cut; payloads already on their way arrive. If the receiver has restarted meanwhile, its next incarnation gets them.
+The network keeps the contract of transport/base.py, and is as unreliable as that allows. A plan may also have payloads
+corrupted, which receivers must detect. Each direction between two endpoints is a link with its own random stream. A cut
+link loses what is sent during the cut; payloads already on their way arrive. If the receiver has restarted meanwhile,
+its next incarnation gets them.
 """
 
 import math
@@ -220,7 +221,8 @@ class Network:
         """Deliver, lose, corrupt or repeat one payload on one link."""
         plan, source, heard_by = self.plan, packet.source.name, target.name
         link, delivery = self._next_delivery(source, heard_by, packet.kind)
-        # Each delivery takes two random numbers, so that removing one does not change the next. Their later digits decide the rest.
+        # Each delivery takes two random numbers, so that removing one does not change the next. Their later digits
+        # decide the rest.
         fate, pace = link.chance(), link.chance()
         is_troubled = (
             fate < plan.loss or self.cuts or self._heard is not None or self._unsubscribed_until > self.world.now
@@ -295,11 +297,17 @@ class Network:
         world.at(due, arrive)
 
     def _is_new(self, paths: Paths, packet: Packet, deliver: Deliver) -> bool:
-        """Return False for a copy over another server. A node's actors share `paths` here, and one must not use up the other's copies."""
+        """Return False for a copy over another server.
+
+        A node's actors share `paths` here, and one must not use up the other's copies.
+        """
         return paths.is_new(packet.server, packet.channel, b"%d:%b" % (id(deliver), packet.payload), self.world.now)
 
     def _deliver_to_next_incarnation(self, packet: Packet, name: str) -> None:
-        """Deliver to the present endpoint of that name, if it is subscribed. It may look like a message of a slow sender."""
+        """Deliver to the present endpoint of that name, if it is subscribed.
+
+        It may look like a message of a slow sender.
+        """
         for endpoint, deliver in self._route(packet.channel):
             if endpoint.name == name and endpoint.unsubscribed_until <= self.world.now:
                 self.world.fired["message across lives"] += 1
@@ -318,7 +326,8 @@ class Endpoint:
         self.publishes_left = -1
         # Until this time its subscriptions are lost, and it receives nothing.
         self.unsubscribed_until = 0.0
-        # A disk is busy until this time: the node processes nothing, and its payloads wait. They are lost if the endpoint is closed before.
+        # A disk is busy until this time: the node processes nothing, and its payloads wait. They are lost if the
+        # endpoint is closed before.
         self.busy_until = 0.0
         self.died_at = math.inf
         # Only with several servers: the connections, and the packets that may be sent again, by channel and payload.

@@ -1,7 +1,7 @@
 """Run production stores on real files in a simulated run, and lose, tear and reorder their unsynced writes.
 
-Such a disk also keeps every batch, to check the store whenever it is opened. The store must have the first batches without a gap, and at
-least all synced ones. It may refuse to open only if a fault has damaged it.
+Such a disk also keeps every batch, to check the store whenever it is opened. The store must have the first batches
+without a gap, and at least all synced ones. It may refuse to open only if a fault has damaged it.
 """
 
 import contextlib
@@ -115,7 +115,7 @@ class RealStoreDisk(Disk):
         # A query for everything that was ever written, in the order of writing.
         self._queries: dict[tuple[str, ...], None] = {}
 
-    # ---- incarnations ------------------------------------------------------------------------------------------------------------
+    # ---- incarnations ------------------------------------------------------------------------------------------------
 
     def open(self) -> Storage:
         """Open the store for the next incarnation of its node, at random with a journal or without."""
@@ -167,7 +167,7 @@ class RealStoreDisk(Disk):
         self.abandon()
         self._file_system.replace_files(self._path.parent, files)
 
-    # ---- faults ------------------------------------------------------------------------------------------------------------------
+    # ---- faults ------------------------------------------------------------------------------------------------------
 
     def detach(self, key: str) -> None:
         """Copy the files to a directory of its own."""
@@ -206,7 +206,7 @@ class RealStoreDisk(Disk):
         self.is_bad = self._has_new_flip = True
         return True
 
-    # ---- writing -----------------------------------------------------------------------------------------------------------------
+    # ---- writing -----------------------------------------------------------------------------------------------------
 
     def _put(self, records: Sequence[Record], *, sync: bool) -> None:
         assert self._storage is not None
@@ -220,7 +220,7 @@ class RealStoreDisk(Disk):
         self._put(records, sync=False)
         self._batches.append(tuple(records))
 
-    # ---- checks ------------------------------------------------------------------------------------------------------------------
+    # ---- checks ------------------------------------------------------------------------------------------------------
 
     def _check_contents(self, storage: Storage) -> None:
         """Check that the store has a prefix of the batches with all synced ones, and drop the lost batches."""

@@ -1,6 +1,7 @@
 """Replace the syncs, threads and random numbers of production stores for a simulated run.
 
-Redpaxos reports its own syncs to the file system. SQLite syncs by itself, so its syncs are derived from its documented behaviour:
+Redpaxos reports its own syncs to the file system. SQLite syncs by itself, so its syncs are derived from its documented
+behaviour:
 - It syncs its write-ahead log at each commit that changed something, if `synchronous` is FULL.
 - It syncs the header of that log whenever the log starts from the beginning.
 - It syncs both files at a checkpoint. The database file changes only then.

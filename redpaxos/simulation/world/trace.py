@@ -1,6 +1,7 @@
 """Record what happens in a simulated run, one readable line for each event.
 
-Lines are rendered only when they are read, because most traces are never read. A recorded object never changes afterwards.
+Lines are rendered only when they are read, because most traces are never read. A recorded object never changes
+afterwards.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,8 @@
 """The virtual clock, the queue of events and the trace of a simulated run.
 
-A run never waits for real time. An event is a function and the virtual time to call it. Events of the same time run in the order in which
-they were scheduled. All random numbers come from streams that derive from one seed, so the same plan and seed give the same run.
+A run never waits for real time. An event is a function and the virtual time to call it. Events of the same time run in
+the order in which they were scheduled. All random numbers come from streams that derive from one seed, so the same plan
+and seed give the same run.
 """
 
 import heapq
@@ -30,7 +31,10 @@ class World:
         self._moment_count = 0
 
     def stream(self, name: str) -> Random:
-        """Return the random stream of this name. Streams are independent, so removing a part of a run does not change the others."""
+        """Return the random stream of this name.
+
+        Streams are independent, so removing a part of a run does not change the others.
+        """
         return Random(f"{self._seed}/{name}")
 
     def at(self, time: float, act: Act) -> None:

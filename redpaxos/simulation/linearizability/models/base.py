@@ -1,7 +1,7 @@
 """The base class of sequential models: an object that the clients seem to share, used by one at a time.
 
-Only `initial` and `step` are required. The other methods have defaults that are always right; overriding them makes searches shorter. Each
-one has a promise in its docstring. If an override breaks the promise, verdicts may be wrong.
+Only `initial` and `step` are required. The other methods have defaults that are always right; overriding them makes
+searches shorter. Each one has a promise in its docstring. If an override breaks the promise, verdicts may be wrong.
 """
 
 from abc import ABC, abstractmethod
@@ -40,8 +40,8 @@ class Model(ABC, Generic[State]):
 
     name = "model"
 
-    # Promise: an unknown operation need never be placed right before a done operation that is possible without it. Placing it later, or
-    # not at all, explains as much. This is true for objects whose operations overwrite or observe.
+    # Promise: an unknown operation need never be placed right before a done operation that is possible without it.
+    # Placing it later, or not at all, explains as much. This is true for objects whose operations overwrite or observe.
     unknown_only_enables = False
 
     @abstractmethod
@@ -50,7 +50,10 @@ class Model(ABC, Generic[State]):
 
     @abstractmethod
     def step(self, state: State, input: Input, output: Heard) -> State | None:
-        """Return the state after an operation with this output, or None if that is impossible. UNKNOWN means that it took effect."""
+        """Return the state after an operation with this output, or None if that is impossible.
+
+        UNKNOWN means that it took effect.
+        """
 
     def validate(self, input: Input, output: Heard) -> None:
         """Raise HistoryError if this model does not have the operation."""
@@ -60,22 +63,33 @@ class Model(ABC, Generic[State]):
         return self
 
     def midway(self) -> Self | None:
-        """Return this model with an unknown past, or None. With it, contradictions late in a long history are found nearby.
+        """Return this model with an unknown past, or None.
+
+        With it, contradictions late in a long history are found nearby.
 
         Promise: what is possible from any state is possible from the initial state of the returned model.
         """
         return None
 
     def canonical(self, input: Input) -> tuple[object, ...]:
-        """Return the input without irrelevant details. Promise: unknown operations with the same canonical input are equivalent."""
+        """Return the input without irrelevant details.
+
+        Promise: unknown operations with the same canonical input are equivalent.
+        """
         return input
 
     def observes(self, input: Input, output: Heard) -> bool:
-        """Return whether the operation only reads. Promise: with this output it never changes the object, whatever its state."""
+        """Return whether the operation only reads.
+
+        Promise: with this output it never changes the object, whatever its state.
+        """
         return False
 
     def needs(self, input: Input, output: Heard) -> Hashable:
-        """Return what the object must show for this operation. Promise: if it is impossible, only one that `shows` this can help."""
+        """Return what the object must show for this operation.
+
+        Promise: if it is impossible, only one that `shows` this can help.
+        """
         return ANYTHING
 
     def shows(self, input: Input) -> Hashable:
@@ -83,7 +97,10 @@ class Model(ABC, Generic[State]):
         return ANYTHING
 
     def shown(self, state: State) -> Hashable:
-        """Return what a state shows. Promise: if the object shows something else, operations that need this are impossible."""
+        """Return what a state shows.
+
+        Promise: if the object shows something else, operations that need this are impossible.
+        """
         return ANYTHING
 
     def number(self, input: Input, output: Heard) -> int | None:
@@ -91,7 +108,10 @@ class Model(ABC, Generic[State]):
         return None
 
     def removable(self, operations: Sequence[Operation]) -> list[frozenset[int]]:
-        """Return sets of operations, by index. Promise: a linearizable history stays linearizable if whole sets are removed."""
+        """Return sets of operations, by index.
+
+        Promise: a linearizable history stays linearizable if whole sets are removed.
+        """
         return [
             frozenset((index,))
             for index, operation in enumerate(operations)
@@ -120,5 +140,8 @@ def is_number(value: object) -> bool:
 
 
 def is_value(value: object) -> bool:
-    """Return whether the value is text, a number or null. Python treats true as 1, so true and false are not allowed."""
+    """Return whether the value is text, a number or null.
+
+    Python treats true as 1, so true and false are not allowed.
+    """
     return value is None or isinstance(value, str) or is_number(value)

@@ -4,8 +4,8 @@
     delete() → null | existed | revision    compare_and_set(expected, value) → false | true | revision
                                             compare_and_set_revision(expected, value) → false | true | revision
 
-Values are text or numbers. Null stands for a missing key, with revision 0. The revisions of a key rise. If the answer to a write does not
-have its revision, the revision is unknown until a get returns it.
+Values are text or numbers. Null stands for a missing key, with revision 0. The revisions of a key rise. If the answer
+to a write does not have its revision, the revision is unknown until a get returns it.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -50,7 +50,10 @@ class Number(NamedTuple):
         return None if self.exact else self._replace(ruled_out=self.ruled_out | {number})
 
     def next(self, output: object) -> "Number | None":
-        """Return the next number: `output` if that is a number, else an unknown one. Return None if it is not higher."""
+        """Return the next number: `output` if that is a number, else an unknown one.
+
+        Return None if it is not higher.
+        """
         if isinstance(output, int) and not isinstance(output, bool):
             return Number(output, True) if output > self.told else None
         return Number(self.told, False)
@@ -81,7 +84,8 @@ class KeyValueModel(Model[KeyState]):
     unknown_only_enables = True
 
     def __init__(self, mentioned: frozenset[Scalar] | None = None, initial: KeyState = _EMPTY) -> None:
-        # The values that any operation reads or expects. None if the history is not known, so that each value may matter.
+        # The values that any operation reads or expects. None if the history is not known, so that each value may
+        # matter.
         self._mentioned = mentioned
         self._initial = initial
 
@@ -109,7 +113,10 @@ class KeyValueModel(Model[KeyState]):
         raise refuse(self, input, output, _USAGE)
 
     def _step_midway(self, state: KeyState, input: Input, output: Heard) -> KeyState | None:
-        """Assume that the key has the value that the operation needs. Without such a need, the value stays unknown or is overwritten."""
+        """Assume that the key has the value that the operation needs.
+
+        Without such a need, the value stays unknown or is overwritten.
+        """
         need = self.needs(input, output)
         if output is False and need is ANYTHING:
             return state
@@ -235,8 +242,9 @@ def _mentions(input: Input, output: Output) -> Iterator[Scalar]:
 def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
     """Group the operations that write and read the same values.
 
-    A valid order stays valid without such a family: where the key had one of its values, it now has the value before, and no operation that
-    is left saw the difference. This fails if an operation saw that a value was *not* there. Then there are no families.
+    A valid order stays valid without such a family: where the key had one of its values, it now has the value before,
+    and no operation that is left saw the difference. This fails if an operation saw that a value was *not* there. Then
+    there are no families.
     """
     told = {revision for operation in operations for revision in _told_revisions(operation)}
     roots: dict[Hashable, Hashable] = {}

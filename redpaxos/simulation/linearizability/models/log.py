@@ -17,10 +17,12 @@ _USAGE = "propose(value) → revision, read(first, count) → values and length(
 
 
 class Entries:
-    """The content of a log, as a node in the tree of all contents. Appending equal values to the same node gives the same node.
+    """The content of a log, as a node in the tree of all contents.
 
-    So equal contents are the same object, and each content takes only one node. Each node knows its parent and one distant ancestor, so
-    `at` takes logarithmic time (Myers, "An applicative random-access stack", 1983).
+    Appending equal values to the same node gives the same node.
+
+    So equal contents are the same object, and each content takes only one node. Each node knows its parent and one
+    distant ancestor, so `at` takes logarithmic time (Myers, "An applicative random-access stack", 1983).
     """
 
     __slots__ = ("_children", "_parent", "far", "length", "value")

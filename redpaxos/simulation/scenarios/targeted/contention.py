@@ -1,6 +1,8 @@
-"""In some runs, let several clients add to one number and claim the same few keys, whether or not the cluster has the release for that.
+"""In some runs, let several clients add to one number and claim the same few keys, whether or not the cluster has the
+release for that.
 
-The keys are created once and never written otherwise, so the number is the sum of the additions, and a key's version counts its claims.
+The keys are created once and never written otherwise, so the number is the sum of the additions, and a key's version
+counts its claims.
 """
 
 from random import Random
@@ -27,7 +29,10 @@ _CLIENT_COUNT, _REQUEST_COUNT = 3, 8
 
 
 def with_contention(plan: Plan) -> Plan:
-    """Return the same plan or, if it uses the key-value store, perhaps one with such clients. Its own random stream keeps other plans."""
+    """Return the same plan or, if it uses the key-value store, perhaps one with such clients.
+
+    Its own random stream keeps other plans.
+    """
     chance = Random(f"contention {plan.seed}")
     has_keys = any(request.key == KEY_VALUE for client in plan.clients for request in client.requests)
     may_turn = any(node.release >= CLAIM_RELEASE or node.upgraded_at is not None for node in plan.nodes)
@@ -35,7 +40,10 @@ def with_contention(plan: Plan) -> Plan:
 
 
 def contending(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with clients that ask at the same moments. Some have a session so short that their claims end with it."""
+    """Return the plan with clients that ask at the same moments.
+
+    Some have a session so short that their claims end with it.
+    """
     times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_REQUEST_COUNT))
     clients = list(plan.clients)
     for name in (f"rival{number}" for number in range(_CLIENT_COUNT)):

@@ -2,8 +2,9 @@
 
 Any plan may get such faults, on nodes outside the core. They rarely do harm there, so two plans aim at it:
 
-A bare majority decides. Then one voter is reverted, and the other voters crash. Of the nodes that are left, none knows the decision, but
-at least one has heard the voter since its copy was taken. That witness alone prevents a second decision.
+A bare majority decides. Then one voter is reverted, and the other voters crash. Of the nodes that are left, none knows
+the decision, but at least one has heard the voter since its copy was taken. That witness alone prevents a second
+decision.
 
 A clone starts beside its original on good links, and the original has to go on. A founder beside them has to wait.
 """
@@ -44,7 +45,10 @@ QUICK = Settings(
 
 
 def with_copies(plan: Plan) -> Plan:
-    """Return the same plan, or one with copies or emptied disks. Its own random stream keeps the plans of other seeds."""
+    """Return the same plan, or one with copies or emptied disks.
+
+    Its own random stream keeps the plans of other seeds.
+    """
     chance = Random(f"copies {plan.seed}")
     drawn = chance.random()
     for share, change in ((0.08, copying), (0.1, revert_voter), (0.11, clone_beside_original), (0.13, emptying)):
@@ -77,7 +81,10 @@ def copying(plan: Plan, chance: Random) -> Plan:
 
 
 def emptying(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with all disks emptied, or the same plan if it loses other disks. The JSON channel names no cluster's id."""
+    """Return the plan with all disks emptied, or the same plan if it loses other disks.
+
+    The JSON channel names no cluster's id.
+    """
     if not tolerates_changes(plan):
         return plan
     plan = after_the_turn(plan)
@@ -101,7 +108,8 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         chance.choice((0.0, 0.1)),
         chance.choice((0.0, 1.0)),
     )
-    # After a frame of the former cluster, a founder waits until that has been silent, and then for its next request to be registered.
+    # After a frame of the former cluster, a founder waits until that has been silent, and then for its next request to
+    # be registered.
     wait_seconds = RIVAL_TIMEOUTS * plan.settings.election_timeout_seconds + 2 * plan.settings.backoff_cap_seconds
     longer_seconds = (
         wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
@@ -191,7 +199,9 @@ def _writer(node: str, until: float) -> ClientPlan:
 
 
 def after_the_turn(plan: Plan) -> Plan:
-    """Return the plan with nodes of the latest release, and with its faults and requests put off until they have probably turned."""
+    """Return the plan with nodes of the latest release, and with its faults and requests put off until they have
+    probably turned.
+    """
     clients = tuple(
         replace(client, requests=tuple(replace(one, at=one.at + TURN_SECONDS) for one in client.requests))
         for client in plan.clients

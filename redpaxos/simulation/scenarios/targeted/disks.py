@@ -1,16 +1,17 @@
 """Plans in which disks fail. A proposer may forget its proposals while they are on their way.
 
-The store of the proposer's log is replaced by an old copy that the guard does not detect. So the proposer may use a ballot again. An
-acceptor may receive the first proposal only after the second was made, and vote for it. That vote must not count for the second proposal.
+The store of the proposer's log is replaced by an old copy that the guard does not detect. So the proposer may use a
+ballot again. An acceptor may receive the first proposal only after the second was made, and vote for it. That vote must
+not count for the second proposal.
 
-Or a voter loses its disk while no other node that is up knows of its vote. Some nodes are cut off while the others decide. One of the
-voters restarts on an empty disk, and the other voters crash. Only then the cut ends. If the remaining nodes trust the empty disk, they
-form a majority that does not know the decision.
+Or a voter loses its disk while no other node that is up knows of its vote. Some nodes are cut off while the others
+decide. One of the voters restarts on an empty disk, and the other voters crash. Only then the cut ends. If the
+remaining nodes trust the empty disk, they form a majority that does not know the decision.
 
 Random faults rarely happen in these orders.
 
-A few runs use production stores on real files, and take as long as several others. They have additional disk faults: power cuts during
-writes and, on nodes outside the core, flipped bits and old copies.
+A few runs use production stores on real files, and take as long as several others. They have additional disk faults:
+power cuts during writes and, on nodes outside the core, flipped bits and old copies.
 """
 
 from random import Random
@@ -48,7 +49,10 @@ def roll_back_in_duel(plan: Plan, chance: Random) -> Plan:
 
 
 def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
-    """The owner of first ballots proposes decrees while an acceptor is paused. Then it forgets them and proposes other values."""
+    """The owner of first ballots proposes decrees while an acceptor is paused.
+
+    Then it forgets them and proposes other values.
+    """
     names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1))
     owner = first_ballot_owner(names)
     count = chance.randint(5, 20)
@@ -89,7 +93,10 @@ def _make_requests(chance: Random, value: str, count: int, at: float, timeout: f
 
 
 def _with_faults(faults: list[Fault], forgetful: str, plan: Plan) -> Plan:
-    """Return the plan with these faults. The node that forgets is not in the core, since it stops when it detects that."""
+    """Return the plan with these faults.
+
+    The node that forgets is not in the core, since it stops when it detects that.
+    """
     core = tuple(node.name for node in plan.nodes if node.name != forgetful)
     return replace(plan, faults=tuple(sorted(faults, key=lambda fault: fault.at)), core=core)
 

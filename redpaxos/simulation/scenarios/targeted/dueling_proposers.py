@@ -1,8 +1,9 @@
 """Plans in which proposers compete, which random plans rarely cause.
 
-A mistake in phase 1 or 2 shows only if several proposers interrupt each other. Then acceptors vote for different values at different
-ballots, and no node sees all votes. In a duel each client uses its own proposer, and all clients ask for the same thing at the same time.
-Random cuts let each message reach other nodes. That gives twenty times as many contested slots for each step.
+A mistake in phase 1 or 2 shows only if several proposers interrupt each other. Then acceptors vote for different values
+at different ballots, and no node sees all votes. In a duel each client uses its own proposer, and all clients ask for
+the same thing at the same time. Random cuts let each message reach other nodes. That gives twenty times as many
+contested slots for each step.
 """
 
 from random import Random
@@ -74,7 +75,8 @@ def duel_for_the_log(plan: Plan, chance: Random) -> Plan:
 def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
     """Several nodes compete to lead the log, while sessions use the key-value store and read it from all nodes.
 
-    In half of these plans the leader is isolated repeatedly. Its clock may be slow, so that it does not notice that it was replaced.
+    In half of these plans the leader is isolated repeatedly. Its clock may be slow, so that it does not notice that it
+    was replaced.
     """
     nodes, members, _ = _draw_nodes(chance)
     settings, clients = with_short_timeouts(plan.settings, chance), draw_store_clients(chance, 0.7, nodes)
@@ -97,7 +99,10 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
 
 
 def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
-    """The leader is isolated for long, and its clock is slow. One client writes at its successor, while others read at every node."""
+    """The leader is isolated for long, and its clock is slow.
+
+    One client writes at its successor, while others read at every node.
+    """
     plan = duel_for_the_store(plan, chance)
     names, times = tuple(node.name for node in plan.nodes), [0.45 + step * 0.04 for step in range(20)]
     writes = tuple(Request(at, "call", KEY_VALUE, value=encode(Put("k1", b"%.2f" % at)), timeout=0.2) for at in times)
@@ -115,7 +120,10 @@ def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
 
 
 def leave_successor_behind(plan: Plan, chance: Random) -> Plan:
-    """A leader with a fast clock restarts again and again, and then is gone. Its only successor was cut off, and is many rounds behind."""
+    """A leader with a fast clock restarts again and again, and then is gone.
+
+    Its only successor was cut off, and is many rounds behind.
+    """
     acceptors, seconds = ("a1", "a2", "a3"), 4.0
     nodes = (
         *(NodePlan(name, ("acceptor",)) for name in acceptors),
@@ -148,7 +156,10 @@ def with_short_timeouts(settings: Settings, chance: Random) -> Settings:
 
 
 def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...], list[str]]:
-    """Draw three or five nodes with all roles, or three acceptors and three proposers. Return them, the members and the proposers."""
+    """Draw three or five nodes with all roles, or three acceptors and three proposers.
+
+    Return them, the members and the proposers.
+    """
     if chance.random() < 0.3:
         acceptors, proposers = ["a1", "a2", "a3"], ["p1", "p2", "p3"]
         roles = [NodePlan(name, ("acceptor",)) for name in acceptors] + [

@@ -33,7 +33,10 @@ _KEY_COUNT = 5
 
 
 def with_ephemeral_keys(plan: Plan) -> Plan:
-    """Return the same plan, or one with requests for ephemeral keys. Its own random stream keeps the plans of other seeds."""
+    """Return the same plan, or one with requests for ephemeral keys.
+
+    Its own random stream keeps the plans of other seeds.
+    """
     chance = Random(f"ephemeral {plan.seed}")
     if chance.random() >= _RUN_SHARE:
         return plan
@@ -66,7 +69,10 @@ def _for_ephemeral_key(request: Request, chance: Random) -> Request:
 
 
 def with_expiring_keys(plan: Plan) -> Plan:
-    """Return the same plan or, if it uses the key-value store, perhaps one with such keys. Its own random stream keeps other plans."""
+    """Return the same plan or, if it uses the key-value store, perhaps one with such keys.
+
+    Its own random stream keeps other plans.
+    """
     chance = Random(f"expiring {plan.seed}")
     has_keys = any(request.key == KEY_VALUE for client in plan.clients for request in client.requests)
     return expiring(plan, chance) if has_keys and chance.random() < _EXPIRING_SHARE else plan

@@ -1,4 +1,5 @@
-"""Plans in which the cluster forgets: logs are truncated or trimmed, ids expire and are used again, and decrees are forgotten.
+"""Plans in which the cluster forgets: logs are truncated or trimmed, ids expire and are used again, and decrees are
+forgotten.
 
 Where logs are truncated, nodes are down so long that they need the state of another node.
 """
@@ -83,7 +84,10 @@ def _named(client: ClientPlan, name: str) -> ClientPlan:
 
 
 def with_forgetting(plan: Plan) -> Plan:
-    """Return the same plan, or one that forgets: often if it truncates logs or changes members. Its own random stream keeps other plans."""
+    """Return the same plan, or one that forgets: often if it truncates logs or changes members.
+
+    Its own random stream keeps other plans.
+    """
     chance = Random(f"forgetting {plan.seed}")
     is_rewarding = plan.settings.kept_log_bytes < 1000 or any(node.comes_later for node in plan.nodes)
     return forgetting(plan, chance) if chance.random() < (0.5 if is_rewarding else 0.02) else plan

@@ -1,6 +1,7 @@
 """Plans that change the members while other faults continue.
 
-New nodes replace lost members or join the others. Members are removed, and nodes come back under their names on empty disks.
+New nodes replace lost members or join the others. Members are removed, and nodes come back under their names on empty
+disks.
 """
 
 from random import Random

@@ -19,7 +19,10 @@ _DELAYS = 100
 
 
 def with_several_servers(plan: Plan) -> Plan:
-    """Return the same plan, or one with several servers and more faults. The amount of such a fault is the number of its server."""
+    """Return the same plan, or one with several servers and more faults.
+
+    The amount of such a fault is the number of its server.
+    """
     chance = Random(f"several servers {plan.seed}")
     if chance.random() >= _SEVERAL_SERVERS_SHARE:
         return plan

@@ -1,9 +1,10 @@
 """Plans with one caller, which sends each operation after the answer to the last one.
 
-Only then do frames take the lanes, and proposals go to the leader's partners. A lane needs a sender's frames in order, so most of these
-plans have good links between their faults.
+Only then do frames take the lanes, and proposals go to the leader's partners. A lane needs a sender's frames in order,
+so most of these plans have good links between their faults.
 
-One plan reverts or clones a member under that caller: the leader, a partner, or a member that is no partner and so seldom votes.
+One plan reverts or clones a member under that caller: the leader, a partner, or a member that is no partner and so
+seldom votes.
 """
 
 from random import Random
@@ -27,7 +28,10 @@ _AFTER_COPY_SECONDS = 0.4
 
 
 def with_other_ways(plan: Plan) -> Plan:
-    """Return the plan, perhaps with busy actors, a transport that offers no frames, or no partners. It has its own random stream."""
+    """Return the plan, perhaps with busy actors, a transport that offers no frames, or no partners.
+
+    It has its own random stream.
+    """
     chance = Random(f"ways {plan.seed}")
     busy_chance = chance.choice((0.0, 0.0, 0.0, 0.1, 0.1, 0.5, 1.0))
     offers_frames = chance.random() < 0.85

@@ -29,7 +29,8 @@ def upgrading(plan: Plan, chance: Random) -> Plan:
     """Return the plan with some nodes of a former release, most of which are stopped and come back with this one."""
     nodes, faults = [], list(plan.faults)
     former = 1 + plan.seed % (RELEASE - 1)
-    # More than three members may be founded as this release without a silent one, which has to be upgraded before it takes part.
+    # More than three members may be founded as this release without a silent one, which has to be upgraded before it
+    # takes part.
     new_share = 0.3 if len(plan.members) <= 3 else 0.0
     for node in plan.nodes:
         if node.comes_later or chance.random() < new_share:
