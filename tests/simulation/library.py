@@ -60,7 +60,7 @@ class ClientSimulation(Simulation):
             for group, message in ((letter.group, letter.message) for letter in seen.letters):
                 if isinstance(message, Submit):
                     for command in message.commands:
-                        self.invariants.note_command(group, command)
+                        self.invariants.requests.note_command(group, command)
                 elif isinstance(message, Call):
                     for run in (action for action in message.actions if isinstance(action, Operations)):
                         self._note_operations(run)
@@ -70,7 +70,7 @@ class ClientSimulation(Simulation):
         for number, body in enumerate(run.bodies, run.number):
             if (run.session, number) not in self._asked:
                 self._asked.add((run.session, number))
-                self.invariants.note_operation(run.machine, body)
+                self.invariants.requests.note_operation(run.machine, body)
 
     def run(self) -> Result:
         with self.threads.in_place():

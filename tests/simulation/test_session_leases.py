@@ -3,7 +3,7 @@
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import Call, Result, ResultKind
 from redpaxos.paxos.values import Batch, ExpireSession, OpenSession, Operations
-from redpaxos.simulation.checkers.invariants import LeaseChecker
+from redpaxos.simulation.checkers.leases import LeaseChecker
 from redpaxos.simulation.checkers.reference_replica import ReferenceReplica
 
 BALLOT = Ballot(1, "n1")

@@ -163,13 +163,13 @@ def test_each_kind_of_partition_leaves_what_its_name_says() -> None:
 
 def test_a_burst_makes_links_worse_until_it_ends_or_calm_comes() -> None:
     network = Network(World(1), LinkPlan(loss=0.2))
-    end = network.worsen({"loss": 0.9})
-    network.worsen({"duplication": 0.5})
-    assert (network.plan.loss, network.plan.duplication) == (0.9, 0.5)
+    end = network.quality.worsen({"loss": 0.9})
+    network.quality.worsen({"duplication": 0.5})
+    assert (network.quality.plan.loss, network.quality.plan.duplication) == (0.9, 0.5)
     end()
-    assert (network.plan.loss, network.plan.duplication) == (0.2, 0.5)
+    assert (network.quality.plan.loss, network.quality.plan.duplication) == (0.2, 0.5)
     network.calm(0.001)
-    assert (network.plan.loss, network.plan.duplication) == (0.0, 0.0)
+    assert (network.quality.plan.loss, network.quality.plan.duplication) == (0.0, 0.0)
 
 
 def test_an_endpoint_without_subscriptions_receives_nothing() -> None:

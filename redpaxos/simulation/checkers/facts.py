@@ -4,6 +4,8 @@ They come from all writes to disks and from all messages. They share no code wit
 encoding of batches.
 """
 
+from collections.abc import Callable
+
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO, Ballot
@@ -11,10 +13,13 @@ from redpaxos.paxos.batch import decode_batch, trimmed_value
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.storage.records import Voted
-from redpaxos.paxos.values import Command, Entry, Trim
+from redpaxos.paxos.values import Batch, Command, Entry, Trim
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica
 from redpaxos.simulation.world.trace import render
 from redpaxos.tracing.ladder import describe_value
+
+Fail = Callable[[str, str], None]
+"""Reports a violation: the name of the invariant, and the text that says how it was broken."""
 
 
 class Slot:
@@ -52,8 +57,10 @@ class Group:
         self.executions: list[Execution] = []
         self.entries: list[Entry] = []
         self.revisions: dict[str, int] = {}
-        # Entries below the first are trimmed, and the ids of those below the second may be used again.
-        self.first_revision = self.first_id_revision = 1
+        # Entries below this revision are trimmed.
+        self.first_revision = 1
+        # The ids of entries below this revision may be used again.
+        self.first_id_revision = 1
 
     @property
     def chosen_through(self) -> int:
@@ -64,47 +71,49 @@ class Group:
         """Return the facts of this slot."""
         known = self.slots.get(number)
         if known is None:
-            known = self.slots[number] = Slot()
+            known = Slot()
+            self.slots[number] = known
         return known
 
     def has_value(self, number: int, value: bytes) -> bool:
-        """Return whether this is the value that was chosen for a slot, but for digests in place of entries that are
-        trimmed.
-        """
-        if value == self.slots[number].value or number >= self.chosen_through or self.first_revision == 1:
-            return value == self.slots[number].value
-        chosen, found = decode_batch(self.slots[number].value), decode_batch(value)
-        kept = {
-            Command(entry.id, entry.value) for entry in self.entries[self.first_revision - 1 :] if entry.slot == number
-        }
-        allowed = [
-            (one, Command(one.id, trimmed_value(one.value))) if isinstance(one, Command) else (one,)
-            for one in chosen.actions
-        ]
-        is_same = (found.ballot, found.timestamp, len(found.actions)) == (
-            chosen.ballot,
-            chosen.timestamp,
-            len(allowed) + 1,
-        )
-        return is_same and kept <= set(found.actions) and all(map(tuple.__contains__, allowed, found.actions))
+        """Return whether this is the chosen value of a slot. A trimmed command may have a digest for its value."""
+        if value == self.slots[number].value:
+            return True
+        may_be_trimmed = number < self.chosen_through and self.first_revision != 1
+        return may_be_trimmed and self._is_trimmed_form(number, decode_batch(value))
+
+    def _is_trimmed_form(self, number: int, found: Batch) -> bool:
+        """Return whether a batch is the chosen batch of a slot after trimming, which appends one action to it."""
+        chosen = decode_batch(self.slots[number].value)
+        if (found.ballot, found.timestamp) != (chosen.ballot, chosen.timestamp):
+            return False
+        if len(found.actions) != len(chosen.actions) + 1:
+            return False
+        untrimmed = self.entries[self.first_revision - 1 :]
+        kept = {Command(entry.id, entry.value) for entry in untrimmed if entry.slot == number}
+        return kept <= set(found.actions) and all(map(_is_same_or_trimmed, chosen.actions, found.actions))
 
     def is_execution(self, number: int, found: Execution) -> bool:
         """Return whether a slot gave these revisions and ids. Ids that have expired do not count."""
-        right, other = (
-            (one.first_revision, one.command_count, [pair for pair in one.new_ids if pair[1] >= self.first_id_revision])
-            for one in (self.executions[number], found)
-        )
-        return right == other
+        return self._without_expired_ids(self.executions[number]) == self._without_expired_ids(found)
+
+    def _without_expired_ids(self, execution: Execution) -> Execution:
+        ids = tuple((name, revision) for name, revision in execution.new_ids if revision >= self.first_id_revision)
+        return Execution(execution.first_revision, execution.command_count, ids)
 
     def execute(self) -> tuple[list[Entry], list[ExecutedOperation]]:
         """Execute newly chosen slots. Return the new entries and the operations that were executed."""
         before = len(self.entries)
         operations: list[ExecutedOperation] = []
-        while (slot := self.slots.get(len(self.executions))) is not None and slot.chosen_at != ZERO:
-            operations += self._execute(slot, len(self.executions))
+        while True:
+            slot = self.slots.get(self.chosen_through)
+            if slot is None or slot.chosen_at == ZERO:
+                break
+            operations += self._execute(slot, self.chosen_through)
         return self.entries[before:], operations
 
     def _execute(self, slot: Slot, number: int) -> list[ExecutedOperation]:
+        """Append a slot's commands to the log, except those whose id is there already, and run its other actions."""
         batch = decode_batch(slot.value)
         first_revision = len(self.entries) + 1
         new_ids: list[tuple[str, int]] = []
@@ -137,6 +146,13 @@ class AcceptorFacts:
         # All votes of this acceptor, and the votes of others that it took over as a new member.
         self.all_votes: set[tuple[int, Ballot]] = set()
         self.inherited: set[tuple[int, Ballot]] = set()
+
+
+def _is_same_or_trimmed(chosen: object, found: object) -> bool:
+    """Return whether an action is the chosen one, or the chosen command with a digest for its value."""
+    if found == chosen:
+        return True
+    return isinstance(chosen, Command) and found == Command(chosen.id, trimmed_value(chosen.value))
 
 
 def shown(value: bytes) -> str:

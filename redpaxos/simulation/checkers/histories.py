@@ -74,7 +74,8 @@ def log_history(told: list[RecordedRequest], group: Group) -> list[Operation]:
 
 def decree_history(one: RecordedRequest) -> list[Operation]:
     """Return a request for a decree as an operation, or nothing if it has no effect."""
-    verb, entries = one.request.verb, one.entries
+    verb = one.request.verb
+    entries = one.entries
     if verb in _DECIDES:
         asked = ("decide", one.request.id or one.request.value.decode())
         if one.outcome in (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED):

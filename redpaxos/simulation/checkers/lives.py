@@ -39,11 +39,11 @@ class DiskHistory(Struct):
 
 
 class QuorumAnswer(Struct, frozen=True):
-    """An acceptor's part in a quorum: what it had recorded then, and the disks that were behind, of its own and the
-    proposer's.
-    """
+    """An acceptor's part in a quorum."""
 
+    # The marks that the acceptor had recorded when it answered.
     recorded: Recorded
+    # Those of the acceptor's disk and the proposer's disk that were behind then.
     behind: tuple[DiskHistory, ...]
     # Its node has given this answer at least once while neither disk was behind.
     is_sound: bool
@@ -119,17 +119,20 @@ class Lives:
         answers = self._answers.setdefault((ballot, question), {})
         was_sound = history.node in answers and answers[history.node].is_sound
         answers[history.node] = QuorumAnswer(history.recorded, behind, was_sound or not behind)
+        # A copy goes unnoticed if the acceptors that know nothing of its later life form a quorum by themselves.
         for name, answer in answers.items():
             for copy in answer.behind:
                 unaware = [other for other in answers if not copy.is_outlived_by(answers[other].recorded)]
-                self.is_unwitnessed |= name in unaware and (quorum.prepared(unaware) or quorum.accepted(unaware))
+                is_quorum = quorum.prepared(unaware) or quorum.accepted(unaware)
+                if name in unaware and is_quorum:
+                    self.is_unwitnessed = True
 
     def counted(self, ballot: Hashable, question: Hashable, names: Collection[str]) -> Collection[str]:
         """Return these acceptors without those that were behind, unless a quorum had no witness."""
+        if self.is_unwitnessed:
+            return names
         answers = self._answers.get((ballot, question), {})
-        return (
-            names if self.is_unwitnessed else [name for name in names if name not in answers or answers[name].is_sound]
-        )
+        return [name for name in names if name not in answers or answers[name].is_sound]
 
 
 def _last_write(mark: Mark) -> Hashable:

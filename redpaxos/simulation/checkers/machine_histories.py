@@ -48,6 +48,7 @@ from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 from redpaxos.simulation.world.trace import render
 
 _QUERY_VERBS = ("ask", "ask-stale", "watch")
+_WITHOUT_EFFECT = (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED)
 
 
 # ---- comparison with the log -----------------------------------------------------------------------------------------
@@ -67,12 +68,12 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
     for one in queries:
         if one.request.verb == "watch":
             continue
-        least = max((end for when, end in known if when < one.invoked), default=0) if one.request.verb == "ask" else 0
-        right = [
-            end
-            for end in range(least, one.chosen_through + 1)
-            if states[one.request.key, one.request.value][end] == one.body
-        ]
+        # A stale answer may miss effects that clients have seen; a fresh answer may not.
+        least = 0
+        if one.request.verb == "ask":
+            least = max((end for when, end in known if when < one.invoked), default=0)
+        answers = states[one.request.key, one.request.value]
+        right = [end for end in range(least, one.chosen_through + 1) if answers[end] == one.body]
         if not right:
             return Inconsistency(
                 f"{one.client} {_describe_answer(one)}, which is right after no slot from {least} on", one
@@ -88,11 +89,7 @@ def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) ->
     Checks of single sessions would miss this, because a client may send a command again in a new session.
     """
     calls = [one for one in told if one.request.verb == "call" and one.request.key]
-    asked = Counter(
-        (one.request.key, one.request.value)
-        for one in calls
-        if one.outcome not in (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED)
-    )
+    asked = Counter((one.request.key, one.request.value) for one in calls if one.outcome not in _WITHOUT_EFFECT)
     executed = Counter((done.machine, done.command) for done in reference.done.values() if done.machine)
     for command, count in executed.items():
         if count > asked[command]:
@@ -108,7 +105,8 @@ def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) ->
 
 def _describe_answer(one: RecordedRequest) -> str:
     """Return the request and its answer as text, decoded for the key-value store."""
-    query, answer = one.request.value, one.body
+    query = one.request.value
+    answer = one.body
     if one.request.key == KEY_VALUE:
         with contextlib.suppress(msgspec.DecodeError):
             return f"asked {render(_asked(one))} and was told {render(decode_result(answer))}"
@@ -157,7 +155,8 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
         return None
     for one in queries:
         if one.request.verb == "watch" and one.request.key == KEY_VALUE:
-            told, right = decode_result(one.body), decode_result(store.query(one.request.value))
+            told = decode_result(one.body)
+            right = decode_result(store.query(one.request.value))
             assert isinstance(right, Changed)
             if not isinstance(told, Changed) or not _is_prefix(told, right):
                 return Inconsistency(
@@ -189,12 +188,11 @@ def store_history(told: list[RecordedRequest]) -> list[Operation]:
 def sum_history(told: list[RecordedRequest]) -> Iterator[Operation]:
     """Yield the additions to each number, and the claims to each key as additions to the count of its claims."""
     for one in told:
-        if (one.request.key, one.request.verb) != (KEY_VALUE, "call") or one.outcome in (
-            OutcomeKind.NOT_DONE,
-            OutcomeKind.REJECTED,
-        ):
+        is_command = one.request.key == KEY_VALUE and one.request.verb == "call"
+        if not is_command or one.outcome in _WITHOUT_EFFECT:
             continue
-        match _asked(one), decode_result(one.body) if one.outcome is OutcomeKind.DONE else None:
+        result = decode_result(one.body) if one.outcome is OutcomeKind.DONE else None
+        match _asked(one), result:
             case Add(key, amount), None:
                 yield _operation(one, key, ("add", amount), None)
             case Add(key, amount), Found(items):
@@ -211,7 +209,7 @@ def other_history(told: list[RecordedRequest]) -> list[Operation]:
     return [
         _operation(one, one.request.key, (one.request.verb, render(one.request.value)), render(one.body))
         for one in others
-        if one.outcome not in (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED)
+        if one.outcome not in _WITHOUT_EFFECT
     ]
 
 
@@ -233,7 +231,7 @@ def _asked(one: RecordedRequest) -> object:
 
 def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
     """Yield a request as operations on single keys, which all took effect between its begin and its end."""
-    if one.outcome in (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED):
+    if one.outcome in _WITHOUT_EFFECT:
         return
     result = decode_result(one.body) if one.outcome is OutcomeKind.DONE else None
     match _asked(one):
@@ -250,10 +248,7 @@ def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
             )
         case Delete(key, prefix, previous):
             touched = [each for each in keys if each.startswith(key)] if prefix else [key]
-            nothing = isinstance(result, Deleted) and not result.count
-            output: Output = (
-                False if nothing else result.revision if isinstance(result, Deleted) and not prefix else None
-            )
+            output = _delete_output(result, is_prefix=prefix)
             yield from (_operation(one, each, ("delete",), output) for each in touched)
             if previous and not prefix and isinstance(result, Deleted):
                 yield _operation(one, key, ("get",), _content(result.previous))
@@ -264,6 +259,16 @@ def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
                 yield _operation(one, key, ("get",), _content(result.current))
         case Transaction(conditions, then):
             yield from _transaction_operations(one, conditions, then, result)
+
+
+def _delete_output(result: KeyValueResult | None, *, is_prefix: bool) -> Output:
+    """Return what a deletion tells of one key: False if the key was missing, its revision, or None for nothing."""
+    if not isinstance(result, Deleted):
+        return None
+    if not result.count:
+        return False
+    # The deletion of a prefix does not tell which of the keys existed.
+    return None if is_prefix else result.revision
 
 
 def _transaction_operations(
@@ -298,9 +303,7 @@ def _content(item: Item | None) -> tuple[str | None, int]:
 
 
 def wrong_revision(told: list[RecordedRequest]) -> Inconsistency | None:
-    """Return two writes that have the same revision, or whose revisions contradict their order; None if
-    there are none.
-    """
+    """Return two writes that have the same revision, or whose revisions contradict their order; else None."""
     writes = [(one, revision) for one in told if (revision := _written(one))]
     by_revision: dict[int, RecordedRequest] = {}
     for one, revision in writes:

@@ -55,7 +55,7 @@ class _ChosenText(msgspec.Struct):
 
 
 _chosen_decoder = msgspec.json.Decoder(_ChosenText)
-# A learner asks at most eight nodes in turn, and then the acceptors.
+# A learner asks at most eight nodes, one after the other, and then the acceptors.
 _MOST_ASKS = 20
 
 
@@ -104,8 +104,11 @@ class MessageChecker:
         """
         place = int(len(payload) * drawn)
         bad = payload[:place]
-        if self._codec.is_signed and payload.startswith(b"rp") and place < len(payload):
-            bad += bytes((payload[place] ^ 1 << int(drawn * 7919 % 8),)) + payload[place + 1 :]
+        is_signed_frame = self._codec.is_signed and payload.startswith(b"rp")
+        if is_signed_frame and place < len(payload):
+            # The later digits of the random number choose the bit.
+            bit = 1 << int(drawn * 7919 % 8)
+            bad += bytes((payload[place] ^ bit,)) + payload[place + 1 :]
         try:
             self._codec.decode(bad, channel)
         except MalformedError:
@@ -114,9 +117,7 @@ class MessageChecker:
         return bad
 
     def _check_release(self, envelope: Envelope, channel: str) -> None:
-        """Check that no node speaks as a release or with an id before that is decided, and that no voter lacks the
-        decided release.
-        """
+        """Check that a node uses only a decided release and cluster id, and that each member has that release."""
         kinds = {type(letter.message) for letter in envelope.letters}
         if envelope.cluster_id in self._invariants.former_ids and kinds & {Promise, Accepted}:
             self._invariants.fail(
@@ -133,7 +134,8 @@ class MessageChecker:
             self._invariants.fail(
                 "releases", f"{envelope.source} speaks as release {envelope.release}, the log names {release}"
             )
-        if envelope.offer < release and LEARNER_SUFFIX in channel and self._invariants.is_member(envelope.source):
+        lacks_release = envelope.offer < release and LEARNER_SUFFIX in channel
+        if lacks_release and self._invariants.is_member(envelope.source):
             self._invariants.fail(
                 "releases", f"the log names release {release}, member {envelope.source} has {envelope.offer}"
             )
@@ -141,7 +143,7 @@ class MessageChecker:
     def _check_chosen_text(self, who: str, payload: bytes) -> None:
         text = _chosen_decoder.decode(payload)
         entry = Entry(text.revision, text.slot, text.ballot, text.id or "", bytes(text.value))
-        self._invariants.check_entry(f"{who} on the JSON channel", text.group, entry, answers_id=True)
+        self._invariants.requests.check_entry(f"{who} on the JSON channel", text.group, entry, answers_id=True)
 
     def _check_message(self, envelope: Envelope, group: str, message: WireMessage) -> None:
         match message:
@@ -166,9 +168,9 @@ class MessageChecker:
             case ProbeReply():
                 self._check_chosen_through(envelope, group, message.chosen_through)
             case Outcome() if message.kind is OutcomeKind.DONE:
-                self._invariants.check_entry(envelope.source, group, message.entries[0], answers_id=True)
+                self._invariants.requests.check_entry(envelope.source, group, message.entries[0], answers_id=True)
             case AskChosen() | AskVotes() if group == LOG:
-                self._check_turns(envelope, message)
+                self._check_catch_up(envelope, message)
             case LogPage():
                 self._check_page(envelope, group, message)
             case ChosenPage():
@@ -201,8 +203,8 @@ class MessageChecker:
             case _:
                 assert_never(message)
 
-    def _check_turns(self, envelope: Envelope, message: AskChosen | AskVotes) -> None:
-        """Check that a learner turns to the acceptors if other nodes do not send it a slot."""
+    def _check_catch_up(self, envelope: Envelope, message: AskChosen | AskVotes) -> None:
+        """Check that a learner asks the acceptors in the end, if other nodes do not send a missing slot."""
         asked = envelope.store_id, envelope.incarnation, message.first_slot
         # Frames count, not messages: what waited for the end of a search for a twin leaves at once, sorted by receiver.
         frames = self._asking_frames[asked] | {envelope.sequence} if isinstance(message, AskChosen) else set()
@@ -215,7 +217,7 @@ class MessageChecker:
     def _check_results(self, who: str, channel: str, message: Results) -> None:
         client = channel.removeprefix(self._internal).partition(":from:")[0]
         for result in message.results:
-            self._invariants.check_result(who, client, result)
+            self._invariants.requests.check_result(who, client, result)
 
     def _check_ballot(self, envelope: Envelope, group: str, ballot: Ballot, *, proposes: bool = True) -> None:
         self._invariants.used(
@@ -226,17 +228,26 @@ class MessageChecker:
         all_votes = self._invariants.acceptor(envelope.store_id, group).all_votes
         for slot in range(message.first_slot, message.last_slot + 1):
             if (slot, message.ballot) not in all_votes:
-                text = f"{envelope.source} says that it voted at {render(message.ballot)} in {group} slot {slot}, but that is not on disk"
+                text = (
+                    f"{envelope.source} says that it voted at {render(message.ballot)} in {group} slot {slot}, "
+                    "but that is not on disk"
+                )
                 self._invariants.fail("durable first", text)
 
     def _check_decided(self, envelope: Envelope, group: str, message: Decided) -> None:
         """Check that a quorum voted for this value at exactly this ballot."""
         chosen = self._invariants.group(group).slots.get(message.slot)
         if not self._invariants.has_decided(group, message.slot, message.ballot, message.value):
-            text = f"{envelope.source} says that slot {message.slot} of {group} was decided at {render(message.ballot)}, but it was not"
+            text = (
+                f"{envelope.source} says that slot {message.slot} of {group} was decided at "
+                f"{render(message.ballot)}, but it was not"
+            )
             self._invariants.fail("agreement", text)
         elif chosen is None or chosen.value != message.value:
-            text = f"{envelope.source} says that {shown(message.value)} was decided in {group} slot {message.slot}, but it was not"
+            text = (
+                f"{envelope.source} says that {shown(message.value)} was decided in {group} slot {message.slot}, "
+                "but it was not"
+            )
             self._invariants.fail("agreement", text)
 
     def _check_promise(self, envelope: Envelope, group: str, message: Promise) -> None:
@@ -254,11 +265,8 @@ class MessageChecker:
                     "durable first", f"{envelope.source} reports a vote in slot {slot} that is not on disk"
                 )
         for slot, vote in facts.votes.items():
-            if (
-                message.first_slot <= slot < message.end_slot
-                and vote.ballot < message.ballot
-                and told.get(slot) != vote.ballot
-            ):
+            must_be_told = message.first_slot <= slot < message.end_slot and vote.ballot < message.ballot
+            if must_be_told and told.get(slot) != vote.ballot:
                 self._invariants.fail(
                     "promises", f"{envelope.source} promises {render(message.ballot)} and omits its vote in slot {slot}"
                 )
@@ -289,7 +297,7 @@ class MessageChecker:
 
     def _check_page(self, envelope: Envelope, group: str, message: LogPage) -> None:
         for offset, entry in enumerate(message.entries):
-            self._invariants.check_entry(envelope.source, group, entry)
+            self._invariants.requests.check_entry(envelope.source, group, entry)
             if entry.revision != message.entries[0].revision + offset:
                 self._invariants.fail(
                     "one log", f"{envelope.source} omits a revision before {entry.revision} of {group}"

@@ -63,7 +63,7 @@ class EphemeralKeys:
 
     def __init__(self) -> None:
         self._writes: dict[str, Write] = {}
-        # The writes whose time has ended since SessionLeases last read this, and how many there were in all.
+        # The writes whose time has ended since LeaseChecker last read this, and how many there were in all.
         self.expired: list[Write] = []
         self.expired_count = 0
         # What is wrong with a command that was executed as in another release than the log named; empty if none was.
@@ -78,13 +78,18 @@ class EphemeralKeys:
         """Record a command that a session had executed while the log named this release, and its result."""
         if machine != KEY_VALUE:
             return
-        asked, ttl = command_decoder.decode(command), 0.0
+        asked = command_decoder.decode(command)
+        ttl = 0.0
         if isinstance(asked, Expiring):
-            if isinstance(decode_result(body), Malformed) != (release == 1):
+            # Release 1 knows no time to live, and must refuse the command. Later releases must not.
+            is_refused = isinstance(decode_result(body), Malformed)
+            must_be_refused = release == 1
+            if is_refused != must_be_refused:
                 self.wrong_release = (
                     f"{asked} has the result {decode_result(body)}, while the log names release {release}"
                 )
-            ttl, asked = asked.ttl, asked.write
+            ttl = asked.ttl
+            asked = asked.write
         if not isinstance(asked, Put | CompareAndSet | Delete) or not asked.key.startswith(PREFIX):
             return
         result = decode_result(body)
@@ -142,7 +147,7 @@ class ReferenceReplica:
         # The state machines after the last slot, and whether that slot may have changed them.
         self.machines: dict[str, Machine] = {name: make() for name, make in machines.items()}
         self.has_changed = False
-        # The sessions that expired since SessionLeases last read this.
+        # The sessions that expired since LeaseChecker last read this.
         self.expired: list[int] = []
         self._sessions: dict[int, _Session] = {}
         self._clock = 0
@@ -155,6 +160,7 @@ class ReferenceReplica:
 
     def execute(self, slot: int, batch: Batch) -> list[ExecutedOperation]:
         """Execute one slot, and return the operations that were executed now."""
+        # A batch is late if it comes from a former leader, whose clock no longer counts.
         is_late = batch.ballot < self._highest_ballot
         self._clock = max(self._clock, 0 if is_late else batch.timestamp)
         self._highest_ballot = max(self._highest_ballot, batch.ballot)
@@ -178,10 +184,8 @@ class ReferenceReplica:
                     self._extend(action.session, is_late=is_late)
                     for number, command in enumerate(action.bodies, action.number):
                         executed += self._execute_operation(slot, action, number, command)
-                case Tick(revision) if not is_late and isinstance(store := self.machines.get(KEY_VALUE), KeyValue):
-                    self.has_changed = True
-                    self.ephemeral.tick(revision, self._clock)
-                    store.tick(revision, self._clock)
+                case Tick(revision) if not is_late:
+                    self._tick(revision)
                 case Upgrade(release) if release > self.release:
                     self.release = release
                     for machine in self.machines.values():
@@ -192,6 +196,14 @@ class ReferenceReplica:
         self._checksums.append(self._checksum())
         self._ephemeral_names.append(self.ephemeral.names)
         return executed
+
+    def _tick(self, revision: int) -> None:
+        """Let the key-value store start and end the times to live of its keys."""
+        store = self.machines.get(KEY_VALUE)
+        if isinstance(store, KeyValue):
+            self.has_changed = True
+            self.ephemeral.tick(revision, self._clock)
+            store.tick(revision, self._clock)
 
     def is_open(self, session: int) -> bool:
         """Return whether this session was opened and has not ended."""
@@ -243,7 +255,8 @@ class ReferenceReplica:
         body = self._result(machine, command) if machine is not None else b""
         state.results[number] = body
         self.ephemeral.note(run.session, run.machine, command, body, self.release)
-        done = self.done[run.session, number] = ExecutedOperation(slot, run.machine, command, body)
+        done = ExecutedOperation(slot, run.machine, command, body)
+        self.done[run.session, number] = done
         return (done,)
 
     def _result(self, machine: Machine, command: bytes) -> bytes:
@@ -251,11 +264,8 @@ class ReferenceReplica:
         try:
             return machine.execute(command)
         except (Exception, SystemExit) as error:
-            if (
-                self.release < RAISED_RELEASE
-                or isinstance(error, MemoryError | OSError)
-                or getattr(machine, "never_raises", False)
-            ):
+            is_fatal = isinstance(error, MemoryError | OSError) or getattr(machine, "never_raises", False)
+            if is_fatal or self.release < RAISED_RELEASE:
                 raise
             return raised_body(type(error).__name__)
 

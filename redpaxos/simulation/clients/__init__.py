@@ -1,5 +1,5 @@
 """The clients of a simulated cluster.
 
-client             one client: the real engine, and lanes of requests
+client             one client: the real engine, and the callers that send its requests
 membership_change  how a new node becomes a member
 """

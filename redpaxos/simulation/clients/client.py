@@ -1,7 +1,7 @@
 """Send a simulated client's requests through the engine of the real client (redpaxos/rpc/engine.py), on virtual time.
 
-Each lane sends one request after the other. The requests and their results become the history that is checked at the
-end of the run.
+A client has `lane_count` callers, which stand for its threads. Each caller sends one request after the other. The
+requests and their results become the history that is checked at the end of the run.
 
     propose, decide, query      a request to the log or to a decree
     members                     a request to decide on a membership; `key` is its number
@@ -65,7 +65,9 @@ class SimulatedClient:
     def __init__(self, plan: ClientPlan, world: World, network: Network, codec: Codec, invariants: Invariants) -> None:
         self.name = plan.name
         self.told: list[RecordedRequest] = []  # All requests with their results, in the order of sending.
-        self._plan, self._world, self.invariants = plan, world, invariants
+        self._plan = plan
+        self._world = world
+        self.invariants = invariants
         self._endpoint = network.endpoint(plan.name)
         settings = CallSettings(first_patience_seconds=plan.patience_seconds)
         chance = world.stream(f"client {plan.name}")
@@ -75,10 +77,11 @@ class SimulatedClient:
         )
         self.engine.loop.on_failure = partial(report_failure, invariants, plan.name)
         self._endpoint.subscribe(self.engine.connection.channel, self._deliver)
-        self._lanes: list[Reply[None]] = []
-        self._due = math.inf  # When the next turn is planned.
+        self._callers: list[Reply[None]] = []
+        self._due = math.inf  # When the next pass is planned.
         self._ask_counts: Counter[tuple[str, str]] = Counter()  # By group and id.
-        self._send, self.engine.connection.send = self.engine.connection.send, self._count_and_send  # type: ignore[method-assign]
+        self._send = self.engine.connection.send
+        self.engine.connection.send = self._count_and_send  # type: ignore[method-assign]
         if sum(plan.name.encode()) % 2:
             # Half of the clients keep their session alive. The sessions of the others expire when they send nothing.
             self.engine.sessions.use(plan.expiry_seconds).ephemerals.add("anything")
@@ -86,15 +89,15 @@ class SimulatedClient:
     @property
     def is_done(self) -> bool:
         """Return whether all requests have ended."""
-        return all(lane.done() for lane in self._lanes)
+        return all(caller.done() for caller in self._callers)
 
     def start(self) -> None:
-        """Send the first request of every lane."""
+        """Send the first request of every caller."""
         count = self._plan.lane_count
-        self._lanes = [
-            self.engine.loop.start(self._run_lane(self._plan.requests[first::count])) for first in range(count)
+        self._callers = [
+            self.engine.loop.start(self._run_caller(self._plan.requests[first::count])) for first in range(count)
         ]
-        self._turn()
+        self._run_pass()
 
     def cut_off_unless_protected(self) -> None:
         """Lose all that the client sends from now on, unless its requests carry the id of its cluster."""
@@ -102,30 +105,32 @@ class SimulatedClient:
             self._endpoint.died_at = -math.inf
 
     def _deliver(self, channel: str, payload: bytes) -> None:
-        self._turn(partial(self.engine.connection.hear, channel, payload))
+        self._run_pass(partial(self.engine.connection.hear, channel, payload))
 
-    def _turn(self, *acts: Callable[[], object]) -> None:
-        """Run the engine, and plan its next turn. Close it when the last lane is done."""
+    def _run_pass(self, *acts: Callable[[], object]) -> None:
+        """Run the engine, and plan its next pass. Close it when the last caller is done."""
         due = self.engine.run_pass(self._world.now, acts)
-        if self._lanes and self.is_done:
-            self._lanes = []
+        if self._callers and self.is_done:
+            self._callers = []
             self.engine.close()
         elif due < self._due:
             self._due = due
-            self._world.at(due, partial(self._ring, due))
+            self._world.at(due, partial(self._run_planned_pass, due))
 
-    def _ring(self, due: float) -> None:
-        """Take a planned turn, unless an earlier one has replaced it."""
+    def _run_planned_pass(self, due: float) -> None:
+        """Run a planned pass, unless an earlier one has replaced it."""
         if due == self._due:
             self._due = math.inf
-            self._turn()
+            self._run_pass()
 
     def _count_and_send(self, target: str, group: str, message: WireMessage) -> bool:
-        if (is_sent := self._send(target, group, message)) and isinstance(message, Submit | Query):
+        """Send a message for the engine, and count its requests, because a client that never pauses is a fault."""
+        is_sent = self._send(target, group, message)
+        if is_sent and isinstance(message, Submit | Query):
             self._ask_counts[group, message.id if isinstance(message, Query) else message.commands[0].id] += 1
         return is_sent
 
-    async def _run_lane(self, requests: tuple[Request, ...]) -> None:
+    async def _run_caller(self, requests: tuple[Request, ...]) -> None:
         for request in requests:
             await self.engine.loop.sleep(request.at)
             while await self._serve(request) is not OutcomeKind.DONE and request.until_done:
@@ -133,7 +138,8 @@ class SimulatedClient:
 
     async def _serve(self, request: Request) -> OutcomeKind | None:
         """Send a request once, and record its result."""
-        record, began = RecordedRequest(self.name, request, self._world.moment()), self._world.now
+        record = RecordedRequest(self.name, request, self._world.moment())
+        began = self._world.now
         self.told.append(record)
         self._world.note(self.name, f"wants {request.verb} {request.key} {request.id}")
         if request.verb in JSON_CHANNEL_VERBS:
@@ -143,29 +149,34 @@ class SimulatedClient:
             await self._carry_out(request, record)
             outcome = OutcomeKind.DONE
         except CommandRaisedError as error:
-            outcome, record.body = OutcomeKind.DONE, raised_body(error.type_name)
+            outcome = OutcomeKind.DONE
+            record.body = raised_body(error.type_name)
         except RedpaxosError as error:
             outcome = next(outcome for kind, outcome in _OUTCOMES if isinstance(error, kind))
-        record.outcome, record.responded = outcome, self._world.moment()
+        record.outcome = outcome
+        record.responded = self._world.moment()
         record.chosen_through = self.invariants.group(LOG).chosen_through
         self._world.note(self.name, f"was told {outcome.name} for {request.verb} {request.key} {request.id}")
         if outcome is OutcomeKind.NOT_DONE and request.verb in ("propose", "decide", "members"):
-            self.invariants.note_not_done(group_of(request), request.id)
-        ask_count, seconds = self._ask_counts.pop((group_of(request), request.id), 0), self._world.now - began
+            self.invariants.requests.note_not_done(group_of(request), request.id)
+        ask_count = self._ask_counts.pop((group_of(request), request.id), 0)
+        seconds = self._world.now - began
         if ask_count > _BURST_ASK_COUNT + _ASKS_A_SECOND * seconds:
             self.invariants.fail("progress", f"{self.name} asked {ask_count} times in {seconds:.3f} s without a pause")
         return outcome
 
     async def _carry_out(self, request: Request, record: RecordedRequest) -> None:
-        engine, group, timeout = self.engine, group_of(request), request.timeout
+        """Send a request through the engine, and put its answer into the record."""
+        engine = self.engine
+        group = group_of(request)
+        timeout = request.timeout
         match request.verb:
             case "read":
                 question = ReadLog(next(engine.connection.numbers), int(request.value), waits=bool(request.id))
-                record.entries = (await engine.reads.read_page(group, question, LogPage, request.node, timeout))[
-                    1
-                ].entries
+                _, page = await engine.reads.read_page(group, question, LogPage, request.node, timeout)
+                record.entries = page.entries
             case "call":
-                self.invariants.note_operation(request.key, request.value)
+                self.invariants.requests.note_operation(request.key, request.value)
                 reply: Reply[bytes] = Reply()
                 engine.sessions.submit(
                     self._plan.expiry_seconds, PendingOperation(request.key, request.value, bytes, reply, timeout)
@@ -184,7 +195,7 @@ class SimulatedClient:
             case _:
                 command = None if request.verb in ("query", "forget") else Command(request.id, request.value)
                 if command is not None:
-                    self.invariants.note_command(group, command)
+                    self.invariants.requests.note_command(group, command)
                 record.entries = (await engine.carry_out(group, request.id, command, timeout),)
                 if request.verb == "forget":
                     # Once only, so that some actors miss it.
@@ -193,7 +204,7 @@ class SimulatedClient:
     def _publish_json(self, request: Request) -> None:
         """Publish a JSON message or a malformed payload."""
         if request.verb in ("door", "door-decree"):
-            self.invariants.note_command(group_of(request), Command(request.id, request.value))
+            self.invariants.requests.note_command(group_of(request), Command(request.id, request.value))
         try:
             self._endpoint.publish(
                 request.key if request.verb == "garbage" else CHANNELS.json_channel(PROPOSE), _json_payload(request)
@@ -218,7 +229,13 @@ def group_of(request: Request) -> str:
 
 def _json_payload(request: Request) -> bytes:
     """Return the JSON text that a person would publish, or the malformed payload."""
-    fields = [b'"decree": "%b"' % request.key.encode()] if request.key else []
-    fields += [b'"id": "%b"' % request.id.encode()] if request.id else []
-    fields += [b'"value": %b' % request.value] if request.verb != "door-ask" else []
-    return request.value if request.verb == "garbage" else b"{%b}" % b", ".join(fields)
+    if request.verb == "garbage":
+        return request.value
+    fields = []
+    if request.key:
+        fields.append(b'"decree": "%b"' % request.key.encode())
+    if request.id:
+        fields.append(b'"id": "%b"' % request.id.encode())
+    if request.verb != "door-ask":
+        fields.append(b'"value": %b' % request.value)
+    return b"{%b}" % b", ".join(fields)

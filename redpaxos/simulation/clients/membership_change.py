@@ -82,13 +82,12 @@ class MembershipChanger:
 
         def look() -> None:
             told = client.told[-1] if client.told else None
-            if (
-                told is not None
-                and told.outcome is OutcomeKind.DONE
-                and (decided := decode_members(told.entries[0].value))
-            ):
-                then(decided)
-                return
+            if told is not None and told.outcome is OutcomeKind.DONE:
+                decided = decode_members(told.entries[0].value)
+                if decided:
+                    then(decided)
+                    return
+            # The change needs a later release, so ask the leader to turn the cluster without the leaving member.
             if wanted.needed_release > self._invariants.group(LOG).reference.release:
                 client.engine.connection.send(PROPOSERS, LOG, FindLeader(wanted.needed_release, (leaving,)))
             self._world.after(_LOOK_SECONDS, look)

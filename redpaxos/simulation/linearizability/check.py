@@ -5,9 +5,9 @@ before another one began comes first. So each operation seems to take effect at 
 its response. Keys are independent, so each is judged alone (Herlihy and Wing, "Linearizability: a correctness condition
 for concurrent objects", 1990, section 3.1: locality).
 
-    verdict = check(read_history(open("history.jsonl")), KeyValue())
+    verdict = check(read_history(open("history.jsonl")), KeyValueModel())
 
-There are three verdicts. If a search takes too many steps, the verdict is Undecided.
+There are three verdicts. If a search takes too many steps, the verdict is Inconclusive.
 """
 
 from collections.abc import Iterable, Mapping
@@ -70,7 +70,8 @@ class NotLinearizable:
     def text(self) -> str:
         """Return the verdict as one line."""
         return (
-            f"not linearizable: {self.model}, key {self.key!r}: {self.culprit.text()} of client {self.culprit.client} fits nowhere;"
+            f"not linearizable: {self.model}, key {self.key!r}: "
+            f"{self.culprit.text()} of client {self.culprit.client} fits nowhere;"
             f" the longest order ends with: {self.final_state}"
         )
 
@@ -84,7 +85,10 @@ class Inconclusive:
 
     def text(self) -> str:
         """Return the verdict as one line."""
-        return f"undecided: budget exceeded, {self.step_budget} steps were not enough for {len(self.keys)} keys, such as {self.keys[0]!r}"
+        return (
+            f"undecided: budget exceeded, {self.step_budget} steps were not enough for {len(self.keys)} keys, "
+            f"such as {self.keys[0]!r}"
+        )
 
 
 Verdict = Linearizable | NotLinearizable | Inconclusive
@@ -110,7 +114,8 @@ def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordere
 
     Whenever the search makes no progress, look for a contradiction nearby before it continues.
     """
-    budget, patience = Budget(step_budget), _PATIENCE
+    budget = Budget(step_budget)
+    patience = _PATIENCE
     search = Search(model, part, budget)
     while True:
         result = search.run(patience)

@@ -52,7 +52,8 @@ class Operation(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
             raise HistoryError(f"{self.text()} is done but has no response time; give one, or call it unknown")
         if self.outcome is not RecordedOutcome.DONE and self.output is not None:
             raise HistoryError(
-                f"{self.text()} is {self.outcome} but has the output {text_of(self.output)}; only a done operation has one"
+                f"{self.text()} is {self.outcome} but has the output {text_of(self.output)}; "
+                "only a done operation has one"
             )
         if self.outcome is RecordedOutcome.UNKNOWN and self.responded is not None:
             raise HistoryError(

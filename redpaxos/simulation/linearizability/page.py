@@ -1,6 +1,6 @@
 """Draw histories as an HTML page, and show why one is not linearizable. The page is one file without references.
 
-Each client has a lane, and each operation is a bar. Time runs to the right with one step for each event, so only
+Each client has a track, and each operation is a bar. Time runs to the right with one step for each event, so only
 overlaps matter. The dots show when operations take effect in the longest order that the model allows. The red bar is
 the operation that fits nowhere.
 """
@@ -11,19 +11,24 @@ from dataclasses import dataclass
 from html import escape
 from itertools import groupby
 from math import inf
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any
 
 from redpaxos.simulation.linearizability.check import Inconclusive, Linearizable, NotLinearizable, check
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
 from redpaxos.simulation.linearizability.models.base import Model
 
-# In pixels: the minimal width of a drawing, the space for the names of clients, and the space above the lanes.
-_PAGE, _GUTTER, _TOP = 1070, 96, 14
-# The heights of a row, of a bar, from the top of a bar to its dot, and of the gap between lanes.
-_ROW, _BAR, _DOT, _LANE_GAP = 56, 46, 33, 14
-# The widths of an event and of a character, and the padding of a label.
-_STEP, _CHARACTER, _PADDING = 22.0, 7.4, 22.0
+# All sizes are in pixels.
+_PAGE = 1070  # The least width of a drawing.
+_GUTTER = 96  # The space for the names of clients.
+_TOP = 14  # The space above the tracks.
+_ROW = 56  # The height of a row of bars.
+_BAR = 46  # The height of a bar.
+_DOT = 33  # From the top of a bar to its dot.
+_TRACK_GAP = 14
+_STEP = 22.0  # The width of an event.
+_CHARACTER = 7.4  # The width of a character.
+_PADDING = 22.0  # The padding of a label.
 _LONGEST_LABEL = 48
 # How many operations to show around one that contradicts the log.
 _SHOWN_COUNT = 8
@@ -55,7 +60,8 @@ def run_page(
     order; `culprit` is the client and invocation of the wrong answer. `violation` is another invariant that the run
     violated.
     """
-    broken, others = [], []
+    broken = []
+    others = []
     for model, operations in histories:
         effective = [operation for operation in operations if operation.outcome is not RecordedOutcome.NOT_DONE]
         for key in sorted({operation.key for operation in effective}):
@@ -67,10 +73,9 @@ def run_page(
                 others.append(_key_section(model.name, key, part, verdict, culprit))
     for key, told in groupby(sorted(unordered, key=attrgetter("key")), key=attrgetter("key")):
         others.append(_key_section(key, key, list(told), Inconclusive((key,), 0), culprit))
-    rest = (
-        "".join(section for _, section in sorted(others, key=lambda other: not other[0]))
-        or "<p>There is nothing to draw.</p>"
-    )
+    # The section with the culprit comes first.
+    others.sort(key=itemgetter(0), reverse=True)
+    rest = "".join(section for _, section in others) or "<p>There is nothing to draw.</p>"
     introduction = _introduction(bool(broken), inconsistency, violation)
     return _page(title, f'<p class="run">{escape(title)}</p>{"".join(broken)}{introduction}{rest}')
 
@@ -81,11 +86,16 @@ def _introduction(is_broken: bool, inconsistency: str, violation: str) -> str:
         return '<h1 class="others">The other histories</h1>'
     if inconsistency:
         return (
-            f'<p class="verdict">Not linearizable</p><h1>{escape(inconsistency)}</h1><p class="lead">Each key has an order by itself, as '
-            "drawn. But the log orders all keys together, and contradicts the red answer, which is shown with what ended before it.</p>"
+            f'<p class="verdict">Not linearizable</p><h1>{escape(inconsistency)}</h1>'
+            '<p class="lead">Each key has an order by itself, as '
+            "drawn. But the log orders all keys together, and contradicts the red answer, "
+            "which is shown with what ended before it.</p>"
         )
     if violation:
-        return f'<p class="verdict">Violated</p><h1>{escape(violation)}</h1><p class="lead">The clients had got these answers by then.</p>'
+        return (
+            f'<p class="verdict">Violated</p><h1>{escape(violation)}</h1>'
+            '<p class="lead">The clients had got these answers by then.</p>'
+        )
     return f'<p class="verdict fine">Linearizable</p><h1>What the clients were told fits one order</h1>{_ORDER}'
 
 
@@ -94,7 +104,8 @@ def _page(title: str, body: str) -> str:
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
 <title>{escape(title)}</title><style>{_STYLE}</style></head><body><main>
 {body}
-<footer>Time runs to the right with one step for each event, so lengths have no meaning. A contradiction is shown with only the operations
+<footer>Time runs to the right with one step for each event, so lengths have no meaning. A contradiction is shown \
+with only the operations
 that it needs. An operation that ended after the red one is drawn as unknown.</footer>
 </main></body></html>
 """
@@ -139,7 +150,8 @@ def _contradiction_section(verdict: NotLinearizable) -> str:
     return f"""<p class="verdict">Not linearizable</p>
 <h1><code>{escape(verdict.culprit.text())}</code> fits nowhere</h1>
 <p class="lead">{_explanation(verdict)}</p>
-<dl><div><dt>model</dt><dd>{escape(verdict.model)}</dd></div><div><dt>key</dt><dd><code>{escape(verdict.key)}</code></dd></div>
+<dl><div><dt>model</dt><dd>{escape(verdict.model)}</dd></div><div><dt>key</dt><dd><code>{escape(verdict.key)}</code>\
+</dd></div>
 <div><dt>client</dt><dd><code>{escape(verdict.culprit.client)}</code></dd></div>
 <div><dt>shown</dt><dd>{count} operations</dd></div></dl>
 <figure><div class="scroll">{_Drawing(verdict.region, order, verdict.culprit).svg()}</div>{_LEGEND}</figure>
@@ -148,12 +160,19 @@ def _contradiction_section(verdict: NotLinearizable) -> str:
 
 
 def _explanation(verdict: NotLinearizable) -> str:
-    culprit, state = verdict.culprit, f"<code>{escape(verdict.final_state)}</code>"
+    culprit = verdict.culprit
+    state = f"<code>{escape(verdict.final_state)}</code>"
     if any(_is_same(step.operation, culprit) for step in verdict.longest_order):
-        return f"Other clients saw its effect, but no order gives it this answer. After the order below the state is {state}."
+        return (
+            "Other clients saw its effect, but no order gives it this answer. "
+            f"After the order below the state is {state}."
+        )
     if not verdict.longest_order:
         return f"The first state is {state}. No operation changes that in time, and the answer is another one."
-    return f"After the longest order that the model allows, the state is {state}. No other order of these operations allows the answer."
+    return (
+        f"After the longest order that the model allows, the state is {state}. "
+        "No other order of these operations allows the answer."
+    )
 
 
 def _table(verdict: NotLinearizable) -> str:
@@ -167,18 +186,22 @@ def _table(verdict: NotLinearizable) -> str:
             f"<td><code>{escape(operation.text())}</code></td><td><code>{escape(step.state)}</code></td></tr>"
         )
     rows.append(
-        f'<tr class="culprit"><td><span class="badge">✕</span></td><td><code>{escape(verdict.culprit.client)}</code></td>'
+        f'<tr class="culprit"><td><span class="badge">✕</span></td><td><code>{escape(verdict.culprit.client)}</code>'
+        "</td>"
         f"<td><code>{escape(verdict.culprit.text())}</code></td><td>fits nowhere</td></tr>"
     )
     head = "<tr><th></th><th>client</th><th>operation</th><th>state after it</th></tr>"
     return f'<div class="scroll"><table><thead>{head}</thead><tbody>{"".join(rows)}</tbody></table></div>'
 
 
-_ORDER = """<p class="lead">The dots show when the operations on a key may have taken effect, in the order of their numbers.
+_ORDER = """<p class="lead">The dots show when the operations on a key may have taken effect, in the order of their \
+numbers.
 An unknown operation without a dot took no effect.</p>"""
 
-_LEGEND = """<figcaption><span><i class="done"></i>done</span><span><i class="unknown"></i>unknown: takes effect later, or never</span>
-<span><i class="culprit"></i>fits nowhere</span><span><b class="badge">1</b>takes effect here in the longest order</span></figcaption>"""
+_LEGEND = """<figcaption><span><i class="done"></i>done</span><span><i class="unknown">\
+</i>unknown: takes effect later, or never</span>
+<span><i class="culprit"></i>fits nowhere</span><span>\
+<b class="badge">1</b>takes effect here in the longest order</span></figcaption>"""
 
 
 @dataclass(frozen=True)
@@ -192,10 +215,12 @@ class _Bar:
     is_culprit: bool
 
     def box(self) -> str:
-        kind = "culprit" if self.is_culprit else "done" if self.operation.outcome is RecordedOutcome.DONE else "unknown"
+        outcome = "done" if self.operation.outcome is RecordedOutcome.DONE else "unknown"
+        kind = "culprit" if self.is_culprit else outcome
         title = f"{self.operation.client}: {self.operation.text()}\n{_times(self.operation)}"
         return (
-            f'<rect class="bar {kind}" x="{self.left:.1f}" y="{self.top:.1f}" width="{self.right - self.left:.1f}" height="{_BAR}" rx="8">'
+            f'<rect class="bar {kind}" x="{self.left:.1f}" y="{self.top:.1f}" width="{self.right - self.left:.1f}" '
+            f'height="{_BAR}" rx="8">'
             f"<title>{escape(title)}</title></rect>"
         )
 
@@ -205,28 +230,30 @@ class _Bar:
         return f'<text class="label {kind}" x="{self.left + 10:.1f}" y="{self.top + 18:.1f}">{text}</text>'
 
     def cross(self) -> str:
-        x, y = (self.left + self.right) / 2, self.top + _DOT
+        x = (self.left + self.right) / 2
+        y = self.top + _DOT
         return f'<path class="cross" d="M{x - 5:.1f} {y - 5:.1f}l10 10m0 -10l-10 10"/>'
 
 
 class _Drawing:
-    """Draw the lanes, the bars, and a line through them in the order of effect. The culprit is red."""
+    """Draw the tracks, the bars, and a line through them in the order of effect. The culprit is red."""
 
     def __init__(self, operations: Sequence[Operation], order: Sequence[Operation], culprit: Operation | None) -> None:
         self._ordered = order
         self._culprit = culprit
         self._columns = _columns(operations)
         self._right_edge = max(self._columns.values())
-        self._lane_tops: dict[str, float] = {}
+        self._track_tops: dict[str, float] = {}
         self._bars: list[_Bar] = []
         self._height = float(_TOP)
         for client, own in groupby(sorted(operations, key=_by_client), key=lambda operation: operation.client):
-            self._lane_tops[client] = self._height
-            self._height += _ROW * self._lay_out(list(own), self._height) + _LANE_GAP
+            self._track_tops[client] = self._height
+            self._height += _ROW * self._lay_out(list(own), self._height) + _TRACK_GAP
 
     def svg(self) -> str:
-        width, height = self._right_edge + 16, self._height
-        parts = [self._lane(client) for client in self._lane_tops] + [bar.box() for bar in self._bars] + self._order()
+        width = self._right_edge + 16
+        height = self._height
+        parts = [self._track(client) for client in self._track_tops] + [bar.box() for bar in self._bars] + self._order()
         return (
             f'<svg viewBox="0 0 {width:.0f} {height:.0f}" width="{width:.0f}" height="{height:.0f}" role="img"'
             f' aria-label="the operations over time">{_FADE}{"".join(parts)}</svg>'
@@ -239,18 +266,22 @@ class _Drawing:
         """
         row_ends: list[float] = []
         for operation in operations:
-            left, right = self._columns[_begin(operation)], self._columns[_end(operation)]
+            left = self._columns[_begin(operation)]
+            right = self._columns[_end(operation)]
             row = next((row for row, end in enumerate(row_ends) if end <= left), len(row_ends))
             row_ends[row : row + 1] = [right]
             is_culprit = self._culprit is not None and _is_same(operation, self._culprit)
             self._bars.append(_Bar(operation, left, right, top + row * _ROW, is_culprit))
         return len(row_ends)
 
-    def _lane(self, client: str) -> str:
-        top = self._lane_tops[client]
-        line = top - _LANE_GAP / 2 - 1
+    def _track(self, client: str) -> str:
+        top = self._track_tops[client]
+        line = top - _TRACK_GAP / 2 - 1
         rule = "" if line < _TOP else f'<path class="rule" d="M0 {line:.1f}H{self._right_edge + 16:.1f}"/>'
-        return f'{rule}<text class="client" x="4" y="{top + 28:.1f}">{escape(shorten(client, 12))}<title>{escape(client)}</title></text>'
+        return (
+            f'{rule}<text class="client" x="4" '
+            f'y="{top + 28:.1f}">{escape(shorten(client, 12))}<title>{escape(client)}</title></text>'
+        )
 
     def _order(self) -> list[str]:
         """Return the labels, and the line through the order with its dots and the cross of the culprit."""
@@ -258,7 +289,8 @@ class _Drawing:
         points = [(x, bar.top + _DOT) for x, bar in zip(_instants(bars), bars, strict=True)]
         line = " ".join(f"{x:.1f},{y:.1f}" for x, y in points)
         dots = [
-            f'<g class="dot"><circle cx="{x:.1f}" cy="{y:.1f}" r="9"/><text x="{x:.1f}" y="{y + 3.6:.1f}">{number}</text></g>'
+            f'<g class="dot"><circle cx="{x:.1f}" cy="{y:.1f}" r="9"/>'
+            f'<text x="{x:.1f}" y="{y + 3.6:.1f}">{number}</text></g>'
             for number, (x, y) in enumerate(points, start=1)
         ]
         crosses = [bar.cross() for bar in self._bars if bar.is_culprit and bar not in bars]
@@ -282,9 +314,9 @@ def _columns(operations: Sequence[Operation]) -> dict[_Event, float]:
     columns: dict[_Event, float] = {}
     x = 0.0
     for event in sorted({_begin(operation) for operation in operations} | ending.keys()):
-        columns[event] = x = max(
-            [x, *(columns[_begin(operation)] + _width(operation) for operation in ending.get(event, ()))]
-        )
+        label_ends = [columns[_begin(operation)] + _width(operation) for operation in ending.get(event, ())]
+        x = max([x, *label_ends])
+        columns[event] = x
         x += _STEP
     stretch = max(1.0, (_PAGE - _GUTTER) / max(columns.values()))
     return {event: _GUTTER + stretch * x for event, x in columns.items()}
@@ -339,13 +371,17 @@ def _is_same(one: Operation, other: Operation) -> bool:
 
 # For light and dark displays.
 _STYLE = """
-:root{--paper:#f7f7f9;--card:#fff;--ink:#1c2230;--soft:#677084;--rule:#e4e7ee;--blue:#dbe7fd;--blue-line:#7ea2ea;--blue-ink:#1f3f86;
+:root{--paper:#f7f7f9;--card:#fff;--ink:#1c2230;--soft:#677084;--rule:#e4e7ee;--blue:#dbe7fd;--blue-line:#7ea2ea;\
+--blue-ink:#1f3f86;
 --grey:#e6e8ee;--grey-line:#a9b0c0;--red:#fde0e0;--red-line:#d93a3a;--red-ink:#a31616;--accent:#2456d6;--on-accent:#fff}
-@media (prefers-color-scheme:dark){:root{--paper:#12141b;--card:#1a1e28;--ink:#e6e9f1;--soft:#97a0b5;--rule:#2b3140;--blue:#22345c;
---blue-line:#5c82d4;--blue-ink:#c9dafc;--grey:#2c313e;--grey-line:#6c758a;--red:#501d23;--red-line:#f0575c;--red-ink:#ffb9b9;
+@media (prefers-color-scheme:dark){:root{--paper:#12141b;--card:#1a1e28;--ink:#e6e9f1;--soft:#97a0b5;--rule:#2b3140;\
+--blue:#22345c;
+--blue-line:#5c82d4;--blue-ink:#c9dafc;--grey:#2c313e;--grey-line:#6c758a;--red:#501d23;--red-line:#f0575c;\
+--red-ink:#ffb9b9;
 --accent:#86a9ff;--on-accent:#12141b}}
 *{box-sizing:border-box}
-body{margin:0;background:var(--paper);color:var(--ink);font:15px/1.55 system-ui,-apple-system,"Segoe UI",Roboto,sans-serif}
+body{margin:0;background:var(--paper);color:var(--ink);\
+font:15px/1.55 system-ui,-apple-system,"Segoe UI",Roboto,sans-serif}
 main{max-width:1180px;margin:0 auto;padding:44px 28px 60px}
 code,svg text{font-family:ui-monospace,SFMono-Regular,Menlo,Consolas,"DejaVu Sans Mono",monospace}
 code{font-size:.92em}
@@ -356,7 +392,8 @@ h1.others{margin-top:52px}
 h1 code{font-size:.88em;color:var(--red-ink)}
 h2{margin:36px 0 10px;font-size:17px;font-weight:650}
 .lead{margin:0;max-width:110ch;color:var(--soft)}.lead code{color:var(--ink)}
-dl{display:flex;flex-wrap:wrap;gap:8px 30px;margin:20px 0}dl div{display:flex;gap:8px}dt{color:var(--soft)}dd{margin:0;font-weight:550}
+dl{display:flex;flex-wrap:wrap;gap:8px 30px;margin:20px 0}dl div{display:flex;gap:8px}dt{color:var(--soft)}\
+dd{margin:0;font-weight:550}
 figure,table{background:var(--card);border:1px solid var(--rule);border-radius:12px}
 figure{margin:22px 0 0;padding:18px 18px 14px}
 .scroll{overflow-x:auto}svg{display:block}
@@ -364,9 +401,12 @@ figcaption{display:flex;flex-wrap:wrap;gap:6px 24px;margin-top:12px;padding-top:
 color:var(--soft);font-size:13px}
 figcaption span{display:inline-flex;align-items:center;gap:8px}
 figcaption i{width:26px;height:13px;border-radius:4px;border:1.5px solid}
-i.done{background:var(--blue);border-color:var(--blue-line)}i.culprit{background:var(--red);border-color:var(--red-line)}
-i.unknown{background:linear-gradient(90deg,var(--grey),transparent);border-color:var(--grey-line);border-style:dashed;border-right:0}
-.badge{display:inline-grid;place-items:center;min-width:20px;height:20px;padding:0 5px;border-radius:10px;background:var(--accent);
+i.done{background:var(--blue);border-color:var(--blue-line)}i.culprit{background:var(--red);\
+border-color:var(--red-line)}
+i.unknown{background:linear-gradient(90deg,var(--grey),transparent);border-color:var(--grey-line);border-style:dashed;\
+border-right:0}
+.badge{display:inline-grid;place-items:center;min-width:20px;height:20px;padding:0 5px;border-radius:10px;\
+background:var(--accent);
 color:var(--on-accent);font:650 11px/1 system-ui,sans-serif}
 .culprit .badge{background:var(--red-line)}
 table{width:100%;border-collapse:separate;border-spacing:0;overflow:hidden}
@@ -376,7 +416,8 @@ td:first-child,th:first-child{width:52px}
 .first td{color:var(--soft)}tr.culprit td{background:var(--red);color:var(--red-ink)}
 footer{margin-top:26px;max-width:110ch;color:var(--soft);font-size:13px}
 .client{fill:var(--ink);font-size:13px;font-weight:600}.rule{stroke:var(--rule);fill:none}
-.bar{fill:var(--blue);stroke:var(--blue-line);stroke-width:1.5}.label{pointer-events:none;font-size:12.3px;fill:var(--blue-ink)}
+.bar{fill:var(--blue);stroke:var(--blue-line);stroke-width:1.5}.label{pointer-events:none;font-size:12.3px;\
+fill:var(--blue-ink)}
 .label{paint-order:stroke;stroke:var(--blue);stroke-width:4px;stroke-linejoin:round}
 .label.unknown{stroke:var(--grey)}.label.culprit{stroke:var(--red)}
 .bar.unknown{fill:url(#fade);stroke:var(--grey-line);stroke-dasharray:5 4}.label.unknown{fill:var(--ink)}

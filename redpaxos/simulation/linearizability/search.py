@@ -2,7 +2,7 @@
 
 The method is from Wing and Gong, "Testing and verifying concurrent objects" (1993), and Lowe, "Testing for
 linearizability" (2017). A walk passes the responses in the order of time, and places an operation in the order only
-when a response needs it. A Node is the position of a walk. Two walks at the same node have the same future, so only one
+when a response needs it. A node is a WalkPosition. Two walks at the same node have the same future, so only one
 continues.
 
 Operations of unknown outcome have no response. These rules limit how often they are tried:
@@ -91,9 +91,7 @@ class EquivalentCalls:
         self._mask |= call.bit
 
     def next_unused(self, used: int, unknown_count: int) -> Placeable | None:
-        """Return the first call that has not taken effect, if it is among the first `unknown_count` unknown
-        operations.
-        """
+        """Return the first call that has not taken effect, if it is among the `unknown_count` that have begun."""
         count = (used & self._mask).bit_count()
         if count < len(self.calls) and self.calls[count].bit >> unknown_count == 0:
             return self.calls[count]
@@ -161,7 +159,8 @@ class Timeline:
                 self._calls_by_need.setdefault(call.needs, []).append(call)
             elif operation.outcome is RecordedOutcome.DONE:
                 bit = free_bits.pop() if free_bits else 1 << len(under_way)
-                call = under_way[index] = self._call(operation, operation.output, bit, last_moments[index])
+                call = self._call(operation, operation.output, bit, last_moments[index])
+                under_way[index] = call
                 self._supplied_at.setdefault(call.shows, []).append(call.first_moment)
             elif not self.model.observes(operation.input, UNKNOWN):
                 self._add_unknown(self._call(operation, UNKNOWN, 1 << self._unknown_count, len(responses)))
@@ -201,7 +200,8 @@ class Timeline:
         self._unknown_count += 1
         group = self._groups_by_input.get(repr(call.input))
         if group is None:
-            group = self._groups_by_input[repr(call.input)] = EquivalentCalls(len(self.unknown_groups))
+            group = EquivalentCalls(len(self.unknown_groups))
+            self._groups_by_input[repr(call.input)] = group
             self.unknown_groups.append(group)
             self._showing.setdefault(call.shows, []).append(group)
         group.add(call)
@@ -332,6 +332,7 @@ class Search:
         """Return whether an earlier walk at this node could do as much. If not, remember this walk."""
         passed = self._seen.setdefault((node.moment, node.placed, node.state), [])
         used = node.used
+        # An earlier walk could do as much if it had used no unknown operation that this walk has not used.
         if any(fewer & ~used == 0 for fewer in passed):
             return True
         passed.append(used)
@@ -359,6 +360,7 @@ class Search:
             elif call.number is None or call.number == lowest:
                 possible.append((call, other))
         if after is None:
+            # The due call does not fit, so first try the calls that show what it needs.
             possible.sort(key=lambda pair: pair[0].shows != due.needs)
             while possible and possible[0][0].shows == due.needs:
                 yield from self._place(node, *possible.pop(0))
@@ -369,14 +371,16 @@ class Search:
             yield from self._place_unknown(node, moment, stuck)
 
     def _place(self, node: WalkPosition, call: Placeable, after: Any) -> Iterator[WalkPosition]:
+        """Yield the node in which this call takes effect next, unless that cannot help."""
         if self._is_justified(node, call, after):
             placed = WalkPosition(node.moment, node.placed | call.bit, node.used, after, None, (node.trail, call))
             if not self._is_dead_end(node, placed):
                 yield placed
 
     def _is_dead_end(self, node: WalkPosition, after: WalkPosition) -> bool:
-        """Return whether the walk must fail: an operation soon needs what the state no longer shows, and nothing can
-        restore it.
+        """Return whether the walk must fail.
+
+        It must if an operation soon needs what the state no longer shows, and no other operation can restore that.
         """
         shown = self._model.shown(node.state)
         if shown is ANYTHING or shown == self._model.shown(after.state):
@@ -411,9 +415,7 @@ class Search:
                     yield placed
 
     def _helpers(self, node: WalkPosition, moment: Response, stuck: list[Placeable]) -> Sequence[EquivalentCalls]:
-        """Return the unknown operations that may make a stuck call possible, directly or through another unknown
-        operation.
-        """
+        """Return the unknown operations that may make a stuck call possible, alone or in a chain."""
         timeline = self._timeline
         if not self._model.unknown_only_enables:
             return timeline.unknown_groups

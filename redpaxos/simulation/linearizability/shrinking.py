@@ -78,7 +78,9 @@ def _cut_end(broken: Broken, budget: Budget) -> list[Operation]:
     The search was often stuck at that one.
     """
     ends = _ends(broken.operations)
-    fine, bad = -1, len(ends) - 1
+    # A bisection: the history has an order up to `ends[fine]`, and none up to `ends[bad]`.
+    fine = -1
+    bad = len(ends) - 1
     guess = ends.index(_end(broken.culprit))
     probe = guess
     while fine + 1 < bad and budget.left >= 0:
@@ -130,7 +132,8 @@ def _leave_out(model: Model[Any], region: list[Operation], budget: Budget) -> Br
             rest = [operation for index, operation in enumerate(region) if index not in without]
             verdict = search(model, rest, budget) if without > left_out else None
             if isinstance(verdict, Stuck):
-                left_out, smaller = without, Broken(model, rest, verdict.culprit)
+                left_out = without
+                smaller = Broken(model, rest, verdict.culprit)
         size //= 2
     return smaller
 

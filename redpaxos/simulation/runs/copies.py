@@ -69,11 +69,11 @@ class Copies:
         node.start()
         if fault.kind == CLONED:
             return partial(self._clone, node, disks, fault.amount)
-        return partial(
-            self._revert, node, disks, fault.amount, node.save_memory(disks) if fault.kind == MEMORY_REVERTED else None
-        )
+        resume = node.save_memory(disks) if fault.kind == MEMORY_REVERTED else None
+        return partial(self._revert, node, disks, fault.amount, resume)
 
     def _once_turned(self, fault: Fault, act: Callable[[], None]) -> None:
+        """Call `act` as soon as all running nodes have turned to the release that knows old copies."""
         if self._world.now >= self._calm_at:
             return
         stores = [store for node in self._nodes.values() if node.is_up for store in node.stores.values()]
@@ -87,6 +87,7 @@ class Copies:
     def _revert(
         self, node: SimulatedNode, disks: dict[str, Disk], down_seconds: float, resume: Callable[[], bool] | None
     ) -> None:
+        """Take a node back to the copies: with its memory if `resume` can do that, else with a crash and a restart."""
         if resume is not None and resume():
             self._world.fired["memory taken back"] += 1
         elif disks:

@@ -18,7 +18,8 @@ from redpaxos.simulation.runs.simulation import LINEARIZABILITY, MACHINES, Resul
 from redpaxos.simulation.world.trace import CHATTER, render
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Remark, Row, describe, draw
 
-_LABEL_CHARACTERS, _NOTE_CHARACTERS = 50, 100
+_LABEL_CHARACTERS = 50
+_NOTE_CHARACTERS = 100
 _FIRST_START = "starts incarnation 1"
 
 
@@ -74,7 +75,8 @@ class _LadderBuilder:
             return
         self._is_calm = self._is_calm or (who == "nemesis" and str(what).startswith("calm"))
         rows = list(_rows(time, who, what, self._usual_group))
-        self._chatter_count += " -> " in who and not rows
+        if " -> " in who and not rows:
+            self._chatter_count += 1
         for row in rows:
             if self._is_calm and row in self._calm_rows:
                 self._repeated_count += 1
@@ -112,6 +114,7 @@ def _usual_group(result: Result) -> str:
 
 
 def _rows(time: float, who: str, what: object, usual_group: str) -> Iterator[Row]:
+    """Yield the rows for one line of the trace: a fault, an event of one node, or each message of a frame."""
     source, arrow, target = who.partition(" -> ")
     if who == "nemesis":
         yield Remark(f"{time:.3f} {render(what)}")
@@ -121,8 +124,8 @@ def _rows(time: float, who: str, what: object, usual_group: str) -> Iterator[Row
     elif isinstance(what, Envelope):
         for letter in what.letters:
             if type(letter.message).__name__ not in CHATTER:
-                label = f"{describe(letter.message)}{'' if letter.group == usual_group else f' of {letter.group}'}"
-                label = shorten(label, _LABEL_CHARACTERS)
+                of_group = "" if letter.group == usual_group else f" of {letter.group}"
+                label = shorten(describe(letter.message) + of_group, _LABEL_CHARACTERS)
                 yield ActorEvent(source, f"to itself: {label}") if source == target else Arrow(source, (target,), label)
     elif source != target:
         yield Arrow(source, (target,), shorten(render(what), _LABEL_CHARACTERS))

@@ -190,13 +190,13 @@ class Nemesis:
 
     def _pause(self, fault: Fault) -> None:
         for node in self._strike(fault):
-            node.pause()
-            self._later(fault.seconds, node.resume)
+            node.runner.pause()
+            self._later(fault.seconds, node.runner.resume)
 
     def _slow(self, fault: Fault) -> None:
         for node in self._strike(fault):
-            node.lag_seconds = fault.amount
-            self._later(fault.seconds, partial(setattr, node, "lag_seconds", node.plan.lag_seconds))
+            node.runner.lag_seconds = fault.amount
+            self._later(fault.seconds, partial(setattr, node.runner, "lag_seconds", node.plan.lag_seconds))
 
     def _drift(self, fault: Fault) -> None:
         for node in self._strike(fault):
@@ -241,18 +241,20 @@ class Nemesis:
         A replacement waits until all other members are up and admitted.
         """
         *leaving, new_node = (self._nodes[name] for name in fault.targets)
-        if len(leaving) != (fault.kind == REPLACED):
+        leaving_count = 1 if fault.kind == REPLACED else 0
+        if len(leaving) != leaving_count:
             # The plan was shrunk, and one of the nodes is missing.
             return
         lost = leaving[0].name if leaving else ""
         latest = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
         others = [self._nodes[name] for name in latest.members if name != lost]
         is_whole = all(node.is_up and node.is_admitted and node.membership == latest for node in others)
-        if leaving and not (self._joined_names <= {*latest.members} and lost in latest.members and is_whole):
+        has_earlier_changes = self._joined_names <= {*latest.members} and lost in latest.members
+        if leaving and not (has_earlier_changes and is_whole):
             self._later(_REPLACE_SECONDS, partial(self._replace, fault))
             return
         self._record_fault(fault)
-        self._joined_names = self._joined_names - {lost} | {new_node.name}
+        self._joined_names = (self._joined_names - {lost}) | {new_node.name}
         for node in leaving:
             node.crash()
             node.is_absent = not fault.amount
@@ -275,7 +277,7 @@ class Nemesis:
         pairs = cut_links(fault)
         self._change(pairs, 1)
         if fault.kind == "constrained":
-            self._later(fault.seconds / 2, partial(self._turn_to_star, pairs, fault))
+            self._later(fault.seconds / 2, partial(self._change_to_star, pairs, fault))
         elif fault.kind == "patchwork":
             self._patch(pairs, fault.amount, self._world.now + fault.seconds)
         elif fault.kind == "flapping":
@@ -283,7 +285,7 @@ class Nemesis:
         else:
             self._later(fault.seconds, partial(self._change, pairs, -1))
 
-    def _turn_to_star(self, pairs: list[Pair], fault: Fault) -> None:
+    def _change_to_star(self, pairs: list[Pair], fault: Fault) -> None:
         """Let the node that was isolated reach all others, which do not reach each other."""
         star = cut_links(replace(fault, kind="star"))
         self._change(pairs, -1)
@@ -291,14 +293,14 @@ class Nemesis:
         self._later(fault.seconds / 2, partial(self._change, star, -1))
 
     def _flap(self, pairs: list[Pair], until: float, by: int = -1) -> None:
-        """Restore and cut the links in turn. In the end they are restored."""
+        """Restore (`by` is -1) and cut (1) the links alternately. In the end they are restored."""
 
-        def turn() -> None:
+        def toggle() -> None:
             self._change(pairs, by)
             if by > 0 or self._world.now < until:
                 self._flap(pairs, until, -by)
 
-        self._later(_FLAP_SECONDS, turn)
+        self._later(_FLAP_SECONDS, toggle)
 
     def _patch(self, cut: list[Pair], period_seconds: float, until: float) -> None:
         """Restore the cut links after a period, and cut other random ones."""
@@ -313,24 +315,23 @@ class Nemesis:
         self._later(period_seconds, again)
 
     def _change(self, pairs: list[Pair], by: int) -> None:
+        """Cut these links once more (`by` is 1), or once less (-1). Several faults may cut the same link."""
         for pair in pairs:
             self._network.cuts[pair] += by
 
     def _burst(self, fault: Fault) -> None:
         """Make the links worse for a while."""
         self._record_fault(fault)
-        self._later(
-            fault.seconds,
-            self._network.worsen({name: share * fault.amount for name, share in BURSTS[fault.kind].items()}),
-        )
+        changes = {name: share * fault.amount for name, share in BURSTS[fault.kind].items()}
+        end_burst = self._network.quality.worsen(changes)
+        self._later(fault.seconds, end_burst)
 
     def _garbage(self, fault: Fault) -> None:
         """Publish malformed frames on the internal channels."""
         for target in (ACCEPTORS, PROPOSERS, LEARNERS, EVERYONE, *fault.targets):
             self._record_fault(fault)
-            payload = self._chance.choice((b"", b"rp", b"rp\x02\x00")) + self._chance.randbytes(
-                self._chance.randint(0, 60)
-            )
+            header = self._chance.choice((b"", b"rp", b"rp\x02\x00"))
+            payload = header + self._chance.randbytes(self._chance.randint(0, 60))
             with contextlib.suppress(TransportError):
                 self._foreign_endpoint.publish(CHANNELS.outgoing(target, "evil"), payload)
 
@@ -342,7 +343,8 @@ class Nemesis:
 
     def _server_fault(self, fault: Fault) -> None:
         self._record_fault(fault)
-        network, now = self._network, self._world.now
+        network = self._network
+        now = self._world.now
         if fault.kind in OUTAGES:
             network.outages.append(
                 Outage(int(fault.amount), fault.targets, now, now + fault.seconds, **OUTAGES[fault.kind])
@@ -374,14 +376,16 @@ class Nemesis:
         self._world.note("nemesis", f"calm: the core is {' '.join(self._plan.core)}")
         network = self._network
         network.cuts.clear()
-        network.is_down, network.frozen_until = False, 0.0
+        network.is_down = False
+        network.frozen_until = 0.0
         network.calm(self._plan.calm_delay_seconds)
         for node in self._nodes.values():
-            node.lag_seconds = node.plan.lag_seconds
+            node.runner.lag_seconds = node.plan.lag_seconds
             node.set_clock_rate(node.plan.clock_rate)
             node.endpoint.publishes_left = -1
             for disk in node.disks.values():
-                disk.next_fault, disk.sync_seconds = "", 0.0
+                disk.next_fault = ""
+                disk.sync_seconds = 0.0
         self._bring_up(self._plan.core)
         if not self._is_core_admitted():
             # The core may need the other acceptors to be admitted.
@@ -391,7 +395,7 @@ class Nemesis:
 
     def _bring_up(self, names: Iterable[str]) -> None:
         for name in names:
-            self._nodes[name].resume()
+            self._nodes[name].runner.resume()
             self._nodes[name].start()
 
     def _is_core_admitted(self) -> bool:

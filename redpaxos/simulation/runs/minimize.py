@@ -30,9 +30,11 @@ from redpaxos.simulation.world.trace import is_chatter
 Item = TypeVar("Item")
 
 # This many failing runs are reduced once. The smallest ones of them are reduced as far as possible.
-_CANDIDATE_COUNT, _FINALIST_COUNT = 4, 2
+_CANDIDATE_COUNT = 4
+_FINALIST_COUNT = 2
 # For each plain plan, stop after this many failing runs, or after a 75th of the budget.
-_FAILURE_COUNT, _BUDGET_PART = 2, 75
+_FAILURE_COUNT = 2
+_BUDGET_PART = 75
 
 _UNITS: tuple[Callable[[Delivery], Hashable], ...] = (lambda one: one[2], lambda one: one[:2], lambda one: one[:3])
 """Groups of deliveries to remove together: a kind of message, a link, or a kind of message on a link."""
@@ -145,7 +147,8 @@ class Minimizer:
             self._drop_units(unit)
 
     def _drop_units(self, unit: Callable[[Delivery], Hashable]) -> None:
-        plan, carried = self.best.plan, self.best.carried
+        plan = self.best.plan
+        carried = self.best.carried
         units = list(dict.fromkeys(map(unit, carried)))
         minimal_subset(
             units, lambda kept: self.fails(replace(plan, heard=tuple(one for one in carried if unit(one) in kept)))
@@ -171,12 +174,8 @@ class Minimizer:
         minimal_subset(plan.nodes, lambda nodes: self.fails(with_nodes(plan, nodes)))
         for name in [node.name for node in self.best.plan.nodes]:
             for role in ROLES:
-                self.fails(
-                    with_nodes(
-                        self.best.plan,
-                        [_without(node, role) if node.name == name else node for node in self.best.plan.nodes],
-                    )
-                )
+                nodes = [_without(node, role) if node.name == name else node for node in self.best.plan.nodes]
+                self.fails(with_nodes(self.best.plan, nodes))
 
     def _reset_settings(self) -> None:
         """Replace settings by harmless ones, one after the other."""
@@ -291,7 +290,8 @@ def with_nodes(plan: Plan, nodes: Collection[NodePlan]) -> Plan | None:
     core = tuple(name for name in plan.core if name in names)
     if not members or not proposers:
         return None
-    if plan.calm_seconds and not (majority(members).accepted(set(core)) and proposers & set(core)):
+    can_progress = majority(members).accepted(set(core)) and proposers & set(core)
+    if plan.calm_seconds and not can_progress:
         return None
     return replace(
         plan,

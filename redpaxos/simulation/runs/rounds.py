@@ -47,7 +47,8 @@ class RoundNetwork(Network):
         link, delivery = self._next_delivery(source, target.name, packet.kind)
         place = link.chance()
         number = int(self.world.now / self._rounds.seconds)
-        if not self._hears(target.name, source, number) or (self._heard is not None and delivery not in self._heard):
+        is_left_out = self._heard is not None and delivery not in self._heard
+        if not self._hears(target.name, source, number) or is_left_out:
             self.world.fired["unheard in a round"] += 1
             self.world.note(f"{source} -x {target.name}", packet.traced)
             return
@@ -62,7 +63,8 @@ class RoundNetwork(Network):
         if hearers is None:
             chance = self.world.stream(f"round {number} {source}")
             share = self._rounds.heard if source in self._nodes else self._rounds.heard_clients
-            hearers = self._hearers[number, source] = frozenset(name for name in self.names if chance.random() < share)
+            hearers = frozenset(name for name in self.names if chance.random() < share)
+            self._hearers[number, source] = hearers
         return target in hearers
 
 
@@ -94,9 +96,7 @@ def draw_rounds(seed: int) -> Plan:
 
 
 def _patient(client: ClientPlan) -> ClientPlan:
-    """Return the client with longer timeouts and at least four lanes, so that it sends other requests while
-    it waits.
-    """
+    """Return the client with longer timeouts and at least four callers, so that one wait does not hold up all."""
     requests = tuple(
         replace(request, timeout=max(request.timeout, _PATIENT_ROUNDS * _ROUND_SECONDS)) for request in client.requests
     )

@@ -36,6 +36,7 @@ class SeatChanges:
             self._go_on()
 
     def _go_on(self) -> None:
+        """Begin the next change when it is due and possible. After the last one, wait until all members may vote."""
         members = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
         if not self._waiting:
             self.is_over = all(self._nodes[name].is_admitted for name in members.members)
@@ -52,12 +53,14 @@ class SeatChanges:
         proposers = [each.name for each in self._nodes.values() if each is not node and _may_lead(each, members)]
         needs_all = fault.kind == RETURNED or fault.amount
         is_possible = fault.kind == RETURNED or node.name in members.members
-        if not is_possible or not proposers or len(others) < (members.quorum.accept_count if needs_all else 1):
+        fewest_others = members.quorum.accept_count if needs_all else 1
+        if not is_possible or not proposers or len(others) < fewest_others:
             # The plan was shrunk.
             self._world.after(0.0, self._go_on)
             return True
         needed_count = members.quorum.accept_count if needs_all else len(others) // 2 + 1
-        if sum(other.is_up and other.is_admitted and other.has_state for other in others) < needed_count:
+        voting = [other for other in others if other.is_up and other.is_admitted and other.has_state]
+        if len(voting) < needed_count:
             return False
         self._world.fired[fault.kind] += 1
         self._world.note("nemesis", f"{fault.kind} {node.name}")
@@ -71,11 +74,13 @@ class SeatChanges:
     def _empty(self, node: SimulatedNode, fault: Fault) -> None:
         """Give the node empty disks.
 
-        With an `amount`, its old ones turn up after `seconds` in another process, which knows no better.
+        With an `amount`, another process starts on the old disks after `seconds`, unaware of the change.
         """
         node.crash()
-        old, node.is_absent = SimulatedNode(node.plan, self._cluster), True
-        old.membership, old.disks = node.membership, node.take_out_disks()
+        old = SimulatedNode(node.plan, self._cluster)
+        node.is_absent = True
+        old.membership = node.membership
+        old.disks = node.take_out_disks()
         if fault.amount and old.disks:
             self._world.fired["old disk turned up"] += 1
             self._world.after(fault.seconds, partial(old.become_member, old.membership))
@@ -84,7 +89,8 @@ class SeatChanges:
         """Remove a node that goes on meanwhile. With an `amount`, it is lost before, and comes back after `seconds`."""
         if fault.amount:
             node.crash()
-            node.is_absent, disks = True, dict(node.disks)
+            node.is_absent = True
+            disks = dict(node.disks)
             self._world.after(
                 fault.seconds, lambda: node.become_member(node.membership) if node.disks == disks else None
             )
@@ -92,8 +98,7 @@ class SeatChanges:
 
 
 def _may_lead(node: SimulatedNode, members: Membership) -> bool:
-    return (
-        "proposer" in node.plan.roles
-        and node.plan.priority > 0
-        and (node.name in members.members or "acceptor" not in node.plan.roles)
-    )
+    """Return whether a node is a proposer with a priority, and has not lost its seat as an acceptor."""
+    if "proposer" not in node.plan.roles or node.plan.priority <= 0:
+        return False
+    return node.name in members.members or "acceptor" not in node.plan.roles

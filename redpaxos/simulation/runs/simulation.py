@@ -82,9 +82,11 @@ class Result(Struct):
 
     def report(self) -> str:
         """Return the result as one line. It names the seed alone only if the plan is the one drawn from it."""
-        seed, scheduler = self.plan.seed, WALK if self.plan.rounds is None else ROUNDS
+        seed = self.plan.seed
+        scheduler = WALK if self.plan.rounds is None else ROUNDS
         name = f"seed {seed}" if self.plan == plan_of(seed, scheduler) else f"a plan of its own, seed {seed}"
-        return f"{name}: {self.violation or 'no violation'} ({self.step_count} steps, {self.virtual_seconds:.1f} virtual seconds)"
+        length = f"{self.step_count} steps, {self.virtual_seconds:.1f} virtual seconds"
+        return f"{name}: {self.violation or 'no violation'} ({length})"
 
 
 class Simulation:
@@ -129,7 +131,7 @@ class Simulation:
         cluster.on_store_opened = self.invariants.opened
         cluster.on_disk_copied = self.invariants.copied
         cluster.is_outlived = self.invariants.lives.is_outlived
-        cluster.on_replica_progress = self.invariants.executed
+        cluster.on_replica_progress = self.invariants.replicas.executed
         self._observer = MessageChecker(self.invariants, cluster.codec, CHANNELS)
         self.network.inspect = self._observer.inspect
         self.network.corrupt = self._observer.corrupt
@@ -194,7 +196,8 @@ class Simulation:
 
     def _until(self, time: float, is_over: Callable[[], bool]) -> None:
         """Run events until this time, until `is_over`, or until an invariant is violated."""
-        world, invariants = self.world, self.invariants
+        world = self.world
+        invariants = self.invariants
         while invariants.violation is None and world.next_time() <= time and not is_over():
             world.step()
             if world.step_count > _STEP_LIMIT:
@@ -204,7 +207,8 @@ class Simulation:
 
     def _probe(self) -> ClientPlan:
         """Return the requests that must succeed in the calm."""
-        at, timeout = self.plan.chaos_seconds, self.plan.calm_seconds
+        at = self.plan.chaos_seconds
+        timeout = self.plan.calm_seconds
         requests = [
             Request(at, "propose", "", "probe-log", b"1", timeout, until_done=True),
             Request(at, "decide", "probe", "probe-decree", b"2", timeout, until_done=True),
@@ -217,22 +221,21 @@ class Simulation:
         return ClientPlan(_PROBER, tuple(requests))
 
     def _has_progressed(self) -> bool:
-        """Return whether all probes and changes of seats succeeded, and all replicas of the core have learned the whole
-        log.
-        """
-        if (
-            not self._seat_changes.is_over
-            or not self.prober.is_done
-            or self.prober.told[-1].outcome is not OutcomeKind.DONE
-        ):
+        """Return whether all probes and changes of seats succeeded, and the core has learned the whole log."""
+        if not self._seat_changes.is_over or not self.prober.is_done:
+            return False
+        if self.prober.told[-1].outcome is not OutcomeKind.DONE:
             return False
         return all(self._is_complete(self.nodes[name]) for name in self.plan.core)
 
     def _is_complete(self, node: SimulatedNode) -> bool:
-        known = None if node.is_absent else node.stores.get("log")
-        return known is None or (
-            node.is_up and node.has_state and known.learned_end(LOG)[0] >= self.invariants.group(LOG).chosen_through
-        )
+        """Return whether a node has learned every chosen slot of the log; True if the node keeps no log."""
+        store = node.stores.get("log")
+        if node.is_absent or store is None:
+            return True
+        if not node.is_up or not node.has_state:
+            return False
+        return store.learned_end(LOG)[0] >= self.invariants.group(LOG).chosen_through
 
     def _missing_progress(self) -> str:
         """Describe the probes, and the nodes of the core that are behind."""
@@ -240,7 +243,8 @@ class Simulation:
             f"{one.request.id} {one.outcome.name if one.outcome is not None else 'waits'}" for one in self.prober.told
         )
         behind = " ".join(name for name in self.plan.core if not self._is_complete(self.nodes[name]))
-        return f"{told}; behind: {behind or 'none'}{'' if self._seat_changes.is_over else '; a change of seats has not ended'}"
+        seats = "" if self._seat_changes.is_over else "; a change of seats has not ended"
+        return f"{told}; behind: {behind or 'none'}{seats}"
 
     def _fail_node(self, node: str, error: BaseException) -> None:
         self.invariants.fail(
@@ -253,7 +257,9 @@ class Simulation:
         clients = (*self.clients, self.prober)
         for history in dict.fromkeys(client.invariants for client in clients):
             told = [one for client in clients if client.invariants is history for one in client.told]
-            if self.invariants.violation is None and (inconsistency := judge(told, history.group(LOG), self._machines)):
+            if self.invariants.violation is not None:
+                break
+            if inconsistency := judge(told, history.group(LOG), self._machines):
                 self.invariants.fail(LINEARIZABILITY, inconsistency.text)
         if self.plan.has_witnesses and self.invariants.lives.is_unwitnessed:
             self.invariants.fail(

@@ -73,7 +73,8 @@ class Simulate:
         __tracebackhide__ = True
         checked(MACHINE, machine())
         # An iterator yields its items only once, but every seed needs them.
-        calls, questions = tuple(calls), tuple(questions)
+        calls = tuple(calls)
+        questions = tuple(questions)
         total = Totals()
         for seed in seeds:
             result = self.run(seed, machine, calls, questions, scheduler=scheduler)
@@ -111,7 +112,8 @@ class Simulate:
         for body in (*work.calls, *work.questions):
             if not isinstance(body, bytes):
                 raise TypeError(f"commands and questions must be bytes, found {body!r}")
-        plan, chance = plan_of(seed, scheduler), Random(f"trial {seed}")
+        plan = plan_of(seed, scheduler)
+        chance = Random(f"trial {seed}")
         clients = draw_machine_clients(chance, plan.chaos_seconds, plan.nodes, work)
         # It was the former clients that gave the members something to witness.
         return replace(upgraded(plan), clients=clients, has_witnesses=False, is_admitted=True, is_founded=True)

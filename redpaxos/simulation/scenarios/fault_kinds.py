@@ -1,5 +1,4 @@
-"""Name every kind of fault and every consequence that a run counts, describe it, and say which links each partition
-cuts.
+"""Name and describe every fault and consequence that a run counts, and say which links each partition cuts.
 
 The last partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (2023),
 section 2. In these, no node reaches all others, or the only node that does has an old log. Still at least one node has
@@ -10,37 +9,51 @@ from itertools import pairwise
 
 from redpaxos.simulation.scenarios.plan import Fault
 
-BEFORE, AFTER, ERROR, FULL = "power cut before a write", "power cut after a write", "failed write", "full disk"
-"""Faults of a single write."""
+# Faults of a single write.
+BEFORE = "power cut before a write"
+AFTER = "power cut after a write"
+ERROR = "failed write"
+FULL = "full disk"
 
-LOST, TORN, REORDERED = "unsynced writes lost", "unsynced writes torn", "unsynced writes reordered"
-"""What a power failure does to unsynced writes."""
+# What a power failure does to unsynced writes.
+LOST = "unsynced writes lost"
+TORN = "unsynced writes torn"
+REORDERED = "unsynced writes reordered"
 
-FLIPPED, FLIP_REFUSED, FLIP_HARMLESS = "flipped bit", "flipped bit refused", "flipped bit harmless"
-"""A flipped bit in a file, and whether the store refuses to open or has lost nothing."""
+# A flipped bit in a file, and whether the store refuses to open or has lost nothing.
+FLIPPED = "flipped bit"
+FLIP_REFUSED = "flipped bit refused"
+FLIP_HARMLESS = "flipped bit harmless"
 
 SNAPSHOT_LOST = "snapshot lost"
 """The loss of a replica's snapshot, when the log may be truncated."""
 
-REPLACED, JOINED, REMOVED, RETURNED = "member replaced", "member added", "member removed", "member returned"
-"""Changes of the members."""
+# Changes of the members.
+REPLACED = "member replaced"
+JOINED = "member added"
+REMOVED = "member removed"
+RETURNED = "member returned"
 
-REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED = (
-    "disks reverted",
-    "directory restored",
-    "log reverted",
-    "machine reverted",
-)
-CLONED, EMPTIED, FOUNDER = "node cloned", "all disks emptied", "second founder"
+# Faults that give nodes copies of their disks, or empty disks.
+REVERTED = "disks reverted"
+STOPPED_COPY = "directory restored"
+LOG_REVERTED = "log reverted"
+MEMORY_REVERTED = "machine reverted"
+CLONED = "node cloned"
+EMPTIED = "all disks emptied"
+FOUNDER = "second founder"
 COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 """Faults that copy disks, and use the copies after `seconds`.
 
 `amount` is how long a reverted node is down, or how long a clone runs.
 """
 
-IN_LANE, OWN_VOTE, VISIT = "frame in a lane", "own vote in the lane", "visit"
-TO_PARTNERS, SILENT_PARTNER = "proposal to partners", "silent partner"
-"""The short paths of the steady state."""
+# The short paths of the steady state.
+IN_LANE = "frame in a lane"
+OWN_VOTE = "own vote in the lane"
+VISIT = "visit"
+TO_PARTNERS = "proposal to partners"
+SILENT_PARTNER = "silent partner"
 
 BURSTS = {
     "storm": {"loss": 1.0},
@@ -90,7 +103,9 @@ FAULTS = {
     LOG_REVERTED: "a node restarts on a snapshot of its log's store, beside the present store of its acceptor",
     MEMORY_REVERTED: "a machine is taken back to a snapshot of its disks and memory, and goes on without a restart",
     CLONED: "a second process starts on a snapshot of a node's volume",
-    FOUNDER: "a node starts on empty disks beside the running cluster, as the only member of a cluster of the same name",
+    FOUNDER: (
+        "a node starts on empty disks beside the running cluster, as the only member of a cluster of the same name"
+    ),
     EMPTIED: "all nodes restart with empty disks, while the clients go on",
     SNAPSHOT_LOST: "a node restarts without the snapshot of its state machines",
     REPLACED: "a member is lost for good, and a new node replaces it",
@@ -146,13 +161,19 @@ CONSEQUENCES = {
     "sent over another server": "a message was sent again, because its server was gone or in doubt",
     "message of the dead": "a node crashed while its disk was busy, so that waiting messages were not sent",
     "stranger refused": "the peers refused a node because they know another store under its name",
-    "calm before the first start was over": "the core was not admitted when the calm began, so all nodes had to start again",
+    "calm before the first start was over": (
+        "the core was not admitted when the calm began, so all nodes had to start again"
+    ),
     "former member refused": "a replaced member learned that it is no longer a member, and stopped",
     "old disk turned up": "a second process started on the old disks of a member that returned",
     "log truncated": "a node truncated its log",
-    "state lacked": "a node started without its state, needed slots that were truncated, and got the state of another node",
+    "state lacked": (
+        "a node started without its state, needed slots that were truncated, and got the state of another node"
+    ),
     "old log found out": "a node detected that its log's store had forgotten something, and stopped",
-    "memory taken back": "a reverted machine went on with its former memory; the others had restarted since, and started again",
+    "memory taken back": (
+        "a reverted machine went on with its former memory; the others had restarted since, and started again"
+    ),
     "copy stopped": "a reverted node or a clone stopped, because its store is behind or has a twin",
     "original stopped": "a node stopped, because its clone had taken part or was there first",
     "quorum without a witness": "a store that was behind met a quorum in which no member had recorded its later life",
@@ -177,6 +198,11 @@ first node is isolated for half of the time. Then its log is old, and it is the 
 """
 
 
+def _crosses(side: set[str], source: str, target: str) -> bool:
+    """Return whether a link has exactly one end on this side."""
+    return len(side & {source, target}) == 1
+
+
 def cut_links(fault: Fault) -> list[Pair]:
     """Return the directed links between the fault's targets that are cut when it begins."""
     names = fault.targets
@@ -190,13 +216,13 @@ def cut_links(fault: Fault) -> list[Pair]:
             return [pair for pair in both if names[0] in pair]
         case "split":
             side = set(names[: int(fault.amount)])
-            return [(a, b) for a, b in both if (a in side) != (b in side)]
+            return [(a, b) for a, b in both if _crosses(side, a, b)]
         case "patchwork":
             return []
         case "bridge":
             # Only the first node connects the two halves.
             side = set(names[1 : 1 + size // 2])
-            return [(a, b) for a, b in both if names[0] not in (a, b) and (a in side) != (b in side)]
+            return [(a, b) for a, b in both if names[0] not in (a, b) and _crosses(side, a, b)]
         case "star":
             return [pair for pair in both if names[0] not in pair]
         case "chain":

@@ -13,8 +13,9 @@ from redpaxos.simulation.scenarios.limits import Limit
 CLUSTER = "sim"
 CHANNELS = Channels(CLUSTER)
 
-WALK, ROUNDS = "walk", "rounds"
-"""The schedulers: deliver each message after a random delay, or play lossy synchronous rounds."""
+# The schedulers: deliver each message after a random delay, or play lossy synchronous rounds.
+WALK = "walk"
+ROUNDS = "rounds"
 
 MACHINE_VERBS = ("call", "ask", "ask-stale", "watch")
 """For requests with these verbs `key` is a state machine. For all others it is a decree, or empty for the log."""
@@ -110,7 +111,7 @@ class Request(Struct, frozen=True):
 
 
 class ClientPlan(Struct, frozen=True):
-    """One client and its requests. They are distributed over lanes, and each lane sends one request after the other."""
+    """One client and its requests. `lane_count` callers share the requests, and each sends one after the other."""
 
     name: str
     requests: tuple[Request, ...] = ()

@@ -153,6 +153,10 @@ def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: t
     # harm.
     chaos_seconds = chance.uniform(0.4, 1.2) if chance.random() < 0.75 else chance.uniform(1.5, 3.0)
     settings = _draw_settings(chance, seed)
+    # The calm is long enough for some election timeouts, and for clients and messages still on their way. A learner on
+    # the slowest clock may ask several times for missing slots, because the first nodes are down or do not know them.
+    election_seconds = settings.election_timeout_seconds + settings.election_jitter_seconds
+    catch_up_seconds = CATCH_UP_ASKS * settings.ask_seconds * max(node.clock_rate for node in nodes)
     return Plan(
         seed=seed,
         nodes=nodes,
@@ -163,12 +167,7 @@ def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: t
         faults=_draw_faults(chance, [node.name for node in nodes], core, chaos_seconds),
         chaos_seconds=chaos_seconds,
         core=core,
-        # Enough for some election timeouts, for clients and messages still on their way, and for a learner on the
-        # slowest clock that asks several times for missing slots, because the nodes that it asks first are down or do
-        # not know them.
-        calm_seconds=5.0
-        + 4 * (settings.election_timeout_seconds + settings.election_jitter_seconds)
-        + CATCH_UP_ASKS * settings.ask_seconds * max(node.clock_rate for node in nodes),
+        calm_seconds=5.0 + 4 * election_seconds + catch_up_seconds,
         limits=draw_limits(chance),
         secret=b"secret" if chance.random() < 0.2 else b"",
     )
@@ -192,7 +191,8 @@ def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...]]:
             roles[f"n{number}"] = tuple(sorted(chance.sample(ROLES, chance.randint(1, 3))))
         roles["n1"] = tuple(sorted({*roles["n1"], "acceptor"}))
         roles["n2"] = tuple(sorted({*roles["n2"], "proposer"}))
-    drifts, lags = chance.random() < 0.3, chance.choice((0.0, 0.0, 0.002, 0.02))
+    drifts = chance.random() < 0.3
+    lags = chance.choice((0.0, 0.0, 0.002, 0.02))
     nodes = tuple(
         NodePlan(
             name, played, clock_rate=chance.uniform(0.7, 1.4) if drifts else 1.0, lag_seconds=lags * chance.random()
@@ -275,7 +275,9 @@ def _draw_faults(chance: Random, names: list[str], core: tuple[str, ...], chaos_
 
 
 def _draw_fault(chance: Random, kind: str, names: list[str], chaos_seconds: float) -> Fault:
-    at, seconds = chance.uniform(0.0, chaos_seconds), chance.choice((0.02, 0.2, 0.6, 1.2)) * chance.uniform(0.5, 1.5)
+    at = chance.uniform(0.0, chaos_seconds)
+    seconds = chance.choice((0.02, 0.2, 0.6, 1.2)) * chance.uniform(0.5, 1.5)
+    # What the amount means depends on the kind. All amounts are drawn, so that later numbers do not depend on the kind.
     amount = {
         "slow node": chance.choice((0.02, 0.2)),
         "fast clock": chance.choice((0.3, 0.6)),

@@ -36,7 +36,8 @@ _VERBS = ("propose", "decide", "query", "read", "door", "door-decree", "door-ask
 _COMMANDS = ("put", "put", "get", "delete", "delete all", "create", "replace", "swap", "pair", "range")
 _SMALL_VALUES = (b"a", b"b")
 _PROPOSING_VERBS = ("propose", "decide", "door", "door-decree")
-_FIRST_VALUE, _LAST_VALUE = 10, 99
+_FIRST_VALUE = 10
+_LAST_VALUE = 99
 _OPERATIONS_A_SECOND = 120
 _MOST_OPERATIONS = 100
 _SEQUENTIAL_READ_SHARE = 0.04
@@ -140,12 +141,10 @@ def draw_machine_clients(
 
 
 def _with_session(chance: Random, name: str, requests: list[Request]) -> ClientPlan:
-    """Return a client with a random number of lanes, and a session with random expiry and patience."""
-    lane_count, expiry, patience = (
-        chance.choice((1, 1, 3)),
-        chance.choice((0.5, 2.0, 60.0)),
-        chance.choice((0.02, 0.25)),
-    )
+    """Return a client with a random number of callers, and a session with random expiry and patience."""
+    lane_count = chance.choice((1, 1, 3))
+    expiry = chance.choice((0.5, 2.0, 60.0))
+    patience = chance.choice((0.02, 0.25))
     return ClientPlan(name, tuple(requests), "", lane_count, expiry, patience)
 
 
@@ -153,9 +152,7 @@ def _with_session(chance: Random, name: str, requests: list[Request]) -> ClientP
 
 
 def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...]) -> tuple[ClientPlan, ...]:
-    """Draw sessions with different expiry times, patience and numbers of concurrent operations, and queries to any
-    replica.
-    """
+    """Draw clients of the key-value store, which differ in expiry, patience and callers, and query any replica."""
     readers = [node.name for node in nodes if {"proposer", "learner"} & set(node.roles)]
     commands = [command for command in _COMMANDS if chance.random() < 0.6] or ["put"]
     keys = [f"k{number}" for number in range(chance.choice((1, 2, 3)))]

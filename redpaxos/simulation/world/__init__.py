@@ -2,7 +2,7 @@
 
 world            the virtual clock and the queue of events
 node             a node of production actors, wired as in redpaxos/node/incarnation.py
-actors           the actors of a node, with their lanes and visits
+actors           runs the actors of a node, with their lanes and visits
 cluster          the objects that all nodes share
 network          links that lose, repeat, delay and reorder messages
 servers          several Redis servers, and their outages

@@ -1,17 +1,19 @@
-"""Hold the production actors of a simulated node, and let frames into them as a real node does.
+"""Run the production actors of a simulated node, and let frames into them as a real node does.
 
-A frame that comes alone is offered to the actor's lane. A frame for the node's other actor visits that actor. The
-leader's lane lets its own acceptor vote beside it. All this happens in the middle of the caller's step, so a power cut
-there ends both actors.
+Usually a frame waits in a mailbox until the actor runs a cycle. There are three short paths. A frame that comes alone
+is offered to the actor's lane, which carries it out without a cycle. A frame for the node's other actor makes a visit:
+the sender runs that actor's cycle. And the leader's lane lets the node's own acceptor vote at once. All three happen
+in the middle of the caller's step, so a power cut there ends both actors.
 """
 
 from collections.abc import Callable
 from functools import cache, partial
-from typing import Any
+from random import Random
+from typing import Any, Protocol
 
 from redpaxos.actors.base import RoleActor
 from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.actors.wiring import Wiring
+from redpaxos.actors.wiring import WAKE, Wiring
 from redpaxos.paxos.consensus.partners import Partners
 from redpaxos.paxos.effects import ACCEPTORS, Effects
 from redpaxos.paxos.groups import LOG
@@ -20,7 +22,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.simulation.scenarios.fault_kinds import IN_LANE, OWN_VOTE, SILENT_PARTNER, TO_PARTNERS, VISIT
 from redpaxos.simulation.world.cluster import SimulatedCluster
-from redpaxos.simulation.world.network import Endpoint
+from redpaxos.simulation.world.network import Endpoint, PowerCutError
 
 
 @cache
@@ -117,6 +119,7 @@ class Entrances:
     def _vote_beside(
         self, endpoint: Endpoint, mailbox: Mailbox, channel: str, proposal: Envelope
     ) -> tuple[str, Envelope] | None:
+        """Let the node's own acceptor vote inside the leader's lane. Return the channel and the vote, or None."""
         if self.is_busy():
             return None
         encode = self._cluster.codec.encode
@@ -136,6 +139,133 @@ class Entrances:
         """Let the checkers inspect a frame that stays inside the node, and add it to the trace."""
         traced = self._cluster.network.inspect(endpoint, channel, payload)
         self._world.note(f"{endpoint.name} -> {endpoint.name}", traced)
+
+
+class _RunningNode(Protocol):
+    """What an ActorRunner needs of its node."""
+
+    name: str
+    machine: str
+    incarnation: int
+    endpoint: Endpoint
+
+    def crash(self) -> None: ...
+
+
+class ActorRunner:
+    """Stand in for the threads of a node: decide when each actor runs, and run it."""
+
+    def __init__(self, node: _RunningNode, cluster: SimulatedCluster, chance: Random, lag_seconds: float) -> None:
+        # The actors of the present incarnation.
+        self.actors: list[SimulatedActor] = []
+        # The longest time until an actor processes a message that has arrived.
+        self.lag_seconds = lag_seconds
+        # Set while code of an actor runs. An actor that is woken then gets its cycle afterwards.
+        self.is_running = False
+        self._is_paused = False
+        self._woken_while_paused: list[SimulatedActor] = []
+        self._node = node
+        self._cluster = cluster
+        self._world = cluster.world
+        self._chance = chance
+        self._entrances = Entrances(cluster, node.machine)
+
+    def start(self, kind: type[RoleActor], wiring: Wiring) -> None:
+        """Start an actor, connected to the node's other actor and to the network."""
+        endpoint = self._node.endpoint
+        for other in self.actors:
+            self._entrances.connect(endpoint, other.wiring, wiring)
+        simulated_actor = SimulatedActor(kind, wiring)
+        self.actors.append(simulated_actor)
+        if self._cluster.offers_frames:
+            endpoint.offer_lone_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_actor))
+        simulated_actor.actor.on_start()
+        self._world.fired["state lacked"] += int(simulated_actor.lacks_state)
+        self._entrances.open(simulated_actor)
+        self.attach(simulated_actor, self._node.incarnation)
+
+    def attach(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
+        """Run a cycle of the actor whenever one is due, even now."""
+        simulated_actor.wiring.mailbox.attach(partial(self._wake, simulated_actor, incarnation))
+
+    def drop_actors(self) -> None:
+        """Forget the actors of an incarnation that has ended, and end its pause."""
+        self._is_paused = False
+        self.actors = []
+        self._woken_while_paused = []
+
+    def pause(self) -> None:
+        """Process nothing until `resume`, while timers run and messages arrive."""
+        self._is_paused = True
+        self._world.note(self._node.machine, "is paused")
+
+    def resume(self) -> None:
+        """Process what arrived during the pause."""
+        if self._is_paused:
+            self._is_paused = False
+            self._world.note(self._node.machine, "resumes")
+            waiting = self._woken_while_paused
+            self._woken_while_paused = []
+            # The first actor may lose the power. Then the incarnation is over, and the others must not run.
+            incarnation = self._node.incarnation
+            for simulated_actor in waiting:
+                self._process(simulated_actor, incarnation)
+
+    def _offer(self, simulated_actor: SimulatedActor, channel: str, payload: bytes) -> None:
+        """Offer a payload to the actor's lane, if the actor would read it at once and alone. Otherwise queue it."""
+        mailbox = simulated_actor.wiring.mailbox
+        is_held_up = self._is_paused or self._node.endpoint.busy_until > self._world.now
+        reads_late = self.lag_seconds or self._cluster.round_seconds
+        if is_held_up or reads_late or self._entrances.is_busy():
+            mailbox.deliver(channel, payload)
+        else:
+            self._run(simulated_actor, partial(mailbox.offer, channel, payload))
+
+    def _wake(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
+        """Process a mailbox that has got a message. Do that later if the node is slow or its disk is busy."""
+        process = partial(self._process, simulated_actor, incarnation)
+        now = self._world.now
+        round_seconds = self._cluster.round_seconds
+        is_delayed = self.lag_seconds or self._node.endpoint.busy_until > now
+        if round_seconds:
+            # Actors run in the middle of a round.
+            next_round = int(now / round_seconds + 0.5)
+            self._world.at((next_round + 0.5) * round_seconds, process)
+        elif is_delayed and not self._is_paused:
+            self._world.at(max(self._node.endpoint.busy_until, now + self.lag_seconds * self._chance.random()), process)
+        elif self.is_running:
+            self._world.at(now, process)
+        else:
+            process()
+
+    def _process(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
+        if incarnation != self._node.incarnation:
+            return
+        if self._is_paused:
+            self._woken_while_paused.append(simulated_actor)
+            return
+        self._run(simulated_actor, partial(simulated_actor.actor.on_receive, WAKE))
+
+    def _run(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
+        """Run a cycle or a lane of the actor, with the visits that it makes."""
+        self.is_running = True
+        try:
+            self._run_supervised(simulated_actor, step)
+        except PowerCutError:
+            # The power may also fail while the actor sends its last messages.
+            self._node.crash()
+        finally:
+            self.is_running = False
+
+    def _run_supervised(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
+        try:
+            step()
+        except Exception as error:
+            # Pykka does the same.
+            simulated_actor.actor.on_failure(type(error), error, error.__traceback__)
+        else:
+            if (replica := simulated_actor.progress) is not None:
+                self._cluster.on_replica_progress(self._node.name, replica)
 
 
 def _sends_to_all(effects: Effects) -> bool:

@@ -20,7 +20,8 @@ class NodeClock:
 
     @rate.setter
     def rate(self, rate: float) -> None:
-        self._base_seconds, self._base_time = self._seconds(), self._world.now
+        self._base_seconds = self._seconds()
+        self._base_time = self._world.now
         self._rate = rate
 
     def jump(self, seconds: float) -> None:

@@ -127,7 +127,7 @@ class Disk:
     def copy(self) -> Self:
         """Return a snapshot of the volume, which has every write so far, synced or not.
 
-        Its opening does not notice that it is a copy.
+        A store that is opened on the copy does not notice that it is a copy.
         """
         self._copy_count += 1
         other = copy.copy(self)
@@ -136,12 +136,15 @@ class Disk:
 
     def detach(self, key: str) -> None:
         """Share nothing any longer with the disk of which this is a shallow copy."""
-        self.key, self.next_fault = key, ""
-        self._batches, self.snapshot_file = list(self._batches), copy.deepcopy(self.snapshot_file)
+        self.key = key
+        self.next_fault = ""
+        self._batches = list(self._batches)
+        self.snapshot_file = copy.deepcopy(self.snapshot_file)
 
     def restore_old_copy(self) -> None:
         """Have an old copy, which actors/storage/guard.py detects when the store is opened."""
-        self.is_old_copy = self.is_bad = bool(self._batches)
+        self.is_old_copy = bool(self._batches)
+        self.is_bad = self.is_old_copy
 
     def roll_back(self, chance: Random) -> None:
         """Have an old copy that includes the guard, as from a backup of the whole directory."""

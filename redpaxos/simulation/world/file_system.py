@@ -37,7 +37,7 @@ class FileSystem:
         status = os.fstat(descriptor)
         self._synced[status.st_ino] = os.pread(descriptor, status.st_size, 0)
 
-    def mark_synced(self, path: Path, content: bytes, size: int | None = None) -> None:
+    def note_synced(self, path: Path, content: bytes, size: int | None = None) -> None:
         """Record that the first `size` bytes of this content are on disk, or all of it."""
         number = path.stat().st_ino
         self._synced[number] = content if size is None else content[:size] + self._synced.get(number, b"")[size:]
@@ -54,12 +54,12 @@ class FileSystem:
         for name, content in files.items():
             path = directory / name
             path.write_bytes(content)
-            self.mark_synced(path, content)
+            self.note_synced(path, content)
 
     def after_failure(self, directory: Path, chance: Random) -> Files:
         """Return the files that a power failure leaves of a directory."""
         left: Files = {}
-        kept = chance.choice((0.1, 0.5, 0.9))
+        kept = chance.choice((0.1, 0.5, 0.9))  # The share of the changed sectors that reach the disk.
         for name, content in read_files(directory).items():
             synced = self._synced.get((directory / name).stat().st_ino)
             if synced is None and chance.random() < _GONE_CHANCE:
@@ -76,17 +76,24 @@ class FileSystem:
         """
         torn = 0.0 if name.endswith("-guard") else _TORN_CHANCE
         sectors: list[bytes] = []
-        is_lost = is_kept = is_reordered = False
+        is_lost = False
+        is_kept = False
+        is_reordered = False
         for before, after in zip_longest(_sectors(synced[: len(content)]), _sectors(content), fillvalue=b""):
             # Drawn for every sector, so that later random numbers do not depend on the content.
-            is_written, is_torn, cut = chance.random() < kept, chance.random() < torn, chance.randrange(SECTOR_BYTES)
-            written = cut if is_written and is_torn else SECTOR_BYTES * is_written
+            is_written = chance.random() < kept
+            is_torn = chance.random() < torn
+            cut = chance.randrange(SECTOR_BYTES)
+            written = 0
+            if is_written:
+                written = cut if is_torn else SECTOR_BYTES
             sectors.append(after[:written] + before.ljust(len(after), b"\0")[written:])
             if before != after:
                 is_reordered = is_reordered or (is_lost and is_written)
-                is_kept, is_lost = is_kept or is_written, is_lost or written < SECTOR_BYTES
-        self._fired[TORN] += is_kept and is_lost
-        self._fired[REORDERED] += is_reordered
+                is_kept = is_kept or is_written
+                is_lost = is_lost or written < SECTOR_BYTES
+        self._fired[TORN] += int(is_kept and is_lost)
+        self._fired[REORDERED] += int(is_reordered)
         return b"".join(sectors)
 
 

@@ -32,13 +32,19 @@ def save_memory(root: object, outside: tuple[type, ...]) -> Callable[[], None] |
         seen[id(found)] = found
         restorers += _restorers(found)
         waiting += (found.__closure__ or ()) if isinstance(found, FunctionType) else gc.get_referents(found)
-        waiting += [vars(found)] if hasattr(found, "__dict__") else []
+        if hasattr(found, "__dict__"):
+            waiting.append(vars(found))
 
     def restore() -> None:
         for restorer in restorers:
             restorer()
 
     return restore
+
+
+def _is_frozen_struct(found: object) -> bool:
+    config = getattr(found, "__struct_config__", None)
+    return config is not None and bool(config.frozen)
 
 
 def _restorers(found: Any) -> Iterator[Callable[[], object]]:
@@ -52,7 +58,7 @@ def _restorers(found: Any) -> Iterator[Callable[[], object]]:
         yield from (found.clear, partial(found.extend, found.copy()))
     elif isinstance(found, CellType):
         yield partial(setattr, found, "cell_contents", found.cell_contents)
-    elif not getattr(getattr(found, "__struct_config__", None), "frozen", False):
+    elif not _is_frozen_struct(found):
         names = (
             name
             for kind in type(found).__mro__

@@ -60,16 +60,47 @@ class Packet(Struct):
     delay_seconds: float = 0.0
 
 
-class Network:
-    """Connect all endpoints, and know which links are cut."""
+class LinkQuality:
+    """Know how good the links are now: as the plan says, or worse while bursts of faults last."""
 
-    def __init__(self, world: World, links: LinkPlan, heard: Iterable[Delivery] | None = None) -> None:
-        self.world = world
+    def __init__(self, links: LinkPlan) -> None:
         # The quality of the links now, and without bursts.
         self.plan = links
         self._base_plan = links
         # The changes of each running burst.
         self._bursts: list[dict[str, float]] = []
+
+    def reset(self, links: LinkPlan) -> None:
+        """End all bursts, and give the links this quality."""
+        self._bursts.clear()
+        self._base_plan = links
+        self.plan = links
+
+    def worsen(self, changes: dict[str, float]) -> Callable[[], None]:
+        """Make the links worse in these respects, and return the function that ends it."""
+        self._bursts.append(changes)
+        self._apply_bursts()
+
+        def end() -> None:
+            if changes in self._bursts:
+                self._bursts.remove(changes)
+                self._apply_bursts()
+
+        return end
+
+    def _apply_bursts(self) -> None:
+        self.plan = self._base_plan
+        for changes in self._bursts:
+            worse = {name: max(value, getattr(self.plan, name)) for name, value in changes.items()}
+            self.plan = replace(self.plan, **worse)
+
+
+class Network:
+    """Connect all endpoints, and know which links are cut."""
+
+    def __init__(self, world: World, links: LinkPlan, heard: Iterable[Delivery] | None = None) -> None:
+        self.world = world
+        self.quality = LinkQuality(links)
         self.inspect: Inspect = lambda endpoint, channel, payload: payload
         self._server_count = links.server_count
         # The faults of single servers, if there are several. All other faults strike all servers alike.
@@ -105,29 +136,11 @@ class Network:
 
     def calm(self, delay_seconds: float) -> None:
         """Make all links reliable from now on, with about this delay. Payloads already on their way are not changed."""
-        self._is_calm, self._heard = True, None
-        self._bursts.clear()
+        self._is_calm = True
+        self._heard = None
         self.outages.clear()
         self._unsubscribed_until = 0.0
-        self.plan = self._base_plan = LinkPlan(delay_seconds=delay_seconds, spread_seconds=0.004)
-
-    def worsen(self, changes: dict[str, float]) -> Callable[[], None]:
-        """Make the links worse in these respects, and return the function that ends it."""
-        self._bursts.append(changes)
-        self._apply_bursts()
-
-        def end() -> None:
-            if changes in self._bursts:
-                self._bursts.remove(changes)
-                self._apply_bursts()
-
-        return end
-
-    def _apply_bursts(self) -> None:
-        self.plan = self._base_plan
-        for changes in self._bursts:
-            worse = {name: max(value, getattr(self.plan, name)) for name, value in changes.items()}
-            self.plan = replace(self.plan, **worse)
+        self.quality.reset(LinkPlan(delay_seconds=delay_seconds, spread_seconds=0.004))
 
     def drop_subscriptions(self, names: Iterable[str], draw_seconds: Callable[[], float]) -> None:
         """Remove the subscriptions of these endpoints for a random time."""
@@ -149,7 +162,7 @@ class Network:
     def publish(self, source: "Endpoint", channel: str, payload: bytes) -> None:
         """Send a payload to each subscriber over its link."""
         fate = self._fate()
-        if fate == "down" or (source.connections and not source.connections.is_connected()):
+        if fate == "down" or not source.reaches_server():
             raise TransportDownError("the simulated server is down")
         sent = max(self.world.now, source.busy_until)
         traced = self.inspect(source, channel, payload)
@@ -171,12 +184,14 @@ class Network:
         connections.review_later(partial(self._publish_again, packet.source))
 
     def _publish_again(self, source: "Endpoint", server: int, channel: str, payload: bytes) -> None:
+        """Send a payload over another server, because the server that carried it first is in doubt."""
         if not (source.is_closed or self.is_down):
             self.world.fired["sent over another server"] += 1
             packet = source.published[channel, payload]
             self._carry_over(server, replace(packet, sent=max(packet.sent, self.world.now)))
 
     def _carry_over(self, server: int, packet: Packet) -> None:
+        """Carry a packet to each subscriber over one of several servers."""
         for target, deliver in self._route(packet.channel):
             delay_seconds = max(
                 end.connections.delay_seconds(server) for end in (packet.source, target) if end.connections
@@ -192,7 +207,7 @@ class Network:
         if self.is_down:
             self.world.fired["publish while the server is down"] += 1
             return "down"
-        plan = self.plan
+        plan = self.quality.plan
         if plan.error_delivered or plan.error_lost:
             drawn = self._errors.random()
             if drawn < plan.error_delivered:
@@ -204,6 +219,7 @@ class Network:
         return ""
 
     def _route(self, channel: str) -> list[tuple["Endpoint", Deliver]]:
+        """Return the subscribers of a channel, each with the function that takes its payloads."""
         route = self._routes.get(channel)
         if route is None:
             # Participants subscribe to the whole channel name, or to a prefix that ends before the sender's name.
@@ -214,20 +230,23 @@ class Network:
                 for name, deliver in endpoint.subscriptions
                 if name in names
             ]
-            route = self._routes[channel] = found
+            route = found
+            self._routes[channel] = route
         return route
 
     def _carry(self, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
         """Deliver, lose, corrupt or repeat one payload on one link."""
-        plan, source, heard_by = self.plan, packet.source.name, target.name
+        plan = self.quality.plan
+        source = packet.source.name
+        heard_by = target.name
         link, delivery = self._next_delivery(source, heard_by, packet.kind)
-        # Each delivery takes two random numbers, so that removing one does not change the next. Their later digits
-        # decide the rest.
-        fate, pace = link.chance(), link.chance()
-        is_troubled = (
-            fate < plan.loss or self.cuts or self._heard is not None or self._unsubscribed_until > self.world.now
-        )
-        if is_troubled and self._is_lost(target, delivery, fate):
+        # Each delivery takes exactly two random numbers, so that removing one delivery does not change the next.
+        # Further decisions use their later digits: `number * prime % 1` is another number from 0 to 1.
+        fate = link.chance()
+        pace = link.chance()
+        has_link_faults = self.cuts or self._unsubscribed_until > self.world.now
+        may_be_lost = has_link_faults or fate < plan.loss or self._heard is not None
+        if may_be_lost and self._is_lost(target, delivery, fate):
             self.world.note(f"{source} -x {heard_by}", packet.traced)
             return
         self._note_carried(delivery)
@@ -244,7 +263,8 @@ class Network:
         """Return the link, made on first use, and the name of its next delivery of this kind."""
         link = self._links.get((source, target))
         if link is None:
-            link = self._links[source, target] = _Link(self.world.stream(f"link {source} {target}").random, Counter())
+            link = _Link(self.world.stream(f"link {source} {target}").random, Counter())
+            self._links[source, target] = link
         link.counts[kind] += 1
         return link, (source, target, kind, link.counts[kind])
 
@@ -253,25 +273,27 @@ class Network:
             self.carried.append(delivery)
 
     def _is_lost(self, target: "Endpoint", delivery: Delivery, drawn: float) -> bool:
+        """Return whether a delivery is lost, and count the reason."""
         if self.cuts.get(delivery[:2]):
             self.world.fired["message into a cut link"] += 1
             return True
         if target.unsubscribed_until > self.world.now:
             self.world.fired["message to a lost subscription"] += 1
             return True
-        if drawn < self.plan.loss:
+        if drawn < self.quality.plan.loss:
             self.world.fired["loss"] += 1
             return True
         return self._heard is not None and delivery not in self._heard
 
     def _send(self, link: _Link, drawn: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
         """Schedule the arrival of a payload after a random delay."""
-        world, plan = self.world, self.plan
+        world = self.world
+        plan = self.quality.plan
         delay = plan.delay_seconds + plan.spread_seconds * drawn * drawn
         if drawn * 997 % 1 < plan.late_chance:
             world.fired["late message"] += 1
             delay += plan.late_seconds * (drawn * 1_000_003 % 1)
-        due = delay + (packet.sent if packet.sent > self.frozen_until else self.frozen_until)
+        due = delay + max(packet.sent, self.frozen_until)
         if due >= link.last_due:
             link.last_due = due
         elif plan.reorders:
@@ -281,6 +303,7 @@ class Network:
         self._arrive_at(due + packet.delay_seconds, packet, target, deliver)
 
     def _arrive_at(self, due: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
+        """Hand a packet to its receiver at this time, unless its server or its sender has died with it."""
         world = self.world
 
         def arrive() -> None:
@@ -335,6 +358,10 @@ class Endpoint:
         self.published: dict[tuple[str, bytes], Packet] = {}
         self._offers: dict[Deliver, Deliver] = {}
         self._network = network
+
+    def reaches_server(self) -> bool:
+        """Return False if there are several servers, and the endpoint knows that it reaches none of them."""
+        return self.connections is None or self.connections.is_connected()
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         """Subscribe to a channel or, with a final `*`, to a prefix; see `Transport`."""

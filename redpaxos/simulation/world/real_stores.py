@@ -110,8 +110,10 @@ class RealStoreDisk(Disk):
         self._backup: tuple[Files, int] = {}, 0
         # The guard's content before the last power failure.
         self._guard = b""
-        # A bit was flipped since the last opening, and a bit was flipped before that.
-        self._has_new_flip = self._has_old_flip = False
+        # Whether a bit was flipped since the last opening.
+        self._has_new_flip = False
+        # Whether a bit was flipped before the last opening.
+        self._has_old_flip = False
         # A query for everything that was ever written, in the order of writing.
         self._queries: dict[tuple[str, ...], None] = {}
 
@@ -126,13 +128,14 @@ class RealStoreDisk(Disk):
             with seeded_secrets(self._chance, self.store_id):
                 storage = kind.open(self._path, cluster=self.cluster, node=self.node)
         except StorageError:
-            self._fired[FLIP_REFUSED] += self._has_new_flip
+            self._fired[FLIP_REFUSED] += int(self._has_new_flip)
             raise
         storage.disk = self
         self._storage = storage
-        self._fired[FLIP_HARMLESS] += self._has_new_flip
+        self._fired[FLIP_HARMLESS] += int(self._has_new_flip)
         # A flipped bit in an unused place may still be detected when that place is used.
-        self.is_bad = self._has_old_flip = self._has_old_flip or self._has_new_flip
+        self._has_old_flip = self._has_old_flip or self._has_new_flip
+        self.is_bad = self._has_old_flip
         self._has_new_flip = False
         self._check_contents(storage)
         self._backup = read_files(self._path.parent), len(self._batches)
@@ -172,8 +175,11 @@ class RealStoreDisk(Disk):
     def detach(self, key: str) -> None:
         """Copy the files to a directory of its own."""
         super().detach(key)
-        files, self._path = read_files(self._path.parent), self._file_system.path / key / self._path.name
-        self._storage, self._queries, self._chance = None, dict(self._queries), Random(f"{key} {self._chance.random()}")
+        files = read_files(self._path.parent)
+        self._path = self._file_system.path / key / self._path.name
+        self._storage = None
+        self._queries = dict(self._queries)
+        self._chance = Random(f"{key} {self._chance.random()}")
         self._path.parent.mkdir()
         self._replace_files(files)
         self._undo.callback(self.abandon)
@@ -203,7 +209,8 @@ class RealStoreDisk(Disk):
         content = bytearray(files[name])
         content[self._chance.randrange(len(content))] ^= 1 << self._chance.randrange(8)
         self._replace_files(files | {name: bytes(content)})
-        self.is_bad = self._has_new_flip = True
+        self.is_bad = True
+        self._has_new_flip = True
         return True
 
     # ---- writing -----------------------------------------------------------------------------------------------------
@@ -230,7 +237,8 @@ class RealStoreDisk(Disk):
             model.write(records, sync=True)
         for count in range(self._durable_count, len(self._batches) + 1):
             if all(_answer(model, query) == answer for query, answer in zip(self._queries, found, strict=True)):
-                self._fired[LOST] += count < len(self._batches)
+                if count < len(self._batches):
+                    self._fired[LOST] += 1
                 del self._batches[count:]
                 self.sync()
                 return

@@ -42,7 +42,8 @@ class Connections:
             for outage in self._present_outages()
             if self._world.now >= outage.start + outage.noticed_seconds
         }
-        if (up := [server for server in self._servers if server not in gone]) != self._up:
+        up = [server for server in self._servers if server not in gone]
+        if up != self._up:
             self._up = up
             self.paths.set_up(up)
         return bool(up)

@@ -64,21 +64,22 @@ class _SyncReportingDatabase(Database):
     def commit(self, records: Sequence[Record], owner: Owner, *, sync: bool) -> None:
         """Write the records in one transaction, and report what SQLite synced."""
         super().commit(records, owner, sync=sync)
-        content, log = self.path.read_bytes(), self._log.read_bytes()
+        content = self.path.read_bytes()
+        log = self._log.read_bytes()
         if not self._file_system.is_synced(self.path, content):
-            self._file_system.mark_synced(self.path, content)
-            self._file_system.mark_synced(self._log, log)
+            self._file_system.note_synced(self.path, content)
+            self._file_system.note_synced(self._log, log)
         elif log != self._seen:
             (syncing,) = self._connection.execute("PRAGMA synchronous").fetchone()
-            self._file_system.mark_synced(self._log, log, None if syncing == _FULL else _LOG_HEADER_BYTES)
+            self._file_system.note_synced(self._log, log, None if syncing == _FULL else _LOG_HEADER_BYTES)
         self._seen = log
 
     def checkpoint(self) -> None:
         """Move everything to the database file, and report both files as synced."""
         super().checkpoint()
         self._seen = self._log.read_bytes()
-        self._file_system.mark_synced(self.path, self.path.read_bytes())
-        self._file_system.mark_synced(self._log, self._seen)
+        self._file_system.note_synced(self.path, self.path.read_bytes())
+        self._file_system.note_synced(self._log, self._seen)
 
 
 class SynchronousExecutor:

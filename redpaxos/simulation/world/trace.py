@@ -69,7 +69,10 @@ def is_chatter(kind: str) -> bool:
 
 
 def _printable(text: str) -> str:
-    return text if text.isprintable() else "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
+    """Return the text with escapes in place of the characters that cannot be printed."""
+    if text.isprintable():
+        return text
+    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
 
 
 def _shorten(text: str) -> str:

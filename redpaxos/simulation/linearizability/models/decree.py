@@ -14,6 +14,10 @@ _USAGE = "decide(value) and query(); no value is null"
 Winner = tuple[object, ...]
 
 
+def _can_be_decided(value: object) -> bool:
+    return is_value(value) and value is not None
+
+
 class Decree(Model[Winner]):
     """A decree that is undecided at first."""
 
@@ -26,7 +30,8 @@ class Decree(Model[Winner]):
     def step(self, state: Winner, input: Input, output: Heard) -> Winner | None:
         match input:
             case ("query",):
-                return state if output is UNKNOWN or output == (state[0] if state else None) else None
+                decided = state[0] if state else None
+                return state if output is UNKNOWN or output == decided else None
             case ("decide", value):
                 winner = state or (value,)
                 return winner if output is UNKNOWN or output == winner[0] else None
@@ -37,11 +42,7 @@ class Decree(Model[Winner]):
             case ("query",):
                 good = output is UNKNOWN or is_value(output)
             case ("decide", value):
-                good = (
-                    is_value(value)
-                    and value is not None
-                    and (output is UNKNOWN or (is_value(output) and output is not None))
-                )
+                good = _can_be_decided(value) and (output is UNKNOWN or _can_be_decided(output))
             case _:
                 good = False
         if not good:

@@ -174,7 +174,9 @@ class KeyValueModel(Model[KeyState]):
         return ANYTHING
 
     def shows(self, input: Input) -> Hashable:
-        return NOTHING if input[0] == "get" else None if input[0] == "delete" else input[-1]
+        if input[0] == "get":
+            return NOTHING
+        return None if input[0] == "delete" else input[-1]
 
     def shown(self, state: KeyState) -> Hashable:
         return state.value
@@ -186,16 +188,17 @@ class KeyValueModel(Model[KeyState]):
         return super().removable(operations) + _families(operations)
 
     def describe(self, state: KeyState) -> str:
-        if state.value is None or state.value is ANYTHING:
-            return "absent" if state.value is None else "anything"
-        return (
-            f"{text_of(state.value)} at revision {state.revision.told}"
-            if state.revision.exact
-            else text_of(state.value)
-        )
+        if state.value is None:
+            return "absent"
+        if state.value is ANYTHING:
+            return "anything"
+        if state.revision.exact:
+            return f"{text_of(state.value)} at revision {state.revision.told}"
+        return text_of(state.value)
 
 
 def _get(state: KeyState, output: Heard) -> KeyState | None:
+    """Return the state after a get with this output, or None if that is impossible. A get may reveal the revision."""
     if output is UNKNOWN:
         return state
     if not isinstance(output, tuple):
@@ -216,15 +219,19 @@ def _write(state: KeyState, value: object, output: Heard) -> KeyState | None:
 
 
 def _write_at_revision(state: KeyState, expected: int, value: Scalar, output: Heard) -> KeyState | None:
-    absent = state.value is None
+    """Return the state after a compare-and-set by revision with this output, or None if that is impossible."""
+    # A missing key has revision 0, and a key that exists never has it.
+    if state.value is None or expected == 0:
+        matches = state.value is None and expected == 0
+        if output is False:
+            return None if matches else state
+        return _write(state, value, output) if matches else None
     if output is False:
-        if absent or expected == 0:
-            return state if absent != (expected == 0) else None
         revision = state.revision.is_not(expected)
         return None if revision is None else KeyState(state.value, revision)
-    if absent != (expected == 0) or not (absent or state.revision.may_be(expected)):
+    if not state.revision.may_be(expected):
         return None
-    return _write(state if absent else KeyState(state.value, Number(expected, True)), value, output)
+    return _write(KeyState(state.value, Number(expected, True)), value, output)
 
 
 def _is_pair(output: tuple[Scalar, ...]) -> bool:
@@ -266,7 +273,9 @@ def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
 def _root(roots: dict[Hashable, Hashable], trait: Hashable) -> Hashable:
     """Return the trait that represents all traits joined with this one, and shorten the path to it."""
     while (root := roots.setdefault(trait, trait)) != trait:
-        roots[trait] = trait = roots.setdefault(root, root)
+        next_root = roots.setdefault(root, root)
+        roots[trait] = next_root
+        trait = next_root
     return trait
 
 

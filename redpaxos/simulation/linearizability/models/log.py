@@ -1,6 +1,7 @@
 """An append-only log: a proposal gets the next revision, and an entry never changes.
 
-    propose(value) → its revision, the first being 1      read(first, count) → the values from `first` on, fewer at the end of the log
+    propose(value) → its revision, the first being 1
+    read(first, count) → the values from `first` on, fewer at the end of the log
     length() → the last revision
 
 Revisions have no gaps. If a real log shares its numbers with others, record the rank of each entry.
@@ -38,7 +39,8 @@ class Entries:
         """Return this content with one more value."""
         child = self._children.get(value)
         if child is None:
-            child = self._children[value] = Entries(self, value)
+            child = Entries(self, value)
+            self._children[value] = child
         return child
 
     def at(self, revision: int) -> object:
@@ -51,7 +53,8 @@ class Entries:
 
 def _far_ancestor(parent: Entries) -> Entries:
     """Return the distant ancestor for a child of this node."""
-    near, far = parent.far, parent.far.far
+    near = parent.far
+    far = parent.far.far
     return far if parent.length - near.length == near.length - far.length else parent
 
 
@@ -102,11 +105,9 @@ class AppendOnlyLog(Model[Entries]):
             case ("length",):
                 good = output is UNKNOWN or is_number(output)
             case ("read", int(first), int(count)):
-                good = (
-                    first >= 1
-                    and count >= 0
-                    and (output is UNKNOWN or (isinstance(output, tuple) and all(map(is_value, output))))
-                )
+                has_values = isinstance(output, tuple) and all(map(is_value, output))
+                is_range = first >= 1 and count >= 0
+                good = is_range and (output is UNKNOWN or has_values)
             case _:
                 good = False
         if not good:
@@ -139,6 +140,7 @@ class AppendOnlyLog(Model[Entries]):
 
 
 def _holds(state: Entries, first: int, count: int, output: Heard) -> bool:
+    """Return whether a read of `count` entries from revision `first` gives this output."""
     last = min(first + count - 1, state.length)
     if not isinstance(output, tuple) or len(output) != max(0, last - first + 1):
         return False

@@ -1,5 +1,6 @@
-"""In some runs, let several clients add to one number and claim the same few keys, whether or not the cluster has the
-release for that.
+"""In some runs, let several clients add to one number and claim the same few keys.
+
+The clients do so whether or not the cluster has the release for that.
 
 The keys are created once and never written otherwise, so the number is the sum of the additions, and a key's version
 counts its claims.
@@ -25,18 +26,21 @@ from redpaxos.simulation.scenarios.plan import ClientPlan, Plan, Request
 _JOBS = "job/"
 JOB_KEYS = tuple(f"{_JOBS}{number}" for number in range(3))
 _RUN_SHARE = 0.2
-_CLIENT_COUNT, _REQUEST_COUNT = 3, 8
+_CLIENT_COUNT = 3
+_REQUEST_COUNT = 8
 
 
 def with_contention(plan: Plan) -> Plan:
     """Return the same plan or, if it uses the key-value store, perhaps one with such clients.
 
-    Its own random stream keeps other plans.
+    A separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"contention {plan.seed}")
     has_keys = any(request.key == KEY_VALUE for client in plan.clients for request in client.requests)
     may_turn = any(node.release >= CLAIM_RELEASE or node.upgraded_at is not None for node in plan.nodes)
-    return contending(plan, chance) if has_keys and may_turn and chance.random() < _RUN_SHARE else plan
+    if not has_keys or not may_turn:
+        return plan
+    return contending(plan, chance) if chance.random() < _RUN_SHARE else plan
 
 
 def contending(plan: Plan, chance: Random) -> Plan:
@@ -53,7 +57,10 @@ def contending(plan: Plan, chance: Random) -> Plan:
 
 
 def _request(chance: Random, at: float, name: str) -> Request:
-    key, free = chance.choice(JOB_KEYS), Free(_JOBS, limit=chance.randint(1, 2))
-    add, claim, create = Add("sum", chance.randint(-9, 9)), ClaimFree(free, name.encode()), CompareAndSet(key, 0, b"")
+    key = chance.choice(JOB_KEYS)
+    free = Free(_JOBS, limit=chance.randint(1, 2))
+    add = Add("sum", chance.randint(-9, 9))
+    claim = ClaimFree(free, name.encode())
+    create = CompareAndSet(key, 0, b"")
     asked = chance.choice((add, add, claim, claim, create, create, Delete(key + CLAIM_MARK, prefix=True), free))
     return Request(at, "ask" if asked is free else "call", KEY_VALUE, name, encode(asked), 1.0)

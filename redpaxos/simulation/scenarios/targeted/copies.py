@@ -47,7 +47,7 @@ QUICK = Settings(
 def with_copies(plan: Plan) -> Plan:
     """Return the same plan, or one with copies or emptied disks.
 
-    Its own random stream keeps the plans of other seeds.
+    A separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"copies {plan.seed}")
     drawn = chance.random()
@@ -63,9 +63,11 @@ def copying(plan: Plan, chance: Random) -> Plan:
     spare = [node.name for node in plan.nodes if node.name not in plan.core]
     if not spare or not tolerates_changes(plan):
         return plan
-    plan, faults = after_the_turn(plan), []
+    plan = after_the_turn(plan)
+    faults = []
     for _ in range(chance.choice((1, 1, 2, 3))):
-        kind, name = chance.choice((*COPIES, CLONED)), chance.choice(spare)
+        kind = chance.choice((*COPIES, CLONED))
+        name = chance.choice(spare)
         used_at = chance.uniform(TURN_SECONDS, plan.chaos_seconds - 0.1)
         at = max(0.0, used_at - chance.choice((0.0, 0.05, 0.3, 1.0)) * chance.uniform(0.5, 1.5))
         faults.append(
@@ -83,7 +85,7 @@ def copying(plan: Plan, chance: Random) -> Plan:
 def emptying(plan: Plan, chance: Random) -> Plan:
     """Return the plan with all disks emptied, or the same plan if it loses other disks.
 
-    The JSON channel names no cluster's id.
+    Requests on the JSON channel ("door") are left out, because they name no cluster's id.
     """
     if not tolerates_changes(plan):
         return plan
@@ -93,7 +95,8 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         for client in plan.clients
     )
     # Each client meets the first cluster, and comes back when the second one answers.
-    first, last = Request(0.9 * TURN_SECONDS, "read", value=b"1", timeout=0.2), plan.chaos_seconds + TURN_SECONDS
+    first = Request(0.9 * TURN_SECONDS, "read", value=b"1", timeout=0.2)
+    last = plan.chaos_seconds + TURN_SECONDS
     again = [
         tuple(replace(one, at=last, id=one.id and f"{one.id}-again", timeout=0.3) for one in each.requests[:2])
         for each in clients
@@ -124,7 +127,8 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
     plan = _healthy(plan, chance)
     names = chance.sample(plan.members, len(plan.members))
     size = majority(names).accept_count
-    (voter, *voters), others = names[:size], names[size:]
+    voter, *voters = names[:size]
+    others = names[size:]
     split_at = TURN_SECONDS + _WITNESS_SECONDS
     reverted_at = split_at + chance.uniform(0.2, 0.4)
     healed_at = reverted_at + chance.choice((0.0, 0.3))
@@ -143,17 +147,13 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
             Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), healed_at - TURN_SECONDS)
         )
         faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), 9.0))
+    # With these, a machine that is reverted with its memory overtakes the counts without a restart.
+    burst = tuple(Request(reverted_at + 0.1, "decide", f"e{step}", f"e{step}", b"3", 0.1) for step in range(40))
     clients = (
         _writer(voters[0], split_at),
         deciding_client("c1", voters[0], b"1", split_at),
         deciding_client("c2", others[0], b"2", healed_at),
-        # With these, a machine that is reverted with its memory overtakes the counts without a restart.
-        ClientPlan(
-            "c3",
-            tuple(Request(reverted_at + 0.1, "decide", f"e{step}", f"e{step}", b"3", 0.1) for step in range(40)),
-            voter,
-            40,
-        ),
+        ClientPlan("c3", burst, voter, lane_count=len(burst)),
     )
     return _with_faults(
         replace(plan, clients=clients, chaos_seconds=healed_at + 1.0, core=tuple(sorted((*voters, *others)))), *faults
@@ -174,18 +174,8 @@ def _healthy(plan: Plan, chance: Random) -> Plan:
     """Return a plan of three or five nodes of the latest release, on links that lose nothing."""
     names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1))
     links = LinkPlan(spread_seconds=chance.choice((0.0, 0.01)), duplication=chance.choice((0.0, 0.1)), reorders=True)
-    return upgraded(
-        Plan(
-            plan.seed,
-            tuple(map(NodePlan, names)),
-            names,
-            QUICK,
-            links,
-            core=names,
-            calm_seconds=10.0,
-            has_witnesses=True,
-        )
-    )
+    nodes = tuple(map(NodePlan, names))
+    return upgraded(Plan(plan.seed, nodes, names, QUICK, links, core=names, calm_seconds=10.0, has_witnesses=True))
 
 
 def _writer(node: str, until: float) -> ClientPlan:
@@ -199,8 +189,9 @@ def _writer(node: str, until: float) -> ClientPlan:
 
 
 def after_the_turn(plan: Plan) -> Plan:
-    """Return the plan with nodes of the latest release, and with its faults and requests put off until they have
-    probably turned.
+    """Return the plan with nodes of the latest release.
+
+    Its faults and requests are put off until the cluster has probably turned to that release.
     """
     clients = tuple(
         replace(client, requests=tuple(replace(one, at=one.at + TURN_SECONDS) for one in client.requests))

@@ -56,15 +56,13 @@ def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
     names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1))
     owner = first_ballot_owner(names)
     count = chance.randint(5, 20)
-    first_at, seconds = chance.uniform(0.4, 0.7), 0.03
+    first_at = chance.uniform(0.4, 0.7)
+    seconds = 0.03
     again_at = first_at + seconds + chance.uniform(0.1, 0.6)
+    paused = chance.choice([name for name in names if name != owner])
+    pause_seconds = again_at - first_at + chance.uniform(-0.02, 0.06)
     faults = [
-        Fault(
-            first_at - 0.01,
-            "pause",
-            (chance.choice([name for name in names if name != owner]),),
-            again_at - first_at + chance.uniform(-0.02, 0.06),
-        ),
+        Fault(first_at - 0.01, "pause", (paused,), pause_seconds),
         Fault(first_at - 0.01, "patchwork", names, seconds + 0.01, chance.choice((0.005, 0.02))),
         Fault(first_at + seconds, "old log", (owner,), 0.0),
         Fault(again_at - 0.01, "patchwork", names, chance.choice((0.03, 0.1)), chance.choice((0.005, 0.02))),
@@ -106,9 +104,12 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
     names = [f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1)]
     chance.shuffle(names)
     size = majority(names).accept_count
-    deciding, others = names[:size], names[size:]
-    forgetful, rest = deciding[0], deciding[1:]
-    cut_at, decided_at = chance.choice((0.0, 0.0, 0.3, 0.9)), 1.2
+    deciding = names[:size]
+    others = names[size:]
+    forgetful = deciding[0]
+    rest = deciding[1:]
+    cut_at = chance.choice((0.0, 0.0, 0.3, 0.9))
+    decided_at = 1.2
     lost_at = decided_at + chance.uniform(0.1, 0.6)
     healed_at = lost_at + chance.uniform(-0.1, 0.3)
     faults = (
@@ -146,7 +147,10 @@ def deciding_client(name: str, node: str, value: bytes, at: float) -> ClientPlan
 
 
 def with_real_stores(plan: Plan) -> Plan:
-    """Return the same plan, or one with production stores. Its own random stream keeps the plans of other seeds."""
+    """Return the same plan, or one with production stores.
+
+    A separate random stream leaves all other draws unchanged.
+    """
     chance = Random(f"real stores {plan.seed}")
     return on_real_stores(plan, chance) if chance.random() < RUN_SHARE else plan
 

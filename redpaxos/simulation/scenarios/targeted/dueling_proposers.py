@@ -54,17 +54,10 @@ def duel_for_the_log(plan: Plan, chance: Random) -> Plan:
     nodes, members, _ = _draw_nodes(chance)
     clients = []
     for number in range(1, chance.randint(2, 4) + 1):
-        requests = [
-            Request(
-                0.1,
-                "propose",
-                "",
-                f"c{number}-{index}" if chance.random() < 0.6 else f"shared-{index}",
-                b"%d" % index,
-                0.2,
-            )
-            for index in range(chance.randint(2, 8))
-        ]
+        requests = []
+        for index in range(chance.randint(2, 8)):
+            request_id = f"c{number}-{index}" if chance.random() < 0.6 else f"shared-{index}"
+            requests.append(Request(0.1, "propose", "", request_id, b"%d" % index, 0.2))
         clients.append(ClientPlan(f"c{number}", tuple(requests)))
     duel = replace(
         plan, nodes=nodes, members=members, settings=with_short_timeouts(plan.settings, chance), clients=tuple(clients)
@@ -79,7 +72,8 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
     was replaced.
     """
     nodes, members, _ = _draw_nodes(chance)
-    settings, clients = with_short_timeouts(plan.settings, chance), draw_store_clients(chance, 0.7, nodes)
+    settings = with_short_timeouts(plan.settings, chance)
+    clients = draw_store_clients(chance, 0.7, nodes)
     impatient = tuple(replace(client, patience_seconds=chance.choice((0.02, 0.05))) for client in clients)
     duel = _with_duel_faults(
         replace(plan, nodes=nodes, members=members, settings=settings, clients=impatient), chance, 0.7
@@ -104,7 +98,8 @@ def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
     One client writes at its successor, while others read at every node.
     """
     plan = duel_for_the_store(plan, chance)
-    names, times = tuple(node.name for node in plan.nodes), [0.45 + step * 0.04 for step in range(20)]
+    names = tuple(node.name for node in plan.nodes)
+    times = [0.45 + step * 0.04 for step in range(20)]
     writes = tuple(Request(at, "call", KEY_VALUE, value=encode(Put("k1", b"%.2f" % at)), timeout=0.2) for at in times)
     clients = [ClientPlan("c0", writes, lane_count=3, patience_seconds=0.02)]
     for number, node in enumerate((node for node in plan.nodes if "proposer" in node.roles), 1):
@@ -124,7 +119,8 @@ def leave_successor_behind(plan: Plan, chance: Random) -> Plan:
 
     Its only successor was cut off, and is many rounds behind.
     """
-    acceptors, seconds = ("a1", "a2", "a3"), 4.0
+    acceptors = ("a1", "a2", "a3")
+    seconds = 4.0
     nodes = (
         *(NodePlan(name, ("acceptor",)) for name in acceptors),
         *(NodePlan(name, ("proposer",)) for name in ("p1", "p2")),
@@ -161,10 +157,10 @@ def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...], 
     Return them, the members and the proposers.
     """
     if chance.random() < 0.3:
-        acceptors, proposers = ["a1", "a2", "a3"], ["p1", "p2", "p3"]
-        roles = [NodePlan(name, ("acceptor",)) for name in acceptors] + [
-            NodePlan(name, ("proposer",)) for name in proposers
-        ]
+        acceptors = ["a1", "a2", "a3"]
+        proposers = ["p1", "p2", "p3"]
+        roles = [NodePlan(name, ("acceptor",)) for name in acceptors]
+        roles += [NodePlan(name, ("proposer",)) for name in proposers]
         return tuple(roles), tuple(acceptors), proposers
     names = [f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1)]
     return tuple(NodePlan(name) for name in names), tuple(names), names
@@ -173,11 +169,9 @@ def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...], 
 def _with_duel_faults(plan: Plan, chance: Random, chaos_seconds: float) -> Plan:
     """Return the plan with the links and faults of a duel."""
     names = tuple(node.name for node in plan.nodes)
-    faults = (
-        [Fault(0.1, "patchwork", names, chaos_seconds, chance.choice((0.01, 0.03, 0.1)))]
-        if chance.random() < 0.7
-        else []
-    )
+    faults = []
+    if chance.random() < 0.7:
+        faults.append(Fault(0.1, "patchwork", names, chaos_seconds, chance.choice((0.01, 0.03, 0.1))))
     kinds = [
         kind
         for kind in ("crash", "power cut while sending", "power cut after a write", "wipe")
@@ -200,5 +194,6 @@ def _with_duel_faults(plan: Plan, chance: Random, chaos_seconds: float) -> Plan:
 
 
 def _draw_fault(chance: Random, kind: str, names: tuple[str, ...], chaos_seconds: float) -> Fault:
-    at, seconds = chance.uniform(0.2, chaos_seconds), chance.uniform(0.0, 0.2)
+    at = chance.uniform(0.2, chaos_seconds)
+    seconds = chance.uniform(0.0, 0.2)
     return Fault(at, kind, (chance.choice(names),), seconds, chance.randint(0, 3))

@@ -35,7 +35,7 @@ _KEY_COUNT = 5
 def with_ephemeral_keys(plan: Plan) -> Plan:
     """Return the same plan, or one with requests for ephemeral keys.
 
-    Its own random stream keeps the plans of other seeds.
+    A separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"ephemeral {plan.seed}")
     if chance.random() >= _RUN_SHARE:
@@ -71,7 +71,7 @@ def _for_ephemeral_key(request: Request, chance: Random) -> Request:
 def with_expiring_keys(plan: Plan) -> Plan:
     """Return the same plan or, if it uses the key-value store, perhaps one with such keys.
 
-    Its own random stream keeps other plans.
+    A separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"expiring {plan.seed}")
     has_keys = any(request.key == KEY_VALUE for client in plan.clients for request in client.requests)
@@ -86,7 +86,8 @@ def expiring(plan: Plan, chance: Random) -> Plan:
 
 
 def _expiring_request(chance: Random, at: float, name: str) -> Request:
-    key, ttl = f"{PREFIX}-brief-{chance.randrange(_KEY_COUNT)}", chance.choice((0.001, 0.05, 0.3, 1.0))
+    key = f"{PREFIX}-brief-{chance.randrange(_KEY_COUNT)}"
+    ttl = chance.choice((0.001, 0.05, 0.3, 1.0))
     put = Put(key, name.encode())
     writes = (put, put, replace(put, ephemeral=True), CompareAndSet(key, 0, put.value))
     asked = chance.choice((*(Expiring(write, ttl) for write in writes), put, Delete(key), Get(key)))

@@ -1,5 +1,4 @@
-"""Plans in which the cluster forgets: logs are truncated or trimmed, ids expire and are used again, and decrees are
-forgotten.
+"""Plans in which the cluster forgets: it truncates or trims logs, lets ids expire, and forgets decrees.
 
 Where logs are truncated, nodes are down so long that they need the state of another node.
 """
@@ -21,7 +20,7 @@ _TRANSFER = "redpaxos.paxos.replica.snapshot_transfer"
 
 
 def with_truncation(plan: Plan) -> Plan:
-    """Return the same plan, or one that truncates logs. Its own random stream keeps the plans of other seeds."""
+    """Return the same plan, or one that truncates logs. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"far behind {plan.seed}")
     is_special = any(node.comes_later for node in plan.nodes) or plan.rounds is not None
     return truncating(plan, chance) if chance.random() < _RUN_SHARE and not is_special else plan
@@ -86,11 +85,12 @@ def _named(client: ClientPlan, name: str) -> ClientPlan:
 def with_forgetting(plan: Plan) -> Plan:
     """Return the same plan, or one that forgets: often if it truncates logs or changes members.
 
-    Its own random stream keeps other plans.
+    A separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"forgetting {plan.seed}")
     is_rewarding = plan.settings.kept_log_bytes < 1000 or any(node.comes_later for node in plan.nodes)
-    return forgetting(plan, chance) if chance.random() < (0.5 if is_rewarding else 0.02) else plan
+    share = 0.5 if is_rewarding else 0.02
+    return forgetting(plan, chance) if chance.random() < share else plan
 
 
 def forgetting(plan: Plan, chance: Random) -> Plan:
@@ -105,22 +105,8 @@ def forgetting(plan: Plan, chance: Random) -> Plan:
                 Request(at, chance.choice(("propose", "door")), "", f"again-{number}", b'"a%d"' % number, 0.5)
             )
         else:
-            requests.append(
-                Request(
-                    at,
-                    chance.choice(("decide", "forget")),
-                    f"brief-{number % 2}",
-                    f"brief-{place}",
-                    b'"b%d"' % place,
-                    0.5,
-                )
-            )
+            verb = chance.choice(("decide", "forget"))
+            requests.append(Request(at, verb, f"brief-{number % 2}", f"brief-{place}", b'"b%d"' % place, 0.5))
     limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", chance.choice((1, 3))))
-    return upgraded(
-        replace(
-            plan,
-            settings=settings,
-            limits=limits,
-            clients=(*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3)),
-        )
-    )
+    clients = (*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3))
+    return upgraded(replace(plan, settings=settings, limits=limits, clients=clients))

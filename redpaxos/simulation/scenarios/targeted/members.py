@@ -35,17 +35,18 @@ _CHANGE_SECONDS = 10.0
 
 
 def with_replacements(plan: Plan) -> Plan:
-    """Return the same plan, or one that replaces members. Its own random stream keeps the plans of other seeds."""
+    """Return the same plan, or one that replaces members. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"replacements {plan.seed}")
     return replacing(plan, chance) if chance.random() < _REPLACEMENT_SHARE else plan
 
 
 def tolerates_changes(plan: Plan) -> bool:
     """Return whether the plan's cluster can lose a member, and loses or changes none yet."""
-    is_changing = any(node.comes_later for node in plan.nodes) or any(
-        fault.kind in _OTHER_LOSSES for fault in plan.faults
-    )
-    return not is_changing and len(plan.members) >= _MIN_MEMBER_COUNT
+    if any(node.comes_later for node in plan.nodes):
+        return False
+    if any(fault.kind in _OTHER_LOSSES for fault in plan.faults):
+        return False
+    return len(plan.members) >= _MIN_MEMBER_COUNT
 
 
 def replacing(plan: Plan, chance: Random) -> Plan:
@@ -54,9 +55,12 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         return plan
     roles = {node.name: node.roles for node in plan.nodes}
     proposers = {node.name for node in plan.nodes if "proposer" in node.roles and node.priority}
-    there, faults, new_nodes = list(plan.members), list(plan.faults), list[NodePlan]()
+    there = list(plan.members)
+    faults = list(plan.faults)
+    new_nodes = list[NodePlan]()
     for number in range(1, chance.choice((1, 1, 2)) + 1):
-        name, at = f"z{number}", chance.uniform(0.05, plan.chaos_seconds)
+        name = f"z{number}"
+        at = chance.uniform(0.05, plan.chaos_seconds)
         # At least one other proposer must be left to have the change decided.
         candidates = [member for member in there if proposers - {member}]
         lost = [chance.choice(candidates)] if candidates and chance.random() < _LOSS_SHARE else []
@@ -80,7 +84,7 @@ def replacing(plan: Plan, chance: Random) -> Plan:
 
 
 def with_seat_changes(plan: Plan) -> Plan:
-    """Return the same plan, or one that changes seats. Its own random stream keeps the plans of other seeds."""
+    """Return the same plan, or one that changes seats. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"seats {plan.seed}")
     return changing_seats(plan, chance) if chance.random() < _SEAT_CHANGE_SHARE else plan
 
@@ -90,12 +94,15 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
     if not tolerates_changes(plan):
         return plan
     proposers = {node.name for node in plan.nodes if "proposer" in node.roles and node.priority}
-    there, changes = set(plan.members), list[Fault]()
+    there = set(plan.members)
+    changes = list[Fault]()
     for at in sorted(chance.uniform(0.05, plan.chaos_seconds) for _ in range(chance.randint(1, 4))):
         gone = {*plan.members} - there
         name = chance.choice([*plan.members, *(fault.targets[0] for fault in changes)])
         # Another proposer must be left to have the change decided.
-        if not proposers - gone - {name} or (name in there and len(there) == 1):
+        other_proposers = proposers - gone - {name}
+        is_last_member = there == {name}
+        if not other_proposers or is_last_member:
             continue
         may_be_lost = len(there) >= _MIN_MEMBER_COUNT
         kind = RETURNED if name in gone or (may_be_lost and chance.random() < 0.4) else REMOVED
@@ -108,6 +115,6 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
         upgraded(plan),
         faults=tuple(sorted((*plan.faults, *changes), key=lambda fault: fault.at)),
         core=tuple(node.name for node in plan.nodes),
-        calm_seconds=plan.calm_seconds and plan.calm_seconds + _CHANGE_SECONDS * len(changes),
+        calm_seconds=plan.calm_seconds + _CHANGE_SECONDS * len(changes) if plan.calm_seconds else 0.0,
         is_admitted=True,
     )

@@ -26,7 +26,8 @@ def with_several_servers(plan: Plan) -> Plan:
     chance = Random(f"several servers {plan.seed}")
     if chance.random() >= _SEVERAL_SERVERS_SHARE:
         return plan
-    server_count, names = chance.choice((2, 2, 3)), [node.name for node in plan.nodes]
+    server_count = chance.choice((2, 2, 3))
+    names = [node.name for node in plan.nodes]
     faults = list(plan.faults)
     for kind in chance.choices(list(OUTAGES), k=chance.randint(1, 5)):
         targets = tuple(chance.sample(names, chance.randint(1, len(names)))) if kind == ONE_CUT_OFF else ()

@@ -18,8 +18,10 @@ from redpaxos.simulation.scenarios.targeted.copies import QUICK, TURN_SECONDS
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import draw_sequential_caller
 
-LEADING, PARTNER, BYSTANDER = "n1", "n2", "n3"
-"""In copy_under_caller(): the leader, one of its partners, and a member that votes too late to become one."""
+# In copy_under_caller(): the leader, one of its partners, and a member that votes too late to become one.
+LEADING = "n1"
+PARTNER = "n2"
+BYSTANDER = "n3"
 
 _GOOD_LINKS_SHARE = 0.8
 _BYSTANDER_LAG_SECONDS = 0.002

@@ -12,7 +12,7 @@ _MIXED_SHARE = 0.3
 
 
 def with_releases(plan: Plan) -> Plan:
-    """Return the plan with a release for each node. Its own random stream keeps the rest of the plan."""
+    """Return the plan with a release for each node. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"releases {plan.seed}")
     drawn = chance.random()
     if drawn < _NEW_SHARE:
@@ -27,7 +27,8 @@ def upgraded(plan: Plan) -> Plan:
 
 def upgrading(plan: Plan, chance: Random) -> Plan:
     """Return the plan with some nodes of a former release, most of which are stopped and come back with this one."""
-    nodes, faults = [], list(plan.faults)
+    nodes = []
+    faults = list(plan.faults)
     former = 1 + plan.seed % (RELEASE - 1)
     # More than three members may be founded as this release without a silent one, which has to be upgraded before it
     # takes part.

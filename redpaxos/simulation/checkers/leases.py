@@ -1,0 +1,72 @@
+"""Check the invariant "leases": sessions and keys with a time to live never end before their time."""
+
+from collections.abc import Callable
+
+from redpaxos.paxos.messages.wire import Call, Result
+from redpaxos.paxos.values import Operations
+from redpaxos.simulation.checkers.reference_replica import (
+    ReferenceReplica,
+)
+
+_TICK_SECONDS = 0.001
+"""The resolution of a node's clock, by which a session may end too early."""
+
+
+class LeaseChecker:
+    """Check that a session, or a key with a time to live, lasts as long as its client was told."""
+
+    def __init__(self, reference: ReferenceReplica, now: Callable[[], float], shortest_second: float) -> None:
+        """Start without any session.
+
+        `shortest_second` is the least time that elapses while any node's clock counts a second; 0 if a clock may jump.
+        """
+        self._reference = reference
+        self._now = now
+        self._shortest_second = shortest_second
+        # When each operation was first sent, by session and number.
+        self._sent_at: dict[tuple[int, int], float] = {}
+        # When each command was first sent.
+        self._command_sent_at: dict[bytes, float] = {}
+        # Until when each session must last, and when sessions expired.
+        self._valid_until: dict[int, float] = {}
+        self._expired_at: dict[int, float] = {}
+
+    def note_call(self, call: Call) -> None:
+        """Record a call that a client is about to send."""
+        for action in call.actions:
+            if isinstance(action, Operations):
+                for number, command in enumerate(action.bodies, action.number):
+                    self._command_sent_at.setdefault(command, self._now())
+                    self._sent_at.setdefault((action.session, number), self._now())
+
+    def check_alive(self, result: Result) -> str:
+        """Return what is wrong with a result that says that the session is alive, or an empty string."""
+        session = result.session
+        numbers = range(result.number, result.number + len(result.bodies))
+        sent_at = max((self._sent_at.get((session, number), -1.0) for number in numbers), default=-1.0)
+        if sent_at < 0:
+            return f"session {session} is reported alive, but its client sent no such operation"
+        valid_until = sent_at + (self._reference.expiry_seconds[session] - _TICK_SECONDS) * self._shortest_second
+        self._valid_until[session] = max(valid_until, self._valid_until.get(session, 0.0))
+        expired_at = self._expired_at.get(session, valid_until)
+        if expired_at < valid_until:
+            return f"session {session} is reported alive until {valid_until:.4f}, but expired at {expired_at:.4f}"
+        return ""
+
+    def check_expired(self) -> str:
+        """Return what is wrong with the keys and sessions that have just expired, or an empty string."""
+        while self._reference.ephemeral.expired:
+            write = self._reference.ephemeral.expired.pop()
+            seconds = self._now() - self._command_sent_at[write.command]
+            if seconds < write.ttl * self._shortest_second:
+                return (
+                    f"the key of revision {write.revision} had {write.ttl} s to live, "
+                    f"but has ended after {seconds:.4f} s"
+                )
+        expired = self._reference.expired
+        self._reference.expired = []
+        self._expired_at.update(dict.fromkeys(expired, self._now()))
+        for session in expired:
+            if self._now() < self._valid_until.get(session, 0.0):
+                return f"session {session} was reported alive until {self._valid_until[session]:.4f}, but has expired"
+        return ""

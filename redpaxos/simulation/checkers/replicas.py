@@ -1,0 +1,66 @@
+"""Check that all replicas of the log have the same state: the invariants "one state" and "ephemeral"."""
+
+from redpaxos.paxos.machines.kv.messages import (
+    KEY_VALUE,
+    Found,
+    Range,
+    decode_result,
+    encode,
+)
+from redpaxos.paxos.machines.port import Machine
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.simulation.checkers.facts import Fail
+from redpaxos.simulation.checkers.reference_replica import (
+    ReferenceReplica,
+    checksum_of,
+)
+from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
+
+_EPHEMERAL = encode(Range(PREFIX))
+
+
+class ReplicaChecker:
+    """Compare each node's replica with the reference replica, and with the replicas of the other nodes."""
+
+    def __init__(self, reference: ReferenceReplica, fail: Fail) -> None:
+        self._reference = reference
+        self._fail = fail
+        # The first digest of all results before each slot, and the node that had it.
+        self._result_digests: dict[int, tuple[int, str]] = {}
+        # The same for the digest of the whole state, which only slots with a digest request have.
+        self._state_digests: dict[int, tuple[int, str]] = {}
+
+    def executed(self, node: str, replica: Replica) -> None:
+        """Compare the log's replica on a node with the reference replica and with other nodes."""
+        if replica.is_without_state:
+            return None
+        slot = replica.next_slot
+        executor = replica.executor
+        if replica.restore_error:
+            return self._fail("one state", f"{node}: {replica.restore_error}")
+        expected = self._reference.checksum_before(slot)
+        if expected is None:
+            return self._fail("agreement", f"{node} executed slot {slot - 1}, which is not chosen")
+        digest, first = self._result_digests.setdefault(slot, (executor.digest, node))
+        if digest != executor.digest:
+            return self._fail(
+                "one state", f"before slot {slot} {node} has the digest {executor.digest}, {first} had {digest}"
+            )
+        if digest_after := executor.digest_after(slot - 1):
+            digest, first = self._state_digests.setdefault(slot, (digest_after, node))
+            if digest != digest_after:
+                return self._fail(
+                    "one state", f"before slot {slot} {node} has the state digest {digest_after}, {first} had {digest}"
+                )
+        if checksum_of(executor.sessions) != expected:
+            return self._fail("one state", f"before slot {slot} {node} has other sessions than follow from the log")
+        return self._check_ephemeral(node, slot, executor.machines.get(KEY_VALUE))
+
+    def _check_ephemeral(self, node: str, slot: int, store: Machine | None) -> None:
+        """Check that the replica has exactly the ephemeral keys of open sessions."""
+        if store is not None:
+            found = decode_result(store.query(_EPHEMERAL))
+            names = tuple(item.key for item in found.items) if isinstance(found, Found) else None
+            right = self._reference.ephemeral_before(slot)
+            if names != right:
+                self._fail("ephemeral", f"before slot {slot} {node} has the ephemeral keys {names}, expected {right}")
