@@ -188,8 +188,7 @@ def store_history(told: list[RecordedRequest]) -> list[Operation]:
 def sum_history(told: list[RecordedRequest]) -> Iterator[Operation]:
     """Yield the additions to each number, and the claims to each key as additions to the count of its claims."""
     for one in told:
-        is_command = one.request.key == KEY_VALUE and one.request.verb == "call"
-        if not is_command or one.outcome in _WITHOUT_EFFECT:
+        if not _is_store_command(one) or one.outcome in _WITHOUT_EFFECT:
             continue
         result = decode_result(one.body) if one.outcome is OutcomeKind.DONE else None
         match _asked(one), result:
@@ -224,6 +223,10 @@ def _keys(one: RecordedRequest) -> Iterator[str]:
             yield asked.key
 
 
+def _is_store_command(one: RecordedRequest) -> bool:
+    return one.request.key == KEY_VALUE and one.request.verb == "call"
+
+
 def _asked(one: RecordedRequest) -> object:
     decoder = command_decoder if one.request.verb == "call" else question_decoder
     return decoder.decode(one.request.value)
@@ -250,7 +253,8 @@ def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
             touched = [each for each in keys if each.startswith(key)] if prefix else [key]
             output = _delete_output(result, is_prefix=prefix)
             yield from (_operation(one, each, ("delete",), output) for each in touched)
-            if previous and not prefix and isinstance(result, Deleted):
+            returns_old_value = previous and not prefix
+            if returns_old_value and isinstance(result, Deleted):
                 yield _operation(one, key, ("get",), _content(result.previous))
         case CompareAndSet(key, revision, value) if value is not None:
             told = False if isinstance(result, Refused) else _revision(result)
@@ -321,7 +325,7 @@ def wrong_revision(told: list[RecordedRequest]) -> Inconsistency | None:
 
 def _written(one: RecordedRequest) -> int:
     """Return the revision of a request that changed the store, or 0."""
-    if one.request.key != KEY_VALUE or one.request.verb != "call" or one.outcome is not OutcomeKind.DONE:
+    if not _is_store_command(one) or one.outcome is not OutcomeKind.DONE:
         return 0
     match decode_result(one.body):
         case Written(revision):

@@ -175,9 +175,9 @@ class ReferenceReplica:
                     self._sessions[self.opened_count] = _Session(client, max(1, expiry), self._clock + max(1, expiry))
                 case CloseSession(session):
                     self._end(session)
-                case ExpireSession(session, ends_at):
+                case ExpireSession(session, ends_at) if not is_late:
                     state = self._sessions.get(session)
-                    if state is not None and state.ends_at == ends_at and not is_late:
+                    if state is not None and state.ends_at == ends_at:
                         self._end(session)
                         self.expired.append(session)
                 case Operations():

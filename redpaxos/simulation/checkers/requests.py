@@ -71,7 +71,10 @@ class RequestChecker:
     def _check_fencing(self, operation: ExecutedOperation) -> None:
         """Check that revisions rise, because clients use them as fencing tokens."""
         result = result_decoder.decode(operation.body)
-        if isinstance(result, Written) or (isinstance(result, Deleted) and result.count):
+        if not isinstance(result, Written | Deleted):
+            return
+        has_changed_store = isinstance(result, Written) or result.count > 0
+        if has_changed_store:
             if result.revision <= self._last_revision:
                 self._fail(
                     "fencing", f"{render(operation)} has revision {result.revision}, after {self._last_revision}"
@@ -124,8 +127,9 @@ class RequestChecker:
         """Check an entry that a node reports as part of the log. An answer to a command's id may be trimmed."""
         known = self._group(group).entries
         right = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None
-        may_be_trimmed = answers_id and entry.revision < self._group(group).first_revision
-        if may_be_trimmed and right is not None and right != entry:
+        is_trimmed = entry.revision < self._group(group).first_revision
+        may_be_trimmed = answers_id and is_trimmed and right != entry
+        if may_be_trimmed and right is not None:
             right = replace(right, value=trimmed_value(right.value))
         if right != entry:
             told = f"{who} tells {render(entry)} at revision {entry.revision} of {group}"

@@ -166,6 +166,7 @@ class Timeline:
                 self._add_unknown(self._call(operation, UNKNOWN, 1 << self._unknown_count, len(responses)))
 
     def _call(self, operation: Operation, output: Any, bit: int, last_moment: int) -> Placeable:
+        """Return an operation that is invoked now, with all that the model says about it."""
         model = self.model
         model.validate(operation.input, output)
         canonical: Any = model.canonical(operation.input)
@@ -184,6 +185,7 @@ class Timeline:
         )
 
     def _add_moment(self, call: Placeable, under_way: Iterable[Placeable]) -> None:
+        """Append the response of a call, with the calls that are running at that moment."""
         calls = sorted(under_way, key=_last_moment)
         numbered = sorted((number, call.bit, call) for call in calls if (number := call.number) is not None)
         self.moments.append(
@@ -344,7 +346,8 @@ class Search:
         due = moment.call
         lowest = _lowest_number(node, moment)
         after = self._model.step(node.state, due.input, due.output)
-        if after is not None and (due.number is None or due.number == lowest):
+        is_next = due.number is None or due.number == lowest
+        if after is not None and is_next:
             yield from self._place(node, due, after)
         self._budget.left -= 1 + len(moment.under_way)
         stuck = [] if after is not None else [due]
@@ -407,7 +410,8 @@ class Search:
                 continue
             self._budget.left -= 1
             after = self._model.step(node.state, call.input, UNKNOWN)
-            if after is not None and after != node.state and self._is_justified(node, call, after):
+            has_effect = after is not None and after != node.state
+            if has_effect and self._is_justified(node, call, after):
                 placed = WalkPosition(
                     node.moment, node.placed, node.used | call.bit, after, node.state, (node.trail, call)
                 )

@@ -218,6 +218,7 @@ class Nemesis:
             disk.sync_seconds = seconds
 
     def _restart_again_and_again(self, fault: Fault) -> None:
+        """Keep the targets down and up for `amount` seconds each, until the fault's `seconds` are over."""
         until = self._world.now + fault.seconds
 
         def again(node: SimulatedNode) -> None:
@@ -249,8 +250,9 @@ class Nemesis:
         latest = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
         others = [self._nodes[name] for name in latest.members if name != lost]
         is_whole = all(node.is_up and node.is_admitted and node.membership == latest for node in others)
-        has_earlier_changes = self._joined_names <= {*latest.members} and lost in latest.members
-        if leaving and not (has_earlier_changes and is_whole):
+        are_earlier_changes_over = self._joined_names <= {*latest.members} and lost in latest.members
+        may_replace = are_earlier_changes_over and is_whole
+        if leaving and not may_replace:
             self._later(_REPLACE_SECONDS, partial(self._replace, fault))
             return
         self._record_fault(fault)
@@ -273,6 +275,7 @@ class Nemesis:
     # ---- the network -------------------------------------------------------------------------------------------------
 
     def _cut(self, fault: Fault) -> None:
+        """Cut the links of a partition, and plan how it changes and ends."""
         self._record_fault(fault)
         pairs = cut_links(fault)
         self._change(pairs, 1)
@@ -342,6 +345,7 @@ class Nemesis:
         )
 
     def _server_fault(self, fault: Fault) -> None:
+        """Let one of several Redis servers fail, or freeze, stop or kill all of them."""
         self._record_fault(fault)
         network = self._network
         now = self._world.now

@@ -43,6 +43,7 @@ class RoundNetwork(Network):
         self._hearers: dict[tuple[int, str], frozenset[str]] = {}
 
     def _carry(self, packet: Packet, target: Endpoint, deliver: Deliver) -> None:
+        """Deliver a packet early in the next round, unless its target does not hear the sender in this round."""
         source = packet.source.name
         link, delivery = self._next_delivery(source, target.name, packet.kind)
         place = link.chance()

@@ -54,8 +54,9 @@ class SeatChanges:
         needs_all = fault.kind == RETURNED or fault.amount
         is_possible = fault.kind == RETURNED or node.name in members.members
         fewest_others = members.quorum.accept_count if needs_all else 1
-        if not is_possible or not proposers or len(others) < fewest_others:
-            # The plan was shrunk.
+        has_enough_nodes = proposers and len(others) >= fewest_others
+        if not is_possible or not has_enough_nodes:
+            # The minimizer has removed something from the plan that this change needs, so skip the change.
             self._world.after(0.0, self._go_on)
             return True
         needed_count = members.quorum.accept_count if needs_all else len(others) // 2 + 1

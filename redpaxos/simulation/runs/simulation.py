@@ -198,7 +198,9 @@ class Simulation:
         """Run events until this time, until `is_over`, or until an invariant is violated."""
         world = self.world
         invariants = self.invariants
-        while invariants.violation is None and world.next_time() <= time and not is_over():
+        while invariants.violation is None and world.next_time() <= time:
+            if is_over():
+                return
             world.step()
             if world.step_count > _STEP_LIMIT:
                 invariants.fail(

@@ -262,6 +262,7 @@ def _draw_links(chance: Random) -> LinkPlan:
 
 
 def _draw_faults(chance: Random, names: list[str], core: tuple[str, ...], chaos_seconds: float) -> tuple[Fault, ...]:
+    """Draw the kinds of fault that a run has, and then its faults. Only a node outside the core may lose its disks."""
     kinds = [kind for kind in (*_NODE_FAULTS, *_SERVER_FAULTS, *_PARTICIPANT_FAULTS, *LINKS) if chance.random() < 0.25]
     count = chance.choice((0, 2, 6, 12))
     faults = [_draw_fault(chance, chance.choice(kinds), names, chaos_seconds) for _ in range(count) if kinds]
@@ -302,7 +303,8 @@ def _draw_fault(chance: Random, kind: str, names: list[str], chaos_seconds: floa
         targets = chance.sample(names, chance.choice((1, 1, 1, chance.randint(1, len(names)), len(names))))
     else:
         targets = [chance.choice(names)]
-    if targets and len(targets) < len(names) and chance.random() < 0.4:
+    strikes_only_some = 0 < len(targets) < len(names)
+    if strikes_only_some and chance.random() < 0.4:
         targets[0] = LEADER
     elif kind in LINKS and chance.random() < 0.4:
         targets = [LEADER, *targets]

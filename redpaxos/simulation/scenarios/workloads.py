@@ -57,6 +57,7 @@ def draw_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ..
 
 
 def _draw_log_clients(chance: Random, chaos_seconds: float, proposers: list[str]) -> tuple[ClientPlan, ...]:
+    """Draw clients of the log and its decrees. Some runs share ids between clients, or pin each client to a node."""
     verbs = [verb for verb in _VERBS if chance.random() < 0.5] or ["propose", "decide"]
     shared = chance.random() < 0.5
     decrees = [f"d{number}" for number in range(1, chance.choice((1, 3, 8)) + 1)]

@@ -216,7 +216,8 @@ class ActorRunner:
         mailbox = simulated_actor.wiring.mailbox
         is_held_up = self._is_paused or self._node.endpoint.busy_until > self._world.now
         reads_late = self.lag_seconds or self._cluster.round_seconds
-        if is_held_up or reads_late or self._entrances.is_busy():
+        must_queue = is_held_up or reads_late or self._entrances.is_busy()
+        if must_queue:
             mailbox.deliver(channel, payload)
         else:
             self._run(simulated_actor, partial(mailbox.offer, channel, payload))

@@ -268,6 +268,7 @@ def _queries(records: Iterable[Record]) -> Iterator[tuple[str, ...]]:
 
 
 def _answer(storage: Storage, query: tuple[str, ...]) -> object:
+    """Return what a store says to one of the queries of `_queries`."""
     match query:
         case ("accepted", group):
             return storage.acceptor_state(group), storage.votes(group, 0, END_SLOT, END_SLOT)

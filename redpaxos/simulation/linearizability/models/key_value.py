@@ -106,7 +106,8 @@ class KeyValueModel(Model[KeyState]):
                 return _write(state, value, output) if state.value == expected else None
             case ("delete",):
                 if state.value is None:
-                    return state if output is None or output is False or output is UNKNOWN else None
+                    may_have_missed = output is None or output is False or output is UNKNOWN
+                    return state if may_have_missed else None
                 return None if output is False else _write(state, None, output)
             case ("compare_and_set_revision", int(expected), value):
                 return _write_at_revision(state, expected, value, output)
@@ -152,9 +153,9 @@ class KeyValueModel(Model[KeyState]):
 
     def canonical(self, input: Input) -> tuple[object, ...]:
         *rest, value = input
-        if len(input) == 1 or self._mentioned is None or value in self._mentioned or value is None:
-            return input
-        return (*rest, UNSEEN)
+        has_value = len(input) > 1 and value is not None
+        is_unseen = self._mentioned is not None and value not in self._mentioned
+        return (*rest, UNSEEN) if has_value and is_unseen else input
 
     def observes(self, input: Input, output: Heard) -> bool:
         return input[0] == "get" or (output is False and input[0] != "put")
@@ -182,7 +183,9 @@ class KeyValueModel(Model[KeyState]):
         return state.value
 
     def number(self, input: Input, output: Heard) -> int | None:
-        return output if input[0] != "get" and isinstance(output, int) and not isinstance(output, bool) else None
+        if input[0] == "get" or isinstance(output, bool):
+            return None
+        return output if isinstance(output, int) else None
 
     def removable(self, operations: Sequence[Operation]) -> list[frozenset[int]]:
         return super().removable(operations) + _families(operations)

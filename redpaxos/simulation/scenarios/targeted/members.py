@@ -105,7 +105,8 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
         if not other_proposers or is_last_member:
             continue
         may_be_lost = len(there) >= _MIN_MEMBER_COUNT
-        kind = RETURNED if name in gone or (may_be_lost and chance.random() < 0.4) else REMOVED
+        loses_disks = name not in gone and may_be_lost and chance.random() < 0.4
+        kind = RETURNED if name in gone or loses_disks else REMOVED
         there = there | {name} if kind == RETURNED else there - {name}
         amount = float((may_be_lost or kind == RETURNED) and chance.random() < 0.5)
         changes.append(Fault(at, kind, (name,), chance.choice((0.0, 0.3, 1.0, 2.0)), amount))
