@@ -25,9 +25,18 @@ def look(name: str, engine: str) -> Ended:
 def main() -> int:
     """Look for what is missing, and return 1 if the ledger has too few mistakes."""
     parser = ArgumentParser(prog="python -m tests.planted", description=__doc__)
-    parser.add_argument("kept", type=Path, nargs="?", default=Path("proof/ledger.json"), metavar="file", help="where the progress is saved")
+    parser.add_argument(
+        "kept",
+        type=Path,
+        nargs="?",
+        default=Path("proof/ledger.json"),
+        metavar="file",
+        help="where the progress is saved",
+    )
     parser.add_argument("--only", default="", help="only the mistakes whose name contains this")
-    parser.add_argument("--table", action="store_true", help="run nothing, and print all mistakes with the engines that find them")
+    parser.add_argument(
+        "--table", action="store_true", help="run nothing, and print all mistakes with the engines that find them"
+    )
     given = parser.parse_args()
     ledger = ledgers.read()
     if given.table:
@@ -45,7 +54,9 @@ def main() -> int:
             name, engine = parts[part].args
             ledger.setdefault(name, []).append(engine)
     ledgers.write(ledger)
-    click.echo(f"the general engines find {len(ledger)} of {len(MISTAKES)} mistakes, and have to find {ledgers.LEAST_FOUND}")
+    click.echo(
+        f"the general engines find {len(ledger)} of {len(MISTAKES)} mistakes, and have to find {ledgers.LEAST_FOUND}"
+    )
     return int(len(ledger) < ledgers.LEAST_FOUND)
 
 

@@ -1,4 +1,4 @@
-"""The general engines, each against one mistake: what they find without knowing what to look for, within a stated budget."""
+"""The general engines, each against one mistake: what they find unaided, within a stated budget."""
 
 import signal
 from collections.abc import Callable, Iterable, Iterator
@@ -24,10 +24,16 @@ SHARES = (0.05, 1.0)
 """A small budget comes first: with a large one, the search stays long with cases that do not show the mistake."""
 # One proposer may begin without phase 1.
 FIRST = replace(DECREE, first_owners=("p1",))
-CASES = (DECREE, FIRST, replace(DECREE, learners=("l1",), proposers_learn=True, rounds=1, crashes=0), LOG_OF_TWO, FORGETFUL)
-SEARCHED = ("paxos/consensus/", "paxos/replica/replica.py", "paxos/quorum.py")
+CASES = (
+    DECREE,
+    FIRST,
+    replace(DECREE, learners=("l1",), proposers_learn=True, rounds=1, crashes=0),
+    LOG_OF_TWO,
+    FORGETFUL,
+)
+SEARCHED = ("paxos.consensus.", "paxos.replica.replica", "paxos.replica.snapshots", "paxos.quorum")
 """The search plays these roles only, so what is wrong elsewhere is not looked for."""
-CLIENTS = ("redpaxos/locks/", "redpaxos/once/", "redpaxos/recipes/")
+CLIENTS = ("locks.", "once.", "recipes.")
 """Only the simulation of the recipes plays these."""
 
 
@@ -74,19 +80,23 @@ def explore(state_count: int = STATE_COUNT) -> Finding:
     return Finding("", total)
 
 
-ENGINES: dict[str, Callable[[int], Finding]] = {"simulation": simulate, "search": explore, "recipes": partial(simulate, run=run_recipe)}
+ENGINES: dict[str, Callable[[int], Finding]] = {
+    "simulation": simulate,
+    "search": explore,
+    "recipes": partial(simulate, run=run_recipe),
+}
 BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": RECIPE_SEED_COUNT}
 
 
 def applies(engine: str, mistake: Mistake) -> bool:
     """Whether the engine plays the code that the mistake is in."""
-    if engine == "recipes" or mistake.file.startswith(CLIENTS):
-        return engine == "recipes" and mistake.file.startswith(CLIENTS)
-    return engine != "search" or mistake.file.startswith(SEARCHED)
+    if engine == "recipes" or mistake.module.startswith(CLIENTS):
+        return engine == "recipes" and mistake.module.startswith(CLIENTS)
+    return engine != "search" or mistake.module.startswith(SEARCHED)
 
 
 def find(name: str, engine: str, shares: Iterable[float] = SHARES) -> str:
-    """Let an engine look for a mistake with one share of its budget after the other. Return what it found, or an empty string."""
+    """Let an engine look for a mistake with each share of its budget in turn. Return what it found, if anything."""
     for share in shares:
         try:
             with _limited(30 + LIMIT_SECONDS * share), planted(BY_NAME[name]):

@@ -1,11 +1,10 @@
-"""The ledger says which general engines find which planted mistake. It knows mistakes by name, so moved code does not outdate it."""
+"""The ledger says which general engines find which mistake. It knows mistakes by name, so it survives moved code."""
 
 import json
 from pathlib import Path
 
 from redpaxos.simulation.runs.campaign import write_whole
 from tests.planted.catalogue.all import BY_NAME, EQUIVALENT, MISTAKES, PAIRS
-from tests.planted.planting import Mistake
 
 LEAST_FOUND = 45
 """So many mistakes the general engines have to find."""
@@ -16,8 +15,8 @@ Ledger = dict[str, list[str]]
 
 HEAD = """# Planted mistakes
 
-Each row is a mistake in one line of the real code. Its own test finds it (tests/planted). The last column names the engines that
-find it without knowing what to look for: {found} of {total} mistakes.
+Each row is a mistake in one line of the real code. Its own test finds it (tests/planted). The last column
+names the engines that find it without knowing what to look for: {found} of {total} mistakes.
 
 | mistake | what it breaks | in | its own test | found unaided by |
 |---|---|---|---|---|
@@ -45,27 +44,30 @@ def read() -> Ledger:
 
 def write(ledger: Ledger) -> None:
     """Save the ledger with one mistake a line."""
-    lines = ",\n".join(f" {json.dumps(name)}: {json.dumps(sorted(engines))}" for name, engines in sorted(ledger.items()))
+    lines = ",\n".join(
+        f" {json.dumps(name)}: {json.dumps(sorted(engines))}" for name, engines in sorted(ledger.items())
+    )
     write_whole(LEDGER, f"{{\n{lines}\n}}\n".encode())
 
 
 def table(ledger: Ledger) -> str:
     """Return the catalogue and the ledger as tables in Markdown."""
     rows = [HEAD.format(found=len(ledger), total=len(MISTAKES))]
-    rows += [_row(one.name, one.breaks, _module(one), f"`{_test(one.test)}`", ", ".join(ledger.get(one.name, ()))) for one in MISTAKES]
+    rows += [
+        _row(one.name, one.breaks, f"`{one.function}`", f"`{_test(one.test)}`", ", ".join(ledger.get(one.name, ())))
+        for one in MISTAKES
+    ]
     rows.append(PAIRS_HEAD)
     rows += [_row(pair.first.name, pair.second.name, pair.because, f"`{_test(pair.test)}`") for pair in PAIRS]
     rows.append(EQUIVALENT_HEAD)
-    rows += [_row(change.name, _module(change), change.breaks.removeprefix("nothing: ")) for change in EQUIVALENT]
+    rows += [
+        _row(change.name, f"`{change.function}`", change.breaks.removeprefix("nothing: ")) for change in EQUIVALENT
+    ]
     return "".join(rows)
 
 
 def _row(*cells: str) -> str:
     return "| " + " | ".join(cell.replace("|", "\\|").replace("\n", " ") for cell in cells) + " |\n"
-
-
-def _module(mistake: Mistake) -> str:
-    return mistake.file.removesuffix(".py")
 
 
 def _test(name: str) -> str:

@@ -1,26 +1,22 @@
-"""Plants mistakes in the real code: the same source with one piece of text changed, in this process, for as long as it is wanted.
+"""Plants mistakes in the real code: one piece of a function's text is changed, in this process, for a while.
 
-The text has to be in its file exactly once, so a mistake that no longer fits says so. The changed file is compiled, and each function
-that came out different gets the code that the mistake gives it; the file itself is never touched. What is not inside a function cannot
-be planted, and is refused too.
+The text is looked for in the function's normal form (see `functions`), and has to be there exactly once. So a mistake
+survives a change of layout or of file, and says so when it no longer fits. The running function gets the code of the
+changed source. No file is touched.
 """
 
-import importlib
+import builtins
+import dis
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from functools import lru_cache
 from pathlib import Path
-from types import CodeType, FunctionType
-from typing import Any
+from types import CodeType
 
 from msgspec import Struct
 
-ROOT = Path(__file__).resolve().parents[2]
-
-
-class PlantingError(Exception):
-    """The mistake does not fit the code."""
+from tests.planted.functions import PRODUCT, Function, PlantingError, find_function
 
 
 class Mistake(Struct, frozen=True):
@@ -28,16 +24,22 @@ class Mistake(Struct, frozen=True):
 
     # What goes wrong, in words that name it in every report.
     name: str
-    # The file, from the root of the repository.
-    file: str
-    # What it says, once, and what the mistake says.
+    # The qualified name of the function, such as `Acceptor.accept`, or `quorum:majority` where two modules have one.
+    function: str
+    # What the function says, once. Only whole words match. Spaces, line breaks and the kind of quotes do not count.
     right: str
+    # What the mistake says. Its further lines are indented from the outermost line that `right` touches.
     wrong: str
     # The claim of a paper, or the rule of this project, that no longer holds.
     breaks: str
     # The test or scripted schedule that fails, as pytest names it, and words that its failure is told in.
     test: str
     told: str = ""
+
+    @property
+    def module(self) -> str:
+        """The module that has the function today, such as `paxos.quorum`."""
+        return find_function(self.function).module.removeprefix("redpaxos.")
 
 
 class Pair(Struct, frozen=True):
@@ -51,72 +53,77 @@ class Pair(Struct, frozen=True):
 
 
 @contextmanager
-def planted(*mistakes: Mistake) -> Iterator[None]:
-    """Make these mistakes while it lasts."""
-    by_file: dict[str, list[Mistake]] = defaultdict(list)
+def planted(*mistakes: Mistake, package: Path = PRODUCT) -> Iterator[None]:
+    """Make these mistakes while it lasts. Raise PlantingError if one does not fit."""
+    by_function: dict[Function, list[Mistake]] = defaultdict(list)
     for mistake in mistakes:
-        by_file[mistake.file].append(mistake)
+        with _blamed_on(mistake):
+            by_function[find_function(mistake.function, package)].append(mistake)
     with ExitStack() as undo:
-        for file, made in by_file.items():
-            for function, code in _changes(file, made):
-                undo.callback(setattr, function, "__code__", function.__code__)
-                function.__code__ = code
+        for function, made in by_function.items():
+            running = function.running()
+            undo.callback(setattr, running, "__code__", running.__code__)
+            running.__code__ = _code_with(made, function)
         yield
 
 
-def changed_source(source: str, mistake: Mistake) -> str:
-    """The file as it is with the mistake."""
-    count = source.count(mistake.right)
-    if count != 1:
-        raise PlantingError(f"{mistake.name}: {mistake.file} says {count} times, instead of once:\n{mistake.right}")
-    return source.replace(mistake.right, mistake.wrong)
+def changed_source(source: str, right: str, wrong: str) -> str:
+    """Return a function's source with the wrong text in place of the right one."""
+    matches = list(re.finditer(_pattern(right), source))
+    if len(matches) != 1:
+        raise PlantingError(f"the function says {right!r} {len(matches)} times, instead of once:\n{source}")
+    start, end = matches[0].span()
+    touched_lines = source[source.rfind("\n", 0, start) + 1 : end].splitlines()
+    margin = min(len(line) - len(line.lstrip()) for line in touched_lines)
+    return source[:start] + wrong.replace("\n", "\n" + " " * margin) + source[end:]
 
 
-def _changes(file: str, mistakes: list[Mistake]) -> list[tuple[FunctionType, CodeType]]:
-    """The functions that the mistakes change, with the code that they get."""
-    path = ROOT / file
-    right = source = path.read_text()
+def _pattern(text: str) -> str:
+    """Return a regular expression for the words and signs of the text, with any space between them."""
+    return r"\s*".join(_token_pattern(token) for token in re.findall(r"\w+|\S", text))
+
+
+def _token_pattern(token: str) -> str:
+    if token in ("'", '"'):
+        return "['\"]"
+    return rf"\b{token}\b" if re.match(r"\w", token) else re.escape(token)
+
+
+def _code_with(mistakes: list[Mistake], function: Function) -> CodeType:
+    source = function.source
+    code = function.compiled(source)
     for mistake in mistakes:
-        source = changed_source(source, mistake)
-    before, after = _compiled(right, path), _functions(compile(source, str(path), "exec", dont_inherit=True))
-    module = importlib.import_module(_module_name(file))
-    changes = [(_find(module, name), code) for name, code in after.items() if code != before.get(name)]
-    if not changes:
-        raise PlantingError(f"{mistakes[0].name}: no function of {file} is any different")
-    return changes
+        with _blamed_on(mistake):
+            source = changed_source(source, mistake.right, mistake.wrong)
+            code = _checked_code(function, source, before=code)
+    return code
 
 
-def _module_name(file: str) -> str:
-    """What a file of the product is imported as."""
-    name = file.removesuffix(".py").replace("/", ".")
-    return name if name.startswith("redpaxos.") else f"redpaxos.{name}"
+def _checked_code(function: Function, source: str, before: CodeType) -> CodeType:
+    """Compile the source. Refuse a change that does nothing, or that a test would find for a misspelt name alone."""
+    try:
+        code = function.compiled(source)
+    except SyntaxError as error:
+        raise PlantingError(f"the changed function is no Python ({error.msg}):\n{source}") from None
+    if code == before:
+        raise PlantingError(f"the changed function has the same code:\n{source}")
+    known = {*function.running().__globals__, *vars(builtins)}
+    unknown = sorted(set(_global_names(code)) - known)
+    if unknown:
+        raise PlantingError(f"the changed function does not know {', '.join(unknown)}:\n{source}")
+    return code
 
 
-@lru_cache
-def _compiled(source: str, path: Path) -> dict[str, CodeType]:
-    """The functions of a file as it is, which many mistakes start from."""
-    return _functions(compile(source, str(path), "exec", dont_inherit=True))
+def _global_names(code: CodeType) -> Iterator[str]:
+    yield from (step.argval for step in dis.get_instructions(code) if step.opname == "LOAD_GLOBAL")
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from _global_names(inner)
 
 
-def _functions(code: CodeType) -> dict[str, CodeType]:
-    """The functions and methods of a module, by qualified name; what is inside of a function belongs to it."""
-    found: dict[str, CodeType] = {}
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            is_class = "__qualname__" in constant.co_names
-            found |= _functions(constant) if is_class else {constant.co_qualname: constant}
-    return found
-
-
-def _find(module: Any, name: str) -> FunctionType:
-    """The function that runs under this name, without what it is wrapped in."""
-    *owners, last = name.split(".")
-    owner = module
-    for part in owners:
-        owner = getattr(owner, part)
-    found = vars(owner).get(last)
-    for wrapper in ("fget", "__func__", "__wrapped__"):
-        found = getattr(found, wrapper, found)
-    if not isinstance(found, FunctionType):
-        raise PlantingError(f"{name} is no function that a mistake can be planted in")
-    return found
+@contextmanager
+def _blamed_on(mistake: Mistake) -> Iterator[None]:
+    try:
+        yield
+    except PlantingError as error:
+        raise PlantingError(f"{mistake.name!r} does not fit {mistake.function}: {error}") from None

@@ -30,7 +30,9 @@ BROKEN_BY = {
 def broken(invariant: str, seed_count: int = 40) -> Result:
     """Return the first run that breaks it."""
     results = map(run, range(seed_count))
-    return next(result for result in results if result.violation is not None and result.violation.invariant == invariant)
+    return next(
+        result for result in results if result.violation is not None and result.violation.invariant == invariant
+    )
 
 
 def test_the_general_engines_found_most_mistakes() -> None:
@@ -46,14 +48,18 @@ def test_the_simulator_sees_that_a_mistake_breaks_an_invariant(invariant: str) -
 
 @pytest.mark.slow
 def test_a_revision_that_is_given_twice_breaks_fencing() -> None:
-    right, wrong = (f"        self._revision = self._latest_revision{less}\n        return result\n" for less in ("", " - 1"))
-    with planted(Mistake("a revision is given twice", "paxos/machines/kv/store.py", right, wrong, "tokens only grow", "")):
+    right = "self._revision = self._latest_revision"
+    with planted(
+        Mistake("a revision is given twice", "KeyValue._carry_out", right, f"{right} - 1", "tokens only grow", "")
+    ):
         assert broken("fencing")
 
 
 def test_the_table_has_every_mistake_of_the_catalogue():
     rows = table(LEDGER).splitlines()
-    assert [mistake.name for mistake in MISTAKES if not any(row.startswith(f"| {mistake.name} |") for row in rows)] == []
+    assert [
+        mistake.name for mistake in MISTAKES if not any(row.startswith(f"| {mistake.name} |") for row in rows)
+    ] == []
 
 
 @pytest.mark.parametrize(

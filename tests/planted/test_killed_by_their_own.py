@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from tests.planted.catalogue.all import EQUIVALENT, MISTAKES, PAIRS
+from tests.planted.catalogue.all import BY_NAME, EQUIVALENT, MISTAKES, PAIRS
 from tests.planted.planting import Mistake, Pair
 from tests.planted.trials import Trial, trials
 
@@ -33,3 +33,8 @@ def test_a_pair_of_mistakes_is_found_although_each_hides_the_other(pair: Pair, c
 def test_a_mistake_that_its_test_overlooks_is_reported(complaint_on: Trial) -> None:
     harmless = replace(EQUIVALENT[0], test=MISTAKES[0].test)
     assert "overlooks it" in complaint_on(harmless)
+
+
+def test_a_mistake_that_fails_its_test_by_an_unknown_name_is_reported(complaint_on: Trial) -> None:
+    misspelt = replace(BY_NAME["an acceptor accepts below its promise"], wrong="self.renamed")
+    assert "a name that the code does not have" in complaint_on(misspelt)

@@ -3,6 +3,7 @@
 The process collects the tests once and then tries many mistakes, because collecting takes longer than most tests.
 """
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -12,12 +13,24 @@ from multiprocessing.connection import Connection
 import pytest
 
 from tests.planted.catalogue.all import MISTAKES, PAIRS
-from tests.planted.planting import ROOT, Mistake, Pair, planted
+from tests.planted.functions import ROOT
+from tests.planted.planting import Mistake, Pair, planted
 
 Trial = Callable[[Mistake | Pair], str]
 """Return what is wrong with how its own test takes a mistake: an empty string if the test fails as it should."""
 
-_OPTIONS = (f"--rootdir={ROOT}", "--quiet", "--no-summary", "--tb=short", "--no-cov", "--timeout=30", "-p", "no:cacheprovider")
+_OPTIONS = (
+    f"--rootdir={ROOT}",
+    "--quiet",
+    "--no-summary",
+    "--tb=short",
+    "--no-cov",
+    "--timeout=30",
+    "-p",
+    "no:cacheprovider",
+)
+_UNKNOWN_NAME = re.compile(r"NameError|UnboundLocalError|AttributeError: (?!'NoneType')")
+"""A mistake that uses a name which the code no longer has fails any test, and so shows nothing."""
 
 
 @contextmanager
@@ -80,6 +93,8 @@ def _complaint_on(case: Mistake | Pair, failure_of: Callable[..., str]) -> str:
         failure = failure_of(case.test, case)
         if not failure:
             return f"{case.test} overlooks it, or CI runs no such test"
+        if _UNKNOWN_NAME.search(failure):
+            return f"it uses a name that the code does not have: {failure}"
         return "" if case.told in failure else f"{case.test} does not say {case.told!r}: {failure}"
     for alone in (case.first, case.second):
         if failure_of(case.test, alone):

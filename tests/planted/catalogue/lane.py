@@ -2,31 +2,30 @@
 
 from tests.planted.planting import Mistake
 
-_LANE = "paxos/lane.py"
 _SEQUENTIAL = "tests/simulation/test_sequential_caller.py::test_one_caller_takes_every_short_path_under_faults"
 
 MISTAKES = (
     Mistake(
         "one vote is a quorum in the lane",
-        _LANE,
-        "if not self._quorum.accepted(self._voters):",
-        "if not self._voters:",
+        "LeaderLane.count",
+        "self._quorum.accepted(self._voters)",
+        "self._voters",
         "PMS 2.2: chosen is what a majority accepted at one number",
         _SEQUENTIAL,
         "outcomes",
     ),
     Mistake(
         "the lane tells the roles nothing of its proposal",
-        _LANE,
-        "if awaited is not None:",
-        "if False:",
+        "LeaderLane.leave",
+        "awaited is not None",
+        "False",
         "PMS 2.2: a ballot has one value in a slot",
         _SEQUENTIAL,
         "one value a ballot",
     ),
     Mistake(
         "a vote in the lane is not synced",
-        "actors/outgoing/outbox.py",
+        "Outbox.answer_now",
         "self._write_synced(effects.persist)",
         "self._wiring.storage.write(effects.persist, sync=False)",
         "PMS 2.5: an acceptor records its answer before it sends it",

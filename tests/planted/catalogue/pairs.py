@@ -8,9 +8,9 @@ _BY_NAME = {mistake.name: mistake for area in (learner, log, proposer, requests,
 
 _WAKES = Mistake(
     "an old timer wakes its actor",
-    "actors/timers.py",
-    "if generation == self._running.get(key):",
-    "if generation:",
+    "Timers._expire",
+    "generation == self._running.get(key)",
+    "generation",
     "nothing but an idle actor's rest",
     "",
 )
@@ -43,6 +43,7 @@ PAIRS = (
         _BY_NAME["an old timer rings"],
         _WAKES,
         "tests/actors/test_actor_timers.py::test_a_restarted_timer_is_seen_when_it_expires_again_and_not_before",
-        "an old timer is stopped before the mailbox, and again where the mailbox is emptied, in case that it became old in between",
+        "an old timer is stopped before the mailbox, and again where the mailbox is emptied, "
+        "in case that it became old in between",
     ),
 )

@@ -1,0 +1,120 @@
+"""Finds a function of the product by its name, and gives its source in a normal form that no change of layout alters.
+
+The normal form is that of `ast.unparse`: one statement a line, without comments, docstrings or decorators.
+It has the parentheses that `ast.unparse` chooses, as in `a and (not b)`, whichever the file has.
+"""
+
+import ast
+import os
+from collections.abc import Iterator
+from functools import cache
+from importlib import import_module
+from inspect import unwrap
+from pathlib import Path
+from textwrap import indent
+from types import CodeType, FunctionType
+
+from msgspec import Struct
+
+ROOT = Path(__file__).resolve().parents[2]
+PRODUCT = ROOT / "redpaxos"
+
+Definition = ast.FunctionDef | ast.AsyncFunctionDef
+
+
+class PlantingError(Exception):
+    """The mistake does not fit the code."""
+
+
+class Function(Struct, frozen=True):
+    """A function or method of the product, with the functions that are inside it."""
+
+    module: str
+    # With its class, such as `Acceptor.accept`.
+    name: str
+    # In the normal form.
+    source: str
+
+    def running(self) -> FunctionType:
+        """Return the function that the interpreter calls, without its decorators."""
+        *classes, last = self.name.split(".")
+        owner = import_module(self.module)
+        for name in classes:
+            owner = getattr(owner, name)
+        found = vars(owner)[last]
+        for wrapper in ("fget", "func", "__func__"):
+            found = getattr(found, wrapper, found)
+        return unwrap(found)
+
+    def compiled(self, source: str) -> CodeType:
+        """Return the code that the function has with this source. A method is compiled in a class, for `super()`."""
+        *classes, _ = names = self.name.split(".")
+        for name in reversed(classes):
+            source = f"class {name}:\n{indent(source, '    ')}"
+        code = compile(source, f"<planted in {self.name}>", "exec", dont_inherit=True)
+        for name in names:
+            code = next(inner for inner in code.co_consts if isinstance(inner, CodeType) and inner.co_name == name)
+        return code
+
+
+@cache
+def find_function(name: str, package: Path = PRODUCT) -> Function:
+    """Return the one function of this name. Where two have it, the end of the module's name goes before a colon."""
+    module_end, _, qualified = name.rpartition(":")
+    found = [
+        Function(module, qualified, _normal_form(definition))
+        for module, text in _modules(package).items()
+        if not module_end or f".{module}".endswith(f".{module_end}")
+        if _may_define(text, qualified)
+        if (definition := _definitions(text).get(qualified))
+    ]
+    if not found:
+        raise PlantingError(f"the product has no function {name}")
+    if len(found) > 1:
+        choices = " or ".join(f"{function.module}:{qualified}" for function in found)
+        raise PlantingError(f"the product has {len(found)} functions {name}: write {choices}")
+    return found[0]
+
+
+@cache
+def _modules(package: Path) -> dict[str, str]:
+    """Return the text of each module, by the name that it is imported as. `paxos/` and its like are links."""
+    texts = {}
+    for folder, _, _ in os.walk(package, followlinks=True):
+        for path in sorted(Path(folder).glob("*.py")):
+            name = ".".join(path.relative_to(package.parent).with_suffix("").parts)
+            texts[name.removesuffix(".__init__")] = path.read_text()
+    return texts
+
+
+def _may_define(text: str, qualified: str) -> bool:
+    """Rule out most modules without parsing them, which would take a second in every process that plants."""
+    *classes, last = qualified.split(".")
+    return f"def {last}" in text and all(f"class {name}" in text for name in classes)
+
+
+@cache
+def _definitions(text: str) -> dict[str, Definition]:
+    """Return a module's functions by qualified name. Of overloads the last counts, as it does for the interpreter."""
+    return dict(_defined_in(ast.parse(text), ""))
+
+
+def _defined_in(owner: ast.Module | ast.ClassDef, prefix: str) -> Iterator[tuple[str, Definition]]:
+    for node in owner.body:
+        if isinstance(node, ast.ClassDef):
+            yield from _defined_in(node, f"{prefix}{node.name}.")
+        elif isinstance(node, Definition) and not _is_setter(node):
+            yield prefix + node.name, node
+
+
+def _is_setter(definition: Definition) -> bool:
+    """A property's name stands for its getter."""
+    return any(ast.unparse(decorator).endswith(".setter") for decorator in definition.decorator_list)
+
+
+def _normal_form(definition: Definition) -> str:
+    definition.decorator_list = []
+    for node in ast.walk(definition):
+        if isinstance(node, Definition | ast.ClassDef) and ast.get_docstring(node) is not None:
+            node.body = node.body[1:] or [ast.Pass()]
+    return "\n".join(line for line in ast.unparse(definition).splitlines() if line)
