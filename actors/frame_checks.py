@@ -108,9 +108,11 @@ class FrameChecks:
 
     def refuse_sender(self, channel: str, error: EnvelopeRejectedError) -> None:
         """Count a frame whose sender Peers has rejected, and send the error's answer if it has one."""
+        # An error without a kind is part of an ordinary start, such as a wait for the cluster's id, and is not counted.
         if error.kind:
             self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)
         if not error.is_transient:
+            # The cause will not pass by itself, so the node's status has to name the sender.
             self._peers.note_refused(channel, str(error))
         if error.answer is not None:
             self._outbox.sends.append((LOG, error.answer))

@@ -108,8 +108,11 @@ class LeadershipTransfer:
     def handle(self, source: str, message: LeadershipTransferMessage) -> Effects:
         """Handle a request, or an event that the transfer waits for."""
         match message:
+            case TransferLeadership() if message.incarnation != self._incarnation:
+                # The request is for another run of this node, which may have carried it out already.
+                return NOTHING
             case TransferLeadership():
-                return self._transfer(source, message) if message.incarnation == self._incarnation else NOTHING
+                return self._transfer(source, message)
             case PrepareToStop():
                 return self._prepare_to_stop()
             case Ready():
@@ -118,6 +121,7 @@ class LeadershipTransfer:
                 return self._nothing_in_flight()
             case Elected():
                 self._ballot = message.ballot
+                # A transfer that is still open began in this node's last time as leader, and has failed.
                 return self._end(self._failure_kind(), "the former leader was elected again")
             case Deposed():
                 self._ballot = ZERO

@@ -107,10 +107,11 @@ class StateTransfer:
         """`has_replica` says whether a replica runs on this node."""
         self._node = context.node
         self._has_replica = has_replica
-        # The slot below which members have truncated votes, that of the replica's snapshot, and whether the replica was
-        # asked for one.
+        # Members have truncated the votes below this slot, so the replica needs a snapshot that reaches it.
         self._truncated_slot = store_reader.truncated(LOG)
+        # The slot of the replica's snapshot; 0 until the replica has reported one.
         self._saved_slot = 0
+        # Whether the replica was asked for such a snapshot, and has not reported it yet.
         self._awaits_replica = False
         self._settings = context.settings
         self._membership = context.membership
@@ -120,15 +121,17 @@ class StateTransfer:
         self.is_over = False
         # Members whose whole state is here.
         self.answered_by: set[str] = set()
-        # Members that were doubted since they were last asked, and those that have ever sent their last page.
+        # Members that were doubted since they were last asked.
         self._doubted: set[str] = set()
+        # Members that have ever sent their last page, even if they have to be asked again.
         self._has_ended: set[str] = set()
         # The members to ask, the current one first, and the next request to each.
         self._sources = sorted(context.quorum.members - {context.node})
         self._next_requests = dict.fromkeys(self._sources, _START)
         # The number of pages from the current member.
         self._page_count = 0
-        # Whether a page was requested and has not come. The next page is compared with what this one leaves on disk.
+        # Whether a page was requested and has not come. Only such a page is taken: each page is compared with the
+        # store, so the records of the page before it have to be written first.
         self._is_asking = False
         # The acceptor store of each member, on which all answers so far agree.
         self._stores: dict[str, str] = {}

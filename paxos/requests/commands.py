@@ -112,6 +112,7 @@ class CommandHandler:
 
     def _submit(self, source: str, message: Submit) -> Effects:
         """Queue a client's commands, and answer those whose outcome is known at once."""
+        # A request for another run of this node is ignored, because that run may have carried it out already.
         if message.incarnation != self._incarnation:
             return NOTHING
         asker = (source, message.attempt)

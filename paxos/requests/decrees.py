@@ -100,6 +100,7 @@ class DecreeHandler:
         """Take a request, or a message that decides its outcome."""
         match message:
             case Submit() | Query() if message.incarnation != self._incarnation:
+                # The request is for another run of this node, which may have carried it out already.
                 return NOTHING
             case Submit():
                 return self._submit(source, message.attempt, message.commands)

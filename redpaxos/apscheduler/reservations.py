@@ -325,7 +325,7 @@ def _store_runs_as_jobs(timetable: Timetable, reservation: _Reservation) -> None
     for run in job.run_times:
         single = {**state, "id": f"{job.id}@{text_of(run)}", "trigger": DateTrigger(run, UTC), "next_run_time": run}
         try:
-            timetable.replace(Stored(single["id"], None, None), Value.of(single, job.set_at))
+            timetable.replace(Stored(single["id"], job=None, last=None), Value.of(single, job.set_at))
         except RejectedError as error:
             _log.error("the run of job %.100r at %s is left out: %s", job.id, run, error)
 

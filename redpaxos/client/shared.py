@@ -95,7 +95,8 @@ def shared_client(
         named_files = (os.environ.get(variable_of("config")), *map(options.get, _SECRET_FILES))
         paths = [expand_home(path) for path in named_files if path]
         files = {os.path.abspath(path): _version(path) for path in paths}
-        target = Target.find(options, None if "redis" in options else server(), cluster, None, None)
+        url = None if "redis" in options else server()
+        target = Target.find(options, url, cluster, secret=None, timeout=None)
         client = target.connect()
         finalize(client, _close_when_idle, client.kv).atexit = False
         return _Entry(client, target.cluster, files)

@@ -95,7 +95,7 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
 
     Each option is a value, or text as in a variable. Raises ConfigurationError if one is invalid.
     """
-    target = Target.find(dict(options), None, None, options.get("secret"), None)
+    target = Target.find(dict(options), url=None, cluster=None, secret=options.get("secret"), timeout=None)
     transport = _checked_transport(options.get("transport"), target.servers)
     for key in ("name", "members"):
         if key not in options:
@@ -114,9 +114,10 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
         raise ConfigurationError("--data-dir: must not be empty; leave it out to use redpaxos-data/NAME")
     directory = Path(given).absolute()  # An application may change its working directory.
     with usable(directory):
-        # A node that has voted may have joined later than its members say; its store has the current ones.
-        is_newcomer = (directory / "acceptor.sqlite3").exists() and "acceptor" in config.roles
-    config = msgspec.structs.replace(config, is_newcomer=is_newcomer)
+        has_acceptor_store = (directory / "acceptor.sqlite3").exists() and "acceptor" in config.roles
+    # An acceptor that has run before may have joined after the `members` option was written, and its store has the
+    # current members. `is_newcomer` lets it start although that option does not name it.
+    config = msgspec.structs.replace(config, is_newcomer=has_acceptor_store)
     machines = load_machines(options.get("machines", ()))
     return Node(
         config,

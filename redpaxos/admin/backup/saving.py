@@ -34,6 +34,8 @@ KEEP_ADVICE = "name a new file, or replace this one with --force"
 
 # Each piece of a machine becomes one command, which has to fit into 64 KiB.
 _PIECE_BYTES = 48_000
+# A backup without users' machines keeps the older format, so that releases that know only that format can read it.
+_FORMAT_WITHOUT_MACHINES = 1
 
 
 class State(ABC):
@@ -131,7 +133,7 @@ def save(state: State, cluster: str, target: Path | BinaryIO, *, force: bool) ->
         )
     images = state.images()
     header = Header(
-        format=FORMAT if images else 1,
+        format=FORMAT if images else _FORMAT_WITHOUT_MACHINES,
         release=RELEASE,
         cluster=cluster,
         node=state.node,

@@ -89,7 +89,7 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
     @_for_its_caller
     async def do_acquire(self, token: str | bytes) -> bool:
         """Acquire the lock for this token if it is free."""
-        return await run_in_greenlet(partial(self._acquire, token, False, None, None))
+        return await run_in_greenlet(partial(self._acquire, token, blocking=False, blocking_timeout=None, sleep=None))
 
     async def do_release(self, expected_token: str | bytes) -> None:
         """Release the lock of this token, which another process may have acquired."""

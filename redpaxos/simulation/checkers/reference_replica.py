@@ -144,8 +144,9 @@ class ReferenceReplica:
         self.release = 1
         # How long each session lasts without an operation, including ended sessions.
         self.expiry_seconds: dict[int, float] = {}
-        # The state machines after the last slot, and whether that slot may have changed them.
+        # The state machines after the last slot.
         self.machines: dict[str, Machine] = {name: make() for name, make in machines.items()}
+        # Whether the last slot may have changed the machines.
         self.has_changed = False
         # The sessions that expired since LeaseChecker last read this.
         self.expired: list[int] = []

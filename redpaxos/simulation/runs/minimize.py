@@ -46,7 +46,7 @@ _CHAOS_SECONDS = 1.5
 # Any cluster with production settings makes progress much sooner.
 _CALM_SECONDS = 30.0
 _CRASHES = tuple(
-    Fault(0.2 * number + 0.05 * place, "crash", (name,), 0.05)
+    Fault(0.2 * number + 0.05 * place, "crash", (name,), seconds=0.05)
     for number in range(1, 5)
     for place, name in enumerate(_NAMES)
 )

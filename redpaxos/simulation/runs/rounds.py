@@ -108,7 +108,11 @@ def _crash(chance: Random, name: str, number: int) -> Fault:
     """Return a fault that keeps a node down for some rounds."""
     kind = chance.choice(("crash", "crash", "power cut while sending"))
     return Fault(
-        number * _ROUND_SECONDS, kind, (name,), chance.randint(1, 10) * _ROUND_SECONDS, float(chance.randint(0, 2))
+        number * _ROUND_SECONDS,
+        kind,
+        (name,),
+        seconds=chance.randint(1, 10) * _ROUND_SECONDS,
+        amount=float(chance.randint(0, 2)),
     )
 
 

@@ -89,6 +89,7 @@ class Fault(Struct, frozen=True):
     # Names of nodes. LEADER stands for the node that leads the log at that time.
     targets: tuple[str, ...] = ()
     seconds: float = 0.0
+    # Its meaning depends on the kind, such as the size of one side of a split, or how long a clone runs.
     amount: float = 0.0
 
 

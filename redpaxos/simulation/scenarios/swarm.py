@@ -270,7 +270,7 @@ def _draw_faults(chance: Random, names: list[str], core: tuple[str, ...], chaos_
     if spare and chance.random() < 0.25:
         kind = chance.choice(("wipe", "wrong disk", "old copy"))
         faults.append(
-            Fault(chance.uniform(0.1, chaos_seconds), kind, (chance.choice(spare),), chance.uniform(0.0, 0.3))
+            Fault(chance.uniform(0.1, chaos_seconds), kind, (chance.choice(spare),), seconds=chance.uniform(0.0, 0.3))
         )
     return tuple(sorted(faults, key=lambda fault: fault.at))
 

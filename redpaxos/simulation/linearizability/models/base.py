@@ -63,9 +63,10 @@ class Model(ABC, Generic[State]):
         return self
 
     def midway(self) -> Self | None:
-        """Return this model with an unknown past, or None.
+        """Return a variant of this model that starts in an unknown state, or None if there is no such variant.
 
-        With it, contradictions late in a long history are found nearby.
+        With it, a search can begin in the middle of a long history. It then checks only the operations around a
+        suspect one, and not all that came before (look_nearby() in shrinking.py).
 
         Promise: what is possible from any state is possible from the initial state of the returned model.
         """

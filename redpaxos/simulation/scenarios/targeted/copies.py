@@ -1,5 +1,8 @@
 """Plans in which disks are reverted to copies, nodes are cloned, and all disks are emptied.
 
+The *core* is the nodes that have to make progress once the faults are over. The *turn* is the cluster's switch to the
+latest release; these faults wait for it, because early releases do not detect copies.
+
 Any plan may get such faults, on nodes outside the core. They rarely do harm there, so two plans aim at it:
 
 A bare majority decides. Then one voter is reverted, and the other voters crash. Of the nodes that are left, none knows
@@ -59,7 +62,10 @@ def with_copies(plan: Plan) -> Plan:
 
 
 def copying(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with copies of nodes outside the core, or the same plan if it cannot tolerate that."""
+    """Add faults that copy the disks of a node outside the core, and later revert or clone the node from that copy.
+
+    Return the same plan if its cluster cannot afford to lose a node.
+    """
     spare = [node.name for node in plan.nodes if node.name not in plan.core]
     if not spare or not tolerates_changes(plan):
         return plan
@@ -69,15 +75,17 @@ def copying(plan: Plan, chance: Random) -> Plan:
         kind = chance.choice((*COPIES, CLONED))
         name = chance.choice(spare)
         used_at = chance.uniform(TURN_SECONDS, plan.chaos_seconds - 0.1)
-        at = max(0.0, used_at - chance.choice((0.0, 0.05, 0.3, 1.0)) * chance.uniform(0.5, 1.5))
-        faults.append(
-            Fault(at, kind, (name,), used_at - at, chance.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1)))
-        )
+        copied_at = max(0.0, used_at - chance.choice((0.0, 0.05, 0.3, 1.0)) * chance.uniform(0.5, 1.5))
+        # How long the clone runs, or how long the reverted node is down.
+        after_use_seconds = chance.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1))
+        faults.append(Fault(copied_at, kind, (name,), seconds=used_at - copied_at, amount=after_use_seconds))
         if chance.random() < 0.3:
+            # The network splits into two random halves just as the copy is used, so that only some nodes hear it.
             machines = [name + CLONE, *(node.name for node in plan.nodes)]
             chance.shuffle(machines)
+            side_count = float(len(machines) // 2)
             faults.append(
-                Fault(used_at, "split", tuple(machines), chance.choice((0.1, 0.6)), float(len(machines) // 2))
+                Fault(used_at, "split", tuple(machines), seconds=chance.choice((0.1, 0.6)), amount=side_count)
             )
     return _with_faults(plan, *faults)
 
@@ -108,8 +116,8 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         chance.uniform(TURN_SECONDS, plan.chaos_seconds),
         EMPTIED,
         (),
-        chance.choice((0.0, 0.1)),
-        chance.choice((0.0, 1.0)),
+        seconds=chance.choice((0.0, 0.1)),
+        amount=chance.choice((0.0, 1.0)),
     )
     # After a frame of the former cluster, a founder waits until that has been silent, and then for its next request to
     # be registered.
@@ -134,19 +142,19 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
     healed_at = reverted_at + chance.choice((0.0, 0.3))
     kind = chance.choice((REVERTED, STOPPED_COPY, MEMORY_REVERTED))
     faults = [
-        Fault(TURN_SECONDS, kind, (voter,), reverted_at - TURN_SECONDS),
-        Fault(split_at, "split", tuple(names), healed_at - split_at, float(size)),
-        Fault(reverted_at, "crash", tuple(voters), 9.0),
+        Fault(TURN_SECONDS, kind, (voter,), seconds=reverted_at - TURN_SECONDS),
+        Fault(split_at, "split", tuple(names), seconds=healed_at - split_at, amount=float(size)),
+        Fault(reverted_at, "crash", tuple(voters), seconds=9.0),
     ]
     if healed_at > reverted_at and kind != MEMORY_REVERTED:
         # The copy overtakes the counts of its later life, before a witness hears it.
-        faults.append(Fault(reverted_at + 0.01, "restart loop", (voter,), 0.2, 0.005))
+        faults.append(Fault(reverted_at + 0.01, "restart loop", (voter,), seconds=0.2, amount=0.005))
     if len(others) > 1 and chance.random() < 0.7:
         # The next proposer is no witness itself, and the witness never reaches the copy.
         faults.append(
-            Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), healed_at - TURN_SECONDS)
+            Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), seconds=healed_at - TURN_SECONDS)
         )
-        faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), 9.0))
+        faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), seconds=9.0))
     # With these, a machine that is reverted with its memory overtakes the counts without a restart.
     burst = tuple(Request(reverted_at + 0.1, "decide", f"e{step}", f"e{step}", b"3", 0.1) for step in range(40))
     clients = (
@@ -164,8 +172,8 @@ def clone_beside_original(plan: Plan, chance: Random) -> Plan:
     """Return a plan in which clones of one node, or of all, start beside their originals, which are all in the core."""
     plan = _healthy(plan, chance)
     targets = chance.choice(((LEADER,), (chance.choice(plan.members),), plan.members))
-    fault = Fault(TURN_SECONDS, CLONED, targets, chance.choice((0.0, 0.05, 0.5)), 9.0)
-    founder = Fault(TURN_SECONDS + chance.random(), FOUNDER, (), 0.5)
+    fault = Fault(TURN_SECONDS, CLONED, targets, seconds=chance.choice((0.0, 0.05, 0.5)), amount=9.0)
+    founder = Fault(TURN_SECONDS + chance.random(), FOUNDER, (), seconds=0.5)
     clients = (_writer(plan.members[0], TURN_SECONDS + 1.0),) if chance.random() < 0.7 else ()
     return _with_faults(replace(plan, clients=clients, chaos_seconds=TURN_SECONDS + 1.5), fault, founder)
 

@@ -42,8 +42,8 @@ def roll_back_in_duel(plan: Plan, chance: Random) -> Plan:
         at = chance.uniform(0.2, duel.chaos_seconds)
         stands_still = chance.choice([name for name in duel.members if name != forgetful])
         faults += [
-            Fault(at - chance.uniform(0.0, 0.05), "pause", (stands_still,), chance.choice((0.02, 0.1, 0.3))),
-            Fault(at, "old log", (forgetful,), chance.choice((0.0, 0.01, 0.1))),
+            Fault(at - chance.uniform(0.0, 0.05), "pause", (stands_still,), seconds=chance.choice((0.02, 0.1, 0.3))),
+            Fault(at, "old log", (forgetful,), seconds=chance.choice((0.0, 0.01, 0.1))),
         ]
     return _with_faults(faults, forgetful, replace(duel, chaos_seconds=duel.chaos_seconds + 0.3))
 
@@ -62,10 +62,12 @@ def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
     paused = chance.choice([name for name in names if name != owner])
     pause_seconds = again_at - first_at + chance.uniform(-0.02, 0.06)
     faults = [
-        Fault(first_at - 0.01, "pause", (paused,), pause_seconds),
-        Fault(first_at - 0.01, "patchwork", names, seconds + 0.01, chance.choice((0.005, 0.02))),
-        Fault(first_at + seconds, "old log", (owner,), 0.0),
-        Fault(again_at - 0.01, "patchwork", names, chance.choice((0.03, 0.1)), chance.choice((0.005, 0.02))),
+        Fault(first_at - 0.01, "pause", (paused,), seconds=pause_seconds),
+        Fault(first_at - 0.01, "patchwork", names, seconds=seconds + 0.01, amount=chance.choice((0.005, 0.02))),
+        Fault(first_at + seconds, "old log", (owner,), seconds=0.0),
+        Fault(
+            again_at - 0.01, "patchwork", names, seconds=chance.choice((0.03, 0.1)), amount=chance.choice((0.005, 0.02))
+        ),
     ]
     forgetting = replace(
         plan,
@@ -113,9 +115,9 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
     lost_at = decided_at + chance.uniform(0.1, 0.6)
     healed_at = lost_at + chance.uniform(-0.1, 0.3)
     faults = (
-        Fault(cut_at, "split", tuple(names), healed_at - cut_at, float(size)),
-        Fault(lost_at, "crash", tuple(rest), 9.0),
-        Fault(lost_at, "wipe", (forgetful,), chance.uniform(0.0, 0.1)),
+        Fault(cut_at, "split", tuple(names), seconds=healed_at - cut_at, amount=float(size)),
+        Fault(lost_at, "crash", tuple(rest), seconds=9.0),
+        Fault(lost_at, "wipe", (forgetful,), seconds=chance.uniform(0.0, 0.1)),
     )
     clients = (
         deciding_client("c1", chance.choice(deciding), b"1", decided_at),
@@ -164,7 +166,7 @@ def on_real_stores(plan: Plan, chance: Random) -> Plan:
     if spare and chance.random() < 0.8:
         strikes.append((chance.choice((FLIPPED, FLIPPED, "old copy")), chance.choice(spare)))
     faults = [
-        Fault(chance.uniform(0.1, plan.chaos_seconds), kind, (name,), chance.uniform(0.0, 0.3))
+        Fault(chance.uniform(0.1, plan.chaos_seconds), kind, (name,), seconds=chance.uniform(0.0, 0.3))
         for kind, name in strikes
     ]
     return replace(

@@ -83,7 +83,9 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
     names = tuple(node.name for node in nodes)
     slow = tuple(replace(node, clock_rate=chance.choice((1.0, 1.0, 4.0))) for node in nodes)
     alone = [
-        Fault(number * 0.15, chance.choice(("isolated", "one way", "split")), (LEADER, *names), 0.12, 1.0)
+        Fault(
+            number * 0.15, chance.choice(("isolated", "one way", "split")), (LEADER, *names), seconds=0.12, amount=1.0
+        )
         for number in (1, 2, 3, 4)
     ]
     links = LinkPlan(delay_seconds=0.001, spread_seconds=0.004, reorders=True)
@@ -108,7 +110,10 @@ def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
         )
         clients.append(ClientPlan(f"c{number}", reads))
     nodes = tuple(replace(node, clock_rate=1.0) for node in plan.nodes)
-    faults = (Fault(0.5, "slow clock", (LEADER,), 0.8, 20.0), Fault(0.6, "isolated", (LEADER, *names), 0.7, 1.0))
+    faults = (
+        Fault(0.5, "slow clock", (LEADER,), seconds=0.8, amount=20.0),
+        Fault(0.6, "isolated", (LEADER, *names), seconds=0.7, amount=1.0),
+    )
     return replace(
         plan, nodes=nodes, clients=tuple(clients), faults=faults, links=LinkPlan(delay_seconds=0.001), chaos_seconds=1.3
     )
@@ -126,9 +131,9 @@ def leave_successor_behind(plan: Plan, chance: Random) -> Plan:
         *(NodePlan(name, ("proposer",)) for name in ("p1", "p2")),
     )
     faults = (
-        Fault(0.0, "isolated", ("p2", "p1", *acceptors), seconds),
-        Fault(0.0, "fast clock", ("p1",), seconds, 0.05),
-        Fault(0.1, "restart loop", ("p1",), seconds, chance.uniform(0.04, 0.06)),
+        Fault(0.0, "isolated", ("p2", "p1", *acceptors), seconds=seconds),
+        Fault(0.0, "fast clock", ("p1",), seconds=seconds, amount=0.05),
+        Fault(0.1, "restart loop", ("p1",), seconds=seconds, amount=chance.uniform(0.04, 0.06)),
     )
     return Plan(
         plan.seed, nodes, acceptors, faults=faults, chaos_seconds=seconds, core=(*acceptors, "p2"), calm_seconds=5.0
@@ -171,7 +176,7 @@ def _with_duel_faults(plan: Plan, chance: Random, chaos_seconds: float) -> Plan:
     names = tuple(node.name for node in plan.nodes)
     faults = []
     if chance.random() < 0.7:
-        faults.append(Fault(0.1, "patchwork", names, chaos_seconds, chance.choice((0.01, 0.03, 0.1))))
+        faults.append(Fault(0.1, "patchwork", names, seconds=chaos_seconds, amount=chance.choice((0.01, 0.03, 0.1))))
     kinds = [
         kind
         for kind in ("crash", "power cut while sending", "power cut after a write", "wipe")
@@ -196,4 +201,4 @@ def _with_duel_faults(plan: Plan, chance: Random, chaos_seconds: float) -> Plan:
 def _draw_fault(chance: Random, kind: str, names: tuple[str, ...], chaos_seconds: float) -> Fault:
     at = chance.uniform(0.2, chaos_seconds)
     seconds = chance.uniform(0.0, 0.2)
-    return Fault(at, kind, (chance.choice(names),), seconds, chance.randint(0, 3))
+    return Fault(at, kind, (chance.choice(names),), seconds=seconds, amount=chance.randint(0, 3))

@@ -40,13 +40,18 @@ def truncating(plan: Plan, chance: Random) -> Plan:
     faults = [_draw_absence(chance, names, chaos_seconds) for _ in range(chance.randint(1, 5))]
     if chance.random() < 0.3:
         # After a crash of all nodes, none knows how far the logs of the others are.
-        faults.append(Fault(chance.uniform(0.5, chaos_seconds), "crash", names, chance.choice((0.0, 0.1))))
+        faults.append(Fault(chance.uniform(0.5, chaos_seconds), "crash", names, seconds=chance.choice((0.0, 0.1))))
     core = tuple(sorted(chance.sample(names, majority(names).accept_count)))
     if chance.random() < 0.5:
         # A lost snapshot does as much harm as a lost disk, so all nodes must be there in the calm.
         core = names
         faults.append(
-            Fault(chance.uniform(0.5, chaos_seconds), SNAPSHOT_LOST, (chance.choice(names),), chance.choice((0.0, 0.5)))
+            Fault(
+                chance.uniform(0.5, chaos_seconds),
+                SNAPSHOT_LOST,
+                (chance.choice(names),),
+                seconds=chance.choice((0.0, 0.5)),
+            )
         )
     return replace(
         plan,
@@ -71,7 +76,11 @@ def _draw_absence(chance: Random, names: tuple[str, ...], chaos_seconds: float) 
     victim = chance.choice(names)
     targets = (victim, *(name for name in names if name != victim)) if kind == "isolated" else (victim,)
     return Fault(
-        chance.uniform(0.0, chaos_seconds), kind, targets, chance.choice((0.1, 0.8, 2.0)), chance.randint(0, 3)
+        chance.uniform(0.0, chaos_seconds),
+        kind,
+        targets,
+        seconds=chance.choice((0.1, 0.8, 2.0)),
+        amount=chance.randint(0, 3),
     )
 
 

@@ -69,9 +69,13 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         there = [*(member for member in there if member not in lost), name]
         new_nodes.append(NodePlan(name, roles[name], comes_later=True, release=RELEASE))
         kind = REPLACED if lost else JOINED
-        faults.append(Fault(at, kind, (*lost, name), chance.choice((0.0, 0.0, 0.2)), float(chance.random() < 0.3)))
+        faults.append(
+            Fault(at, kind, (*lost, name), seconds=chance.choice((0.0, 0.0, 0.2)), amount=float(chance.random() < 0.3))
+        )
         if chance.random() < 0.5:
-            faults.append(Fault(chance.uniform(at, plan.chaos_seconds), "crash", (name,), chance.choice((0.0, 0.1))))
+            faults.append(
+                Fault(chance.uniform(at, plan.chaos_seconds), "crash", (name,), seconds=chance.choice((0.0, 0.1)))
+            )
     others = [node.name for node in plan.nodes if node.name not in plan.members]
     return replace(
         plan,
@@ -109,7 +113,7 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
         kind = RETURNED if name in gone or loses_disks else REMOVED
         there = there | {name} if kind == RETURNED else there - {name}
         amount = float((may_be_lost or kind == RETURNED) and chance.random() < 0.5)
-        changes.append(Fault(at, kind, (name,), chance.choice((0.0, 0.3, 1.0, 2.0)), amount))
+        changes.append(Fault(at, kind, (name,), seconds=chance.choice((0.0, 0.3, 1.0, 2.0)), amount=amount))
     if not changes:
         return plan
     return replace(

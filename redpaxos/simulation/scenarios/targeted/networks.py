@@ -34,7 +34,11 @@ def with_several_servers(plan: Plan) -> Plan:
         seconds = chance.choice((0.1, 0.5, 2.0))
         faults.append(
             Fault(
-                chance.uniform(0.0, plan.chaos_seconds), kind, targets, seconds, float(chance.randrange(server_count))
+                chance.uniform(0.0, plan.chaos_seconds),
+                kind,
+                targets,
+                seconds=seconds,
+                amount=float(chance.randrange(server_count)),
             )
         )
     return replace(

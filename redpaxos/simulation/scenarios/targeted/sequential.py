@@ -94,7 +94,7 @@ def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, me
     # The original of a clone has to go on, and a reverted node may stop.
     is_clone = kind == CLONED
     core = tuple(each for each in names if is_clone or each != name)
-    fault = Fault(copied_at, kind, (name,), age_seconds, _AFTER_COPY_SECONDS if is_clone else 0.0)
+    fault = Fault(copied_at, kind, (name,), seconds=age_seconds, amount=_AFTER_COPY_SECONDS if is_clone else 0.0)
     caller = draw_sequential_caller(chance, TURN_SECONDS, end)
     return upgraded(
         Plan(seed, nodes, names, QUICK, LinkPlan(), (caller,), (fault,), end, core, calm_seconds=10.0, is_admitted=True)

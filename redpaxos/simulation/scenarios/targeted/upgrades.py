@@ -41,5 +41,5 @@ def upgrading(plan: Plan, chance: Random) -> Plan:
         else:
             at = chance.uniform(0.0, plan.chaos_seconds / 2)
             nodes.append(replace(node, release=former, upgraded_at=at))
-            faults.append(Fault(at, chance.choice(("stop", "crash")), (node.name,), chance.choice((0.0, 0.1))))
+            faults.append(Fault(at, chance.choice(("stop", "crash")), (node.name,), seconds=chance.choice((0.0, 0.1))))
     return replace(plan, nodes=tuple(nodes), faults=tuple(sorted(faults, key=lambda fault: fault.at)))
