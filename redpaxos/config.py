@@ -80,6 +80,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
             for name, value in given.items()
             if value is not UNSET
         }
+        # Two lists are not joined by commas: --redis is repeated for each URL, and a command is quoted as for a shell.
         if self.redis is not UNSET:
             options["redis"] = [self.redis] if isinstance(self.redis, str) else self.redis
         if isinstance(self.login_command, list):
@@ -118,7 +119,7 @@ def variable_of(option: str) -> str:
 
 
 def parsed_option(key: str, value: Any) -> Any:
-    """Return the list or the flag that text stands for."""
+    """Return the list or the flag that the text of the option `key` stands for. Any other value stays as it is."""
     if isinstance(value, str) and key in ("members", "roles"):
         return [name.strip() for name in value.split(",")]
     if isinstance(value, str) and key in ("joins", "waits", "rejoins"):
@@ -175,12 +176,12 @@ def _words_of(command: Any) -> tuple[str, ...]:
 
 
 def timeout_in(options: dict[str, Any], default_seconds: float) -> float:
-    """Return the time limit that the options give. Raises ConfigurationError if it is none."""
+    """Return the time limit that the options give. Raises ConfigurationError unless it is a number above 0."""
     given = options.get("timeout", default_seconds)
     try:
         seconds = float(given)
     except ValueError:
-        seconds = math.nan
+        seconds = math.nan  # It fails the check below.
     if not 0 < seconds < math.inf:
         raise ConfigurationError(
             f"REDPAXOS_TIMEOUT, or timeout in the file, must be a number of seconds above 0, found {given!r}"

@@ -100,6 +100,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 R = TypeVar("R", bound=Reply[Any])
 
 _LAST_QUERY_SECONDS = 3.0
+"""The time limit of the read that ends a watch, and the least for the read that begins one."""
 _SUBJECTS = tuple(Subject)
 
 # What to write in place of the methods and arguments that people bring from redis-py and etcd.
@@ -231,11 +232,11 @@ class KeyValueStore(AdvisesOnNames):
         command = CompareAndSet(checked_key(key), revision, None if value is None else checked_value(value), ephemeral)
         match self.call(command if ttl is None else with_ttl(command, ttl), timeout):
             case Refused(current):
-                return Swap(False, 0, current)
+                return Swap(succeeded=False, revision=0, current=current)
             case Written(written):
-                return Swap(True, written, None)
+                return Swap(succeeded=True, revision=written, current=None)
             case result:
-                return Swap(True, expect(result, Deleted).revision, None)
+                return Swap(succeeded=True, revision=expect(result, Deleted).revision, current=None)
 
     def txn(
         self,
@@ -283,7 +284,10 @@ class KeyValueStore(AdvisesOnNames):
         self._start(command, FOREVER_SECONDS, reply)
 
     def give_back(self, command: CompareAndSet | Delete, *, is_awaited: bool = False) -> "Future[KeyValueResult]":
-        """Start a command that has no time limit, and never wait for room."""
+        """Start a command that has no time limit. Unlike submit(), never wait because too many commands are under way.
+
+        `is_awaited` has no effect. It stays for programs that were written against an earlier release.
+        """
         return self._start(command, FOREVER_SECONDS, InterruptibleFuture())
 
     def keep_alive(self, *, timeout: float) -> "Future[None]":
@@ -303,7 +307,7 @@ class KeyValueStore(AdvisesOnNames):
 
     @property
     def release(self) -> int:
-        """Return the release as which the cluster ran at its last answer; 1 before the first."""
+        """Return the release of redpaxos as which the cluster ran at its last answer; 1 before the first."""
         return self.session.thread.engine.connection.release
 
     def why_silent(self, advice: str) -> str:
@@ -411,7 +415,7 @@ class KeyValueStore(AdvisesOnNames):
             else:
                 body = self._query_client.watch(KEY_VALUE, encode_query(position), node=node, timeout=left)
                 if not body:
-                    continue
+                    continue  # The time is over, so the last read follows.
                 page = expect(decode_answer(body), Changed)
             if page.lost:
                 problem = f"changes of revision {position.first_revision} are not kept any more"

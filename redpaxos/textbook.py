@@ -49,6 +49,7 @@ from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
 
 _DECREE = "value"
+"""The name under which the actors decide their one value."""
 # A recording ends after this pause between events, or at the latest after the longer time.
 _QUIET_SECONDS = 0.1
 _ENDING_SECONDS = 2.0

@@ -28,7 +28,7 @@ class Backlog:
         # Whether another scheduler has picked a listed job. That job stays due if the other scheduler cannot start it.
         self.has_met_another = False
         self._untried: deque[Due] = deque()
-        self._picked: dict[Due, str] = {}  # The batch, with the key of each job's pick. The key may be empty.
+        self._picked: dict[Due, str] = {}  # The batch, with the key of each pick; empty if none could be made.
         self._await_read: Callable[[], list[Stored]] = list  # Waits until the jobs of the batch are read.
         # The jobs that this scheduler could not start, each with a function that tells whether it can now.
         self._skipped: dict[Due, Callable[[], object]] = {}

@@ -30,6 +30,7 @@ from apscheduler.util import iscoroutinefunction_partial
 from redpaxos.apscheduler.timetable import value_of
 from redpaxos.kv import Item
 
+# How long a fork, and the end of the process, wait for a scheduler that is in a call to its store.
 _FORK_WAIT_SECONDS = 5.0
 _END_WAIT_SECONDS = 30.0
 _LOOP_THREAD_COUNT = min(32, (os.cpu_count() or 1) + 4)
@@ -95,7 +96,7 @@ class SchedulerHost:
         """
         if item is None:
             return None
-        job = kind.__new__(kind)
+        job = kind.__new__(kind)  # As in unpickling: the state takes the place of __init__().
         try:
             job.__setstate__(value_of(item).state())
         except Exception as error:
@@ -146,7 +147,7 @@ class SchedulerHost:
         job is on that list during the block.
         """
         pending = self._scheduler._pending_jobs
-        entry = (job, self._alias, False)
+        entry = (job, self._alias, False)  # The last part is APScheduler's `replace_existing`.
         pending.append(entry)
         try:
             yield

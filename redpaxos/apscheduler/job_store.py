@@ -56,7 +56,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         # The job that add_job() refused last. With replace_existing, the scheduler passes it to update_job() next.
         self._conflicting: Job | None = None
         self._host = SchedulerHost(on_end=self.shutdown, on_fork=self._forget_reservations)
-        self._forget_reservations()
+        self._forget_reservations()  # This makes `_reservations`.
 
     def start(self, scheduler: Any, alias: str) -> None:
         """Begin to serve a scheduler."""
@@ -115,6 +115,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
                 value = self._updated_value(job, stored)
                 # A job that is added again is written even if another scheduler has removed the stored job meanwhile.
                 is_missing = stored.job is None and job is not self._conflicting
+                # Without a value, all runs were reserved, and it is no error that the job is gone.
                 if is_missing and value is not None:
                     raise JobLookupError(job.id)
                 if value == stored.value or self._timetable().replace(stored, value):

@@ -4,6 +4,9 @@ APScheduler drops a run that starts later than the job's `misfire_grace_time`. I
 than that until a scheduler reaches them. So a scheduler notes since when it has been looking for jobs without a break,
 and adds the time that a run has waited since then to the run's grace time. The time in which no scheduler looked still
 makes a run late, as it does with any store.
+
+A *reserved* job has the due runs that this scheduler alone may start. Its `set_at` is when a program set the first of
+them.
 """
 
 import time

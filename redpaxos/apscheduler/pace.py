@@ -24,7 +24,7 @@ class Pace:
 
     def __init__(self, host: SchedulerHost) -> None:
         self._host = host
-        self._largest_count = BATCH_COUNT
+        self._largest_count = BATCH_COUNT  # Shrinks after a batch has failed, and grows again with each success.
         self._last_batch: Counter[str] = Counter()  # The number of its jobs, by the name of their executor.
         self.reserved_at = 0.0  # When the cluster confirmed the last batch.
 
@@ -41,7 +41,7 @@ class Pace:
     def has_room(self, job: Job, ahead_count: int) -> bool:
         """Return whether the job's executor would start the job soon, after `ahead_count` jobs of the same batch."""
         if ahead_count == 0:
-            return True
+            return True  # The caller has found a free worker for the first job.
         quick_count = 0
         if self.is_last_batch_recent:
             quick_count = max(0, self._last_batch[job.executor] - self._host.unfinished_count(job))

@@ -152,6 +152,7 @@ class Reservations:
         reservations = self._plan_next_batch(self._pace.batch_count(free_count), now)
         if not reservations:
             return
+        # A run seems too late. It may only have waited while other schedulers were looking.
         if any(is_missed(reservation.job, self._looking.since) for reservation in reservations):
             self._count_others_looking()
         # A full batch means a burst. The next batch is then picked during this reservation, and read while these jobs
@@ -252,7 +253,7 @@ class Reservations:
         try:
             revision = self._timetable().reserve(moves, self._name, receipt)
         except RejectedError:
-            if len(reservations) == 1:
+            if len(reservations) == 1:  # No smaller batch could succeed, so leave the job for a while.
                 self._unanswered = None
                 self._backlog.refuse(reservations[0].job.id)
                 raise
@@ -261,7 +262,7 @@ class Reservations:
             reservation.revision = revision
         self._confirmed = deque(reservations if revision else ())
         self._unanswered = None
-        if revision:
+        if revision:  # 0 means that the cluster has reserved nothing.
             self._pace.note_success(reservation.job for reservation in reservations)
         else:
             self._has_failed = True

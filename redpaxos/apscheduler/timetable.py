@@ -11,6 +11,9 @@ apscheduler/NAME/due/TIME/ID/claim/N  ephemeral: a scheduler has picked the job,
 apscheduler/NAME/receipt/HOST         the last reservation of a scheduler, for an hour
 
 Release 3 uses the first three keys in the same way and skips the others, so its schedulers can share the jobs.
+
+A *release* is a version of redpaxos. An *offer* is a list of due jobs, from which the cluster picks some for a
+scheduler.
 """
 
 import pickle
@@ -148,7 +151,7 @@ class Timetable:
         if len(job_ids) <= 1:
             return lambda: list(map(self.read, job_ids))  # Unlike a transaction, this adds nothing to the log.
         gets = tuple(Get(prefix + job_id) for job_id in job_ids for prefix in (self._jobs, self._last))
-        answer = self._store.submit(Transaction((), gets, ()))
+        answer = self._store.submit(Transaction(conditions=(), then=gets, otherwise=()))
 
         def finish() -> list[Stored]:
             results = [expect(result, Found) for result in expect(answer.result(), Branch).results]
@@ -211,7 +214,7 @@ class Timetable:
         """Delete the keys of picks, without waiting for the answer. If that fails, due() deletes the keys later."""
         for first in range(0, len(keys), OPERATION_COUNT):
             deletions = tuple(map(Delete, keys[first : first + OPERATION_COUNT]))
-            self._store.submit(Transaction((), deletions, ()))
+            self._store.submit(Transaction(conditions=(), then=deletions, otherwise=()))
 
     def next_run(self, after: datetime) -> datetime | None:
         """Return the first time after this one at which a job is due."""
@@ -241,7 +244,7 @@ class Timetable:
             writes.append(self._put_last_run(move.stored.id, move.last_run))
         # Every write of last/ID also writes or deletes job/ID, so job/ID alone tells if another scheduler was faster.
         unchanged = [_is_as_read(self._jobs + move.stored.id, move.stored.job) for move in moves]
-        branch = self._store.txn(unchanged, writes, [Get(receipt_key)])
+        branch = self._store.txn(unchanged, writes, otherwise=[Get(receipt_key)])
         if branch.succeeded:
             return branch.revision
         for stored_receipt in expect(branch.results[0], Found).items:

@@ -181,6 +181,7 @@ class _Connecting:
         return Client(await in_thread(self._connect, methodcaller("close")))
 
     async def __aenter__(self) -> Client:
+        """Connect. This object keeps only one client for `__aexit__`, so a second `async with` at once is refused."""
         client = await self
         if self._client is not None:
             await client.close()

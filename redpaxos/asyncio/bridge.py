@@ -42,10 +42,10 @@ class _LoopWaker:
         """Wake the task that waits for this future. Any thread may call this."""
         self._settled.append(waiting)
         if self._is_waking:
-            return
+            return  # The call of _settle_all() that is due will find this future too.
         loop = self._loop()
         if loop is None:
-            return
+            return  # The loop is gone, and its tasks with it.
         self._is_waking = True
         with suppress(RuntimeError):  # The loop is closed.
             loop.call_soon_threadsafe(self._settle_all)
@@ -105,7 +105,7 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
     context = copy_context()
     # A waiting greenlet must not refer to the loop, or a task without other references would never be collected.
     context.run(YIELD_TO_LOOP.set, lambda future, timeout: loop_side.switch((future, timeout)))
-    context.run(ACQUIRING.set, None)  # A task that a call has started has a copy of its context.
+    context.run(ACQUIRING.set, None)  # The copy may name the lock of an outer call, which started this task.
     worker.gr_context = context
     try:
         # Each switch returns the future and the timeout that the function waits for, or at the end its result.
@@ -185,6 +185,8 @@ class AsyncIteration(Generic[S, P, T]):
         self.__doc__ = method.__doc__
 
     def __get__(self, wrapper: AsyncWrapper[S], kind: type[AsyncWrapper[S]]) -> Callable[P, AsyncGenerator[T, None]]:
+        """Return a function whose asynchronous generator takes each step of the wrapped generator in a greenlet."""
+
         @wraps(self._method)
         async def iterate(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
             end = object()  # What next() returns at the end, because StopIteration cannot pass through a coroutine.
@@ -211,13 +213,13 @@ async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = 
             if not reply.finish(result):  # Only the first finish() counts, so the task was cancelled before.
                 discard(result)
         except BaseException as error:
-            reply.finish(None, error)
+            reply.finish(error=error)
 
     start_thread("redpaxos-blocking", call)
     try:
         await _settled(reply, None)
     except BaseException as error:
-        if not reply.finish(None, error):  # The function has ended just before the cancellation.
+        if not reply.finish(error=error):  # The function has ended just before the cancellation.
             _, its_error = reply.outcomes[0]
             if its_error is None:
                 start_thread("redpaxos-blocking", partial(discard, reply.take()))

@@ -1,4 +1,8 @@
-"""Let one of many processes run a coroutine, and another one when that process fails."""
+"""Let one of many processes run a coroutine, and another one when that process fails.
+
+This wraps the leader for threads, whose campaign runs in a greenlet (bridge.py). To *campaign* is to wait for the lock
+that makes a process the leader.
+"""
 
 import asyncio
 import reprlib
@@ -57,7 +61,7 @@ class Leader(AsyncWrapper[locks.Leader]):
         self._work = work
         self._context = copy_context()
         super().__init__(locks.Leader(store, name, self._run_work, holder))
-        self._abandon = partial(self._wrapped.stop, 0)
+        self._abandon = partial(self._wrapped.stop, timeout=0)  # Is called if the `async with` fails to begin.
         try:
             # Only the loop keeps the task. So once the loop is closed, the task is collected and withdraws.
             self._campaign = ref(self._loop.create_task(self._run(), name=f"redpaxos-lead-{name}"))
@@ -82,7 +86,7 @@ class Leader(AsyncWrapper[locks.Leader]):
         self, kind: type[BaseException] | None = None, *error: object, block: Block | None = None
     ) -> None:
         if kind is GeneratorExit:  # A coroutine that is closed cannot wait.
-            self._wrapped.stop(0)
+            self._wrapped.stop(timeout=0)
             return
         await self.stop()
         # If the cluster is away, the campaign's task is still waiting for an answer.
@@ -132,7 +136,7 @@ class Leader(AsyncWrapper[locks.Leader]):
             wait_for(ended)
         except asyncio.CancelledError:
             # The campaign is cancelled. It must not resign while the work runs.
-            self._wrapped.stop(0)
+            self._wrapped.stop(timeout=0)
             while not task.done():
                 with suppress(asyncio.CancelledError):
                     wait_for(ended)

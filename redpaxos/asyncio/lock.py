@@ -1,4 +1,8 @@
-"""Let tasks use a lock, or anything else that is built on one."""
+"""Let tasks use a lock, or anything else that is built on one.
+
+A lock knows its caller by the task and by its *flows* (locks/callers.py): the task's `contextvars` context, and the
+contexts from which that was copied.
+"""
 
 import asyncio
 import inspect
@@ -106,6 +110,7 @@ async def _await_callback(result: Awaitable[object]) -> None:
 
 @contextmanager
 def _logging_failure() -> Iterator[None]:
+    """Log what `on_lost` raises. Only SystemExit goes on, and ends the event loop as in any other callback."""
     try:
         yield
     except Exception:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 Connecting = TypeVar("Connecting")
 
 _POLL_SECONDS = 0.05
+"""How often wait() asks whether the node has stopped."""
 
 
 class Node(Generic[Connecting]):
@@ -78,6 +79,7 @@ class Node(Generic[Connecting]):
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:
+        """Start the node on another thread, because starting blocks. A node that has started stays as it is."""
         if self._started is None:
             starting = asyncio.get_running_loop().run_in_executor(None, self._serve)
             try:

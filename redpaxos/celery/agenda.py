@@ -14,6 +14,7 @@ from redpaxos.celery.failures import Failures
 from redpaxos.celery.timetables import aware
 
 _SHORTEST_SECONDS = 0.001
+"""An entry is asked again only after some time, or send_next() could ask it for ever."""
 _LONGEST_SECONDS = 300.0
 """The agenda asks each timetable at least this often, because an estimate may be wrong when summer time begins."""
 _FAILED_SECONDS = 10.0

@@ -5,6 +5,8 @@
 Beat sends as with `Scheduler`: it notes the run in the cluster while it holds the lock, and then hands the task to the
 broker. The row gets its `last_run_at` after that. Before each task, beat checks whether the tables were edited, unless
 it has just read them.
+
+A *note* is a key in the cluster that says when a row was last sent. A *one-off* row is sent once, and is then *spent*.
 """
 
 import time
@@ -47,7 +49,7 @@ class DatabaseScheduler(Scheduler):
         if self.app.conf.result_expires:
             cleanup = {
                 "task": "celery.backend_cleanup",
-                "schedule": crontab("0", "4"),
+                "schedule": crontab(minute="0", hour="4"),
                 "options": {"expire_seconds": 12 * 3600},
             }
             self.update_from_dict({"celery.backend_cleanup": cleanup})
@@ -83,17 +85,19 @@ class DatabaseScheduler(Scheduler):
         self._edited_at = tables.last_edit()
 
     def _note_sent(self, entry: RowEntry) -> bool:
+        """Note that the row is sent now. Returns False if the lock was lost."""
         self._is_sent = True
         return self._row_notes.write_sent(entry.row, self._now())
 
     def _note_refused(self, entry: RowEntry) -> None:
+        """Take back the note that the row is sent, because the broker has refused the task."""
         self._is_sent = False
         self._row_notes.take_back()
 
     def _follow_changes(self) -> None:
         """Read the rows again if they may have changed, or if the clock was put right."""
         if self._rest_from <= self._now() < self._rest_until:
-            return
+            return  # Beat has just read the rows; see _REST_FACTOR.
         with self._tables.logging_errors():
             edited_at = self._tables.last_edit()
             may_have_changed = edited_at != self._edited_at or time.monotonic() >= self._reread_at

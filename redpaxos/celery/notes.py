@@ -25,6 +25,7 @@ from redpaxos.rpc.kv_messages import KEY_LENGTH
 _NOTE_COUNT = 128
 """How many notes fit into one transaction."""
 _DEPLOYMENT = timedelta(hours=1)
+"""How long hosts with an old and a new schedule may alternate."""
 
 _Timetables = dict[str, datetime | None]
 """A task's timetables, by their digests: None while hosts have the timetable, or when a host without it took over."""

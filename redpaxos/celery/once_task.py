@@ -1,4 +1,8 @@
-"""Carry out a Celery task once, however often the broker delivers it."""
+"""Carry out a Celery task once, however often the broker delivers it.
+
+A *delivery* is one time that the broker hands a message to a worker. A *job* (once/job.py) is the work under one key,
+and its *note* is what the cluster stores of it.
+"""
 
 import inspect
 import time
@@ -88,7 +92,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         is_delivered = not request.called_directly and not request.get("is_once_running")
         work = partial(super().__call__, *args, **kwargs)
         if self._key_of is None and not is_delivered:
-            return work()
+            return work()  # A plain call has no message whose id could be its key.
         by_id = f"celery/{self.name}/{request.id}"
         key = Key(by_id, by_id) if self._key_of is None else self._key_of(*args, **kwargs)
         job_work = partial(_raising_retry, work)
@@ -120,6 +124,8 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         stores_no_results = self.ignore_result or isinstance(self.backend, DisabledBackend)
         if stores_no_results or _serializer_of(self.backend) != "json":
             return True
+        # What the JSON of kombu or Celery's backend converts, and the classes that the program has registered with
+        # kombu.
         known = (str, int, float, list, tuple, ResultBase, Retry, *json.textual_types, *getattr(json, "_encoders", ()))
         return hasattr(kind, "__json__") or issubclass(kind, known)
 

@@ -4,6 +4,8 @@
     beat/LOCK/#tables   how far the tables had got when a beat last read them, as JSON
 
 The notes decide, not the tables: no database can refuse the write of a host that has lost the lock.
+
+A *timetable* is the rule for when a task runs, such as a crontab or an interval.
 """
 
 from datetime import datetime, timedelta, tzinfo
@@ -56,9 +58,9 @@ class RowEntry(TaskEntry):
         """Return whether to send the task now, and after how many seconds to ask again."""
         now = self.app.now().timestamp()
         if self.row.starts_at and now < self.row.starts_at.timestamp():
-            return schedstate(False, self.row.starts_at.timestamp() - now)
+            return schedstate(is_due=False, next=self.row.starts_at.timestamp() - now)
         if self.row.expires_at and now >= self.row.expires_at.timestamp():
-            return schedstate(False, FOREVER_SECONDS)
+            return schedstate(is_due=False, next=FOREVER_SECONDS)
         return super().is_due()
 
 
@@ -99,7 +101,7 @@ class RowNotes:
             # A disabled row keeps its time in a note. A disabled one-off row needs no note, because it is sent again
             # once it is enabled, and there may be many such rows.
             if not row.is_one_off:
-                notes[row.id] = _Note("", known.since if known else row.last_run_at)
+                notes[row.id] = _Note(timetable="", since=known.since if known else row.last_run_at)
             if row.task:
                 with self._failures.contain(row.task["name"], "is left out, because its time cannot be computed"):
                     entry = RowEntry(app=app, row=row, **row.task)
@@ -115,7 +117,7 @@ class RowNotes:
         """Note that the row is sent. Returns False, and writes nothing, if the lock was lost."""
         known = self._known[row.id]
         self._before_sending = {row.id: known}
-        return self._write({row.id: _Note(known.timetable, now, row.is_one_off)})
+        return self._write({row.id: _Note(known.timetable, since=now, is_spent=row.is_one_off)})
 
     def take_back(self) -> None:
         """Restore the note that the last write_sent() has replaced, because the broker has refused the task."""
@@ -137,9 +139,9 @@ class RowNotes:
         """Return the latest time at which a changed row may have been edited, or None if no edit has left a sign."""
         former = self._reading
         if former and row.changed_at > former.edited_at:
-            return row.changed_at
+            return row.changed_at  # The row itself was saved since the last reading.
         if former and former.edited_at == reading.edited_at:
-            return None
+            return None  # No table was edited since the last reading.
         # An edit of the row's timetable, or an action of Django's admin, leaves only the last edit time of any table.
         return max(reading.edited_at, row.changed_at)
 
@@ -202,6 +204,7 @@ def _counts_since(entry: RowEntry, known: _Note | None, now: datetime) -> dateti
     if not times and is_interval_with_start:
         return None
     since = max(times, default=row.changed_at)
+    # A time in the future comes from a wrong clock, and must not hold the row up.
     return now if is_ahead(entry.name, since, now) else since
 
 

@@ -63,7 +63,7 @@ class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
     def is_due(self) -> Any:
         """Return whether to send the task now, and after how many seconds to ask again."""
         seconds_left = self.retry_at - time.monotonic()
-        return schedstate(False, seconds_left) if seconds_left > 0 else super().is_due()
+        return schedstate(is_due=False, next=seconds_left) if seconds_left > 0 else super().is_due()
 
 
 class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
@@ -78,8 +78,8 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     Entry = TaskEntry
     _cluster: Client | None = None  # None until it is connected. Celery may close the scheduler before.
     _agenda: Agenda | None = None  # None if the next tick has to plan again.
-    _ticked_at: datetime
-    _reaches_broker = True
+    _ticked_at: datetime  # When the last tick began, by which beat notices that the clock was put back.
+    _reaches_broker = True  # Whether the last attempt to connect to the broker has worked.
     _is_published = False  # Whether the broker has taken the task that was sent last.
 
     @wraps(Beat.__init__)  # type: ignore[misc]

@@ -49,7 +49,7 @@ def logging_errors() -> Iterator[None]:
 
 def last_edit() -> datetime:
     """Return when a row of any table was last saved or deleted."""
-    close_old_connections()
+    close_old_connections()  # Django does this between requests, which beat does not have.
     return _in_utc(PeriodicTasks.last_change()) or _NEVER
 
 
@@ -83,7 +83,7 @@ def count_run(row: Row, sent_at: datetime) -> None:
 
 def disable_spent(row: Row, sent_at: datetime | None) -> bool:
     """Disable a one-off row that was sent. Returns False, and changes nothing, if the row was edited meanwhile."""
-    unchanged = PeriodicTask.objects.filter(pk=row.id, **row.version)
+    unchanged = PeriodicTask.objects.filter(pk=row.id, **row.version)  # `version` has columns as they were read.
     return bool(unchanged.update(enabled=False, total_run_count=0, last_run_at=sent_at and _for_column(sent_at)))
 
 
@@ -122,7 +122,7 @@ def _row_of(model: Any, app: Any, failures: Failures) -> Row:
     version = {"date_changed": model.date_changed, "last_run_at": model.last_run_at}
     return Row(
         id=model.pk,
-        is_one_off=model.one_off or model.clocked_id is not None,
+        is_one_off=model.one_off or model.clocked_id is not None,  # A clocked row has only one time.
         has_run=model.total_run_count > 0,
         # Without USE_TZ, django-celery-beat takes these three for UTC.
         last_run_at=model.last_run_at and aware(model.last_run_at),

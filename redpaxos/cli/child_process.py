@@ -52,7 +52,9 @@ class Supervised:
         self._sent: set[tuple[int, int]] = set()
         # Processes that this process has no permission to signal.
         self._forbidden: set[int] = set()
+        # The lines that _say_once() has printed.
         self._printed: set[str] = set()
+        # By signal: the handlers that the end of the `with` restores.
         self._former_handlers: dict[int, Any] = {}
         # Children that this process had before it started the command.
         self._other_children: set[int] = set()
@@ -78,6 +80,7 @@ class Supervised:
         try:
             self._child = subprocess.Popen(
                 self._command,
+                # With that variable, _is_of_login() would take the command's processes for a login command.
                 env={name: value for name, value in (os.environ | environment).items() if name != SERVER_VARIABLE},
                 preexec_fn=die_with(os.getpid()),  # noqa: PLW1509 - two system calls, which take no lock.
             )
@@ -111,12 +114,12 @@ class Supervised:
                 time.sleep(min(left, pause))
                 pause = min(2 * pause, _LONGEST_POLL_SECONDS)
         status = self._child.returncode
-        return status if status >= 0 else _SIGNAL_CODE - status
+        return status if status >= 0 else _SIGNAL_CODE - status  # Popen reports a signal as its negative number.
 
     def end(self, patience_seconds: float) -> None:
         """Stop the command and all that it left running; kill what still runs after `patience_seconds`."""
         deadline = time.monotonic() + patience_seconds
-        self._sent.clear()
+        self._sent.clear()  # A process that has had SIGTERM gets it once more.
         while running := set(self._running()) - self._forbidden:
             self._stop_signal = signal.SIGTERM if time.monotonic() < deadline else signal.SIGKILL
             self._stop_all(running)
@@ -181,13 +184,13 @@ class Supervised:
                 sys.exit(_SIGNAL_CODE + number)
             return
         if self._child.poll() is None:
-            self._sent.discard((self._child.pid, number))
+            self._sent.discard((self._child.pid, number))  # A signal that comes again is forwarded again.
             self._send(self._child.pid, number)
         if number in _STOP_SIGNALS:
             # When the command has ended, wait() stops what it left with SIGTERM: background jobs of a shell ignore
             # Ctrl-C.
             self._stop_signal = signal.SIGTERM
-            self._sent.add((self._child.pid, signal.SIGTERM))
+            self._sent.add((self._child.pid, signal.SIGTERM))  # The command itself has had its signal.
 
     def _say_once(self, line: str) -> None:
         if line not in self._printed:
@@ -198,6 +201,7 @@ class Supervised:
 def _adopt_orphans(*, adopt: bool) -> None:
     """Choose whether this process becomes the parent of orphans among its descendants."""
     if sys.platform == "linux":
+        # This operation uses no further argument.
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, int(adopt), 0, 0, 0)
 
 
@@ -224,7 +228,7 @@ def _is_of_login(process: int) -> bool:
 def _is_running(child: int) -> bool:
     """Return whether a child runs, and reap it if not."""
     with suppress(ChildProcessError):  # Another thread has reaped a login command.
-        return os.waitpid(child, os.WNOHANG)[0] == 0
+        return os.waitpid(child, os.WNOHANG)[0] == 0  # waitpid() gives the pid 0 while the child runs.
     return False
 
 

@@ -44,7 +44,7 @@ class OneLineGroup(click.Group):
     """A group of commands that reports each failure with one line and an exit code."""
 
     def main(self, *args: Any, **options: Any) -> NoReturn:
-        """Run the command line, and exit."""
+        """Run the command line, and exit. Without `standalone_mode`, click leaves errors and the exit to this class."""
         try:
             code = super().main(*args, **{**options, "standalone_mode": False}) or ExitCode.DONE
         except click.exceptions.NoArgsIsHelpError as error:
@@ -56,6 +56,7 @@ class OneLineGroup(click.Group):
         except click.Abort:
             code = ExitCode.INTERRUPTED
         except OSError as error:
+            # An error of standard output names no file.
             if error.errno not in _DISK_ERRORS or error.filename is not None:
                 raise
             _discard(sys.stdout)
@@ -92,7 +93,7 @@ class OneLineGroup(click.Group):
             _discard(sys.stdout)
             return ExitCode.BROKEN_PIPE
         except (click.ClickException, click.exceptions.Exit, click.Abort):
-            raise
+            raise  # main() and click handle these.
         except Exception as error:
             code = exit_code_of(error)
             if code is None:

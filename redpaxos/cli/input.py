@@ -92,7 +92,7 @@ def _is_wrapped_json(text: str) -> bool:
     wrapping = _WRAPPING.match(text)
     start = wrapping.end() if wrapping else 0
     if not text[:start].strip():
-        return False
+        return False  # No comment or fence comes first.
     if _FIRST_KEY.match(text, start):
         return True
     try:

@@ -77,6 +77,7 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
             return
         super().emit(record)
         if record.levelno >= logging.WARNING and len(self._bursts) < _TROUBLE_COUNT:
+            # The first burst starts the one timer that ends all bursts.
             if not self._bursts:
                 timer = threading.Timer(_BURST_SECONDS, self.end_bursts)
                 timer.daemon = True

@@ -186,7 +186,7 @@ class Seconds(click.types.FloatParamType):
         try:
             seconds = float(value)
         except ValueError:
-            seconds = math.nan
+            seconds = math.nan  # It fails the check below.
         is_allowed_zero = self._may_be_zero and seconds == 0
         if not (0 < seconds < math.inf or is_allowed_zero):
             limit = "from 0 up" if self._may_be_zero else "above 0"
@@ -337,6 +337,7 @@ def place_in_file(error: click.BadParameter) -> str:
     parameter = error.param
     if context is None or parameter is None or parameter.name is None:
         return ""
+    # _load_config() has put the values of the file into that map.
     if context.get_parameter_source(parameter.name) is not ParameterSource.DEFAULT_MAP:
         return ""
     key = next((key for key, name in _ARGUMENTS.items() if name == parameter.name), parameter.name)
@@ -344,6 +345,7 @@ def place_in_file(error: click.BadParameter) -> str:
 
 
 def _read_secret(file: str | None, option: str) -> bytes:
+    """Return the secret in the file that this option names; empty without a file. A bad file is a usage error."""
     if file is None:
         return b""
     from redpaxos.config import read_secret

@@ -114,6 +114,7 @@ def _print_json_text(text: bytes) -> None:
     A terminal gets JSON's escapes for control characters.
     """
     if sys.stdout.isatty():
+        # In UTF-8, the last byte of each of these characters is its code point.
         text = _CONTROLS.sub(lambda found: b"\\u%04x" % found[0][-1], text)
     click.echo(text.replace(b"\n", b" ").replace(b"\r", b" "))
 

@@ -30,7 +30,7 @@ class SlotPrinter:
 
     def show(self, logged: LoggedSlot) -> None:
         """Print every action in a slot."""
-        if logged.slot != self._next_slot:
+        if logged.slot != self._next_slot:  # The slots between are truncated, and may have opened sessions.
             self._opened_count = None
         self._next_slot = logged.slot + 1
         for record in self._records(logged):
@@ -53,14 +53,14 @@ class SlotPrinter:
                         "id": command_id or None,
                         "value": msgspec.Raw(value),
                     }
-                case OpenSession(client, _, expiry):
+                case OpenSession(client, _, expiry_milliseconds):
                     if self._opened_count is not None:
                         self._opened_count += 1
                     yield {
                         "kind": "open",
                         "session": self._opened_count,
                         "client": client,
-                        "expiry_seconds": expiry / 1000,
+                        "expiry_seconds": expiry_milliseconds / 1000,
                     }
                 case CloseSession(session):
                     yield {"kind": "close", "session": session}
@@ -85,6 +85,7 @@ def _operation_text(machine: str, command: Any) -> str:
     """Return the text of an operation that _command() has decoded."""
     if machine == kv.KEY_VALUE:
         return _arguments(command)
+    # A body that is no text may be the call of a method of a replicated class, which is then shown as that call.
     call = None if isinstance(command, str) else describe_call(base64.b64decode(command["base64"]))
     return f"{machine}: {call or _as_text(command)}"
 

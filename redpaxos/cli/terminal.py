@@ -58,7 +58,7 @@ def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableTy
     yield _text("; ".join((time.strftime("%X"), *overview["facts"])), "dim")
     yield from (_text(warning, "yellow") for warning in overview["warnings"])
     for found in overview["tables"]:
-        note = "" if is_small and found["rows"] else found["note"]
+        note = "" if is_small and found["rows"] else found["note"]  # An empty table keeps its note on any screen.
         yield Text.assemble("\n", (found["title"], "bold"), "  ", _text(note, "dim"))
         if found["rows"]:
             yield _table(found, is_small=is_small)

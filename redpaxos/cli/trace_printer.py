@@ -1,4 +1,7 @@
-"""Print the events of `redpaxos trace` as they come, and say on standard error what the trace misses."""
+"""Print the events of `redpaxos trace` as they come, and say on standard error what the trace misses.
+
+A *ladder* is a diagram with a column for each node, and an arrow for each message.
+"""
 
 import select
 import sys
@@ -126,7 +129,7 @@ def _check_reader() -> None:
     """Raise BrokenPipeError if the output's reader has ended, so that `trace | head` ends in an idle cluster too."""
     output = select.poll()
     with suppress(OSError, ValueError):  # The output may be no file.
-        output.register(sys.stdout.fileno(), 0)
+        output.register(sys.stdout.fileno(), 0)  # It asks for no event, as poll() always reports errors and hang-ups.
     if any(state & (select.POLLERR | select.POLLHUP) for _, state in output.poll(0)):
         raise BrokenPipeError
 
@@ -139,7 +142,7 @@ class _Notices:
         self._transport = transport
         self._listener = listener
         self._began_at = time.monotonic()
-        self._said: set[str] = set()
+        self._said: set[str] = set()  # The kinds of problem that were present at the last call.
         self._dropped_count = 0
         self._gap_count = 0
 
@@ -148,6 +151,7 @@ class _Notices:
         listener = self._listener
         stats = self._transport.stats()
         problems = {kind: f"skipping frames ({example}){_advice(kind)}" for kind, example in listener.refusals.items()}
+        # That audience has each node that was heard.
         has_heard_nothing = not problems and not listener.decoder.audiences[EVERYONE]
         if not stats.connected:
             problems["connection"] = f"{stats.problem}; trying again"
@@ -157,7 +161,7 @@ class _Notices:
             )
         for kind in problems.keys() - self._said:
             say(problems[kind])
-        if stats.gaps > self._gap_count:
+        if stats.gaps > self._gap_count:  # A gap is a subscription that Redis has confirmed again.
             say("connected again; messages in between may be missing")
         dropped_count = listener.dropped_count
         if dropped_count > self._dropped_count:

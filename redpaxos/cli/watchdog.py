@@ -49,7 +49,7 @@ class Watchdog:
     def seconds_left(self) -> float:
         """Return for how long the command may still be silent."""
         now = time.monotonic()
-        with suppress(FileNotFoundError):
+        with suppress(FileNotFoundError):  # The command has not touched the file yet, or there is no watchdog.
             touched_at = os.stat(self._file).st_mtime
             if touched_at != self._touched_at:
                 # The wall clock may have been set since, but the sign came between the last look and this one.

@@ -39,6 +39,7 @@ from redpaxos.transport.custom import IncompleteTransportError, PubSub, complete
 __all__ = ["Client"]
 
 _STATUS_SECONDS = 3.0
+"""How long forget() waits for the actors' reports, which tell whether every member is up."""
 
 
 class Client:
@@ -251,7 +252,7 @@ class Client:
         Raises UndecidedError if the decree has no value yet, RejectedError if the name is invalid, and NotDoneError if
         there is no answer within `timeout` seconds.
         """
-        return self.carry_out(checked(check_decree, name), secrets.token_hex(16), None, timeout)
+        return self.carry_out(checked(check_decree, name), secrets.token_hex(16), command=None, timeout=timeout)
 
     def log(
         self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT
@@ -404,7 +405,10 @@ class Client:
         return list(was_forgotten.values()).count(False)
 
     def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
-        """Have a command chosen in a group. Without a command, return what was chosen. Callers check the arguments."""
+        """Have a command chosen in a group, which is the log or a decree. Without a command, return what was chosen.
+
+        Callers check the arguments.
+        """
         thread = self._thread
         entry = thread.run(thread.engine.carry_out, group, request_id, command, thread.seconds(timeout))
         return to_decision(entry, mine=is_proposed(command, entry))

@@ -91,6 +91,7 @@ def shared_client(
     """
 
     def connect() -> _Entry:
+        """Make the client, and note the versions of its files, so that a change to one gives a new client."""
         options = read_options()
         named_files = (os.environ.get(variable_of("config")), *map(options.get, _SECRET_FILES))
         paths = [expand_home(path) for path in named_files if path]
@@ -98,6 +99,7 @@ def shared_client(
         url = None if "redis" in options else server()
         target = Target.find(options, url, cluster, secret=None, timeout=None)
         client = target.connect()
+        # Not at the exit, where the program's exit handlers may still use the client.
         finalize(client, _close_when_idle, client.kv).atexit = False
         return _Entry(client, target.cluster, files)
 
@@ -134,18 +136,18 @@ def _add(key: tuple[int, Hashable], made: _Entry) -> _Entry:
 
 
 def _off_the_loop(connect: Callable[[], _Entry]) -> _Entry:
-    """Connect. For a task do that on another thread, because it would block the event loop."""
+    """Connect. If a task of asyncio calls, connect on another thread, so that the event loop is not blocked."""
     if YIELD_TO_LOOP.get() is None:
         return connect()
     reply: Reply[_Entry] = Reply()
     context = copy_context()  # A program's function may find its settings there.
-    context.run(YIELD_TO_LOOP.set, None)
+    context.run(YIELD_TO_LOOP.set, None)  # The other thread has no event loop, and may sleep.
 
     def call() -> None:
         try:
             reply.finish(context.run(connect))
         except BaseException as error:
-            reply.finish(None, error)
+            reply.finish(error=error)
 
     start_thread("redpaxos-blocking", call)
     wait_for(reply)

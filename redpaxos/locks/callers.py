@@ -91,9 +91,8 @@ class Block:
     def __init__(self, subject: object = None) -> None:
         """`subject` is the object that the statement enters; None while that is not known."""
         self.before: Container[object] = ()  # What the caller had acquired before the statement.
-        self.caller: Caller | None = (
-            None  # Who has begun the statement. The collector may end it inside another caller.
-        )
+        # Who has begun the statement. The collector may end the statement inside another caller.
+        self.caller: Caller | None = None
         self.held: Any = None  # What `__enter__` has acquired.
         self.end: Callable[[], object] | None = None  # Gives that up without waiting; idempotent.
         self.subject_id = id(subject)
@@ -107,6 +106,7 @@ class Block:
         """
         reference = vars(_next).pop("block", None)  # pop() is one step, so no second `__enter__` gets the same block.
         block: Block | None = None if reference is None else reference()
+        # A block of None was fetched from the class, for any object.
         if block is None or block.subject_id not in (id(subject), id(None)):
             return Block()
         block.subject_id = id(subject)
@@ -159,6 +159,7 @@ class _BlockExit(partial[Any]):
         update_wrapper(self, method)
 
     def __get__(self, subject: object, kind: type | None = None) -> Callable[..., Any]:
+        """Return `__exit__` with a new Block, which this thread's next `__enter__` finds by Block.of()."""
         try:
             if subject is None:
                 # ExitStack fetches `__exit__` from the class. Dropping that one ends nothing, because pop_all() lets a
@@ -172,7 +173,7 @@ class _BlockExit(partial[Any]):
             if self._is_async:
                 bound = partial(_begin_async_exit, block, bound)
             witness = _Witness()
-            vars(bound)["witness"] = witness
+            vars(bound)["witness"] = witness  # So the witness lives exactly as long as `bound`.
             block.watch = ref(witness, block.note_end)
             _next.block = ref(block)
             return bound

@@ -88,7 +88,7 @@ class Line(Struct, frozen=True):
         if not await thread.locks.finish_removals(self.prefix, deadline):
             raise engine.connection.silence(f"no answer within {seconds:.1f} s")
         last = await read(engine, Range(self.prefix, limit=self.lookahead, descending=True), deadline)
-        return await self.obstacle_in(engine, last, 0, deadline) is not None
+        return await self.obstacle_in(engine, last, skip=0, deadline=deadline) is not None
 
 
 class ClaimQueue:
@@ -136,6 +136,7 @@ class ClaimQueue:
                     thread.run(await_change, thread.engine, watched, page.revision, FOREVER_SECONDS)
                     page = self._store.ls(self._prefix, limit=1, timeout=timeout)
                 except NotDoneError as error:
+                    # A cluster that is down may come back, so only these two cases end the observation.
                     if self._store.is_closed or isinstance(error, OtherClusterError):
                         raise
 
@@ -156,7 +157,7 @@ def locks_of(
     claims: dict[str, list[Claim]] = {}
     for item in store.items(LOCKS + prefix, timeout=timeout):
         name, separator, _ = item.key.removeprefix(LOCKS).rpartition(_SEPARATOR)
-        if separator:
+        if separator:  # Any other key under lock/ is no claim.
             claims.setdefault(name, []).append(_claim(item))
     yield from claims.items()
 
@@ -177,7 +178,7 @@ def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = CL
 
 def guard_for(claim: Item) -> Condition:
     """Return the condition that is true while this claim exists."""
-    if claim.session:
+    if claim.session:  # The claim ends with its session, and is never written again.
         return Condition(claim.key, Subject.REVISION, "=", claim.created)
     # A claim with a time limit is written again whenever the limit changes, so its revision does not stay.
     return Condition(claim.key, Subject.VERSION, ">", 0)
@@ -192,11 +193,11 @@ async def await_change(
     """
     position = Changes(prefix, revision + 1)
     until = engine.loop.now + min(seconds, _CHECK_SECONDS)
-    while body := await engine.reads.watch(KEY_VALUE, encode_query(position), "", until - engine.loop.now):
+    while body := await engine.reads.watch(KEY_VALUE, encode_query(position), node="", timeout=until - engine.loop.now):
         page = expect(decode_answer(body), Changed)
         if page.lost:  # The store has forgotten some changes, which may include the awaited one.
             return
-        if any(change.value is None or not only_removal for change in page.changes):
+        if any(change.value is None or not only_removal for change in page.changes):  # A removal has no value.
             return
         position = Changes(prefix, page.next_revision, page.next_skip)
 
@@ -204,7 +205,7 @@ async def await_change(
 async def read(engine: Engine, question: Get | Range, deadline: float) -> Found:
     """Read keys on the client's thread. The read is linearizable, because it decides who holds a lock."""
     seconds = round(deadline - engine.loop.now, 3)
-    body = await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", "", seconds)
+    body = await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", node="", timeout=seconds)
     return expect(decode_answer(body), Found)
 
 

@@ -8,6 +8,10 @@ every time limit holds whether or not the caller runs.
 The cluster ends a session no earlier than `ttl` after it has last heard of the session, and the client knows that time
 from the session's answers. So a holder needs only its clock: it counts the claim as lost when two thirds of the `ttl`
 have passed, and has a third left to stop its work.
+
+A *line* (claims.py) says where a kind of claim queues up, and by which rule. Its *opening* is a transaction to carry
+out once the claim is first, and its *search* lets the store choose a free key to claim. A *try* is one claim that
+acquire() makes. The *handover* is the reply that brings the try's claim to the caller.
 """
 
 import logging
@@ -77,7 +81,7 @@ class Holding(Event):
     _session: ClientSession  # From the first try on.
     # Of the last try. It gets the claim when that is first, or None when the caller has waited long enough.
     _handover: Reply[Item | None] | None = None
-    _timers: tuple[Timer, ...] = ()
+    _timers: tuple[Timer, ...] = ()  # Of the last try; its removal cancels them.
     _has_ended = False  # Whether the last removal has begun. No try follows it.
 
     def __init__(self, session: SessionHandle, line: Line, what: str) -> None:
@@ -134,7 +138,8 @@ class Holding(Event):
                     return False
                 if self.take(handover):
                     self.claim = claim
-                    return not self.is_over
+                    return not self.is_over  # Another thread may have given up meanwhile.
+                # The client's thread has taken the claim back.
                 wait = max(0.0, deadline - time.monotonic())
                 # The last try is never taken back, or an event loop that is always slow would try for ever.
                 patience = wait or FOREVER_SECONDS
@@ -165,7 +170,7 @@ class Holding(Event):
         """Return whether the claim is lost. This reads the clock, so it is right at once after the process paused."""
         if self.claim is not None and not self.is_over:
             if self._thread.is_forked:
-                return True
+                return True  # The claim belongs to the parent process.
             if time.monotonic() >= self.sure_until():
                 self.set()
         return bool(self.future.outcomes)
@@ -196,7 +201,7 @@ class Holding(Event):
         except NotDoneError:
             if not self._thread.is_closed:
                 raise
-            is_held = False
+            is_held = False  # A client that is closed has lost its claims.
         if not is_held and self.token:  # A claim that another thread has released meanwhile is not lost.
             self.set()
         return is_held
@@ -229,6 +234,7 @@ class Holding(Event):
         is_lost = self.is_set()
         wants_answer = confirms or is_lost
         if not wants_answer or not can_wait():
+            # The end of the client waits for the removal instead. After the `ttl` the claim ends by itself.
             self.give_up(min(timeout, self._ttl))
             return
         self.give_up()
@@ -242,10 +248,10 @@ class Holding(Event):
             has_session_ended = isinstance(error, OutcomeUnknownError) and not self._thread.is_closed
             is_loss_likely = is_lost and has_session_ended
             if was_there is False or is_loss_likely:
-                self.future.finish()
+                self.future.finish()  # Sets the event without calling `on_lost`, since the error tells the caller.
                 raise LockLostError(f"{self.what} was lost while it was needed: others may have held it since")
         problem = f"no answer in time whether {self.what} was held until now; it is free after its ttl at the latest"
-        raise OutcomeUnknownError(problem, "")
+        raise OutcomeUnknownError(problem, request_id="")
 
     # ---- on the client's thread: waiting until the claim is first ----------------------------------------------------
 
@@ -253,7 +259,7 @@ class Holding(Event):
         self, handover: Reply[Item | None], wait: float, timeout: float, life: float | None, patience: float
     ) -> None:
         """Begin one try of acquire(), whose outcome `handover` gets."""
-        if self._has_ended:
+        if self._has_ended:  # The holding was given up before this try.
             handover.finish(None)
             return
         loop = self._engine.loop
@@ -313,10 +319,12 @@ class Holding(Event):
                 return None
         if life:
             # Written again with a time to live, the claim belongs to the session no more, and outlasts this process.
-            limit = Transaction((guard_for(claim),), (Expiring(Put(claim.key, claim.value), float(life)),), ())
+            expiring = Expiring(Put(claim.key, claim.value), float(life))
+            limit = Transaction((guard_for(claim),), then=(expiring,), otherwise=())
             if not expect(await execute(operation(limit), deadline), Branch).succeeded:
-                raise OutcomeUnknownError(PLACE_LOST, "")
+                raise OutcomeUnknownError(PLACE_LOST, request_id="")
             self._session.ephemerals.discard(self._handover)
+            # If the caller never gives the claim up, the client stops keeping track of it when its life is over.
             forget = partial(self._thread.locks.kept.pop, self, None)
             self._timers += (loop.at(loop.now + life, forget),)
             return replace(claim, session=0)
@@ -409,7 +417,7 @@ class Holding(Event):
         """Remove the claim of one try, if `making` has made one, and return whether the claim was held until now."""
         try:
             if self.has_left:
-                return True
+                return True  # The holder's own transaction has removed the claim.
             if making is None:
                 return False
             return await self._requests.remove(making, self._session)

@@ -71,10 +71,10 @@ class Leader:
         self._work = work
         self._holding = self._new_holding()
         self._term: Term | None = None  # While the work runs.
-        self._stopped = Event()
-        self._ended = Event()
-        self._thread: threading.Thread | None = None
-        self._client.before_close[self._stop_in_time] = None
+        self._stopped = Event()  # Set by stop().
+        self._ended = Event()  # Set when the campaign runs no more.
+        self._thread: threading.Thread | None = None  # The campaign's own thread, if start() has made one.
+        self._client.before_close[self._stop_in_time] = None  # The client's close() calls the keys of this dict.
 
     @property
     def is_leading(self) -> bool:
@@ -116,7 +116,7 @@ class Leader:
     @ends_block
     def __exit__(self, kind: type[BaseException] | None = None, *error: object, block: Block | None = None) -> None:
         # The collector must not wait for the work, which may need what the interrupted code holds.
-        self.stop(0 if kind is GeneratorExit else None)
+        self.stop(timeout=0 if kind is GeneratorExit else None)
 
     def start(self) -> Self:
         """Campaign on a thread of its own, which does not keep the program from ending."""
@@ -151,7 +151,7 @@ class Leader:
 
     def _abandon(self) -> None:
         """Stop without waiting. enter_held() calls this if an exception interrupts the beginning of a `with`."""
-        self.stop(0)
+        self.stop(timeout=0)
 
     def _end(self) -> None:
         """Note that the campaign runs no more; idempotent."""
@@ -200,10 +200,11 @@ class Leader:
                 log.warning("has lost the leadership of %r, and campaigns again", self.name)
             term.stop.set()  # For threads that the work has left running.
             self._term = None
-        with suppress(LockLostError, OutcomeUnknownError):
+        with suppress(LockLostError, OutcomeUnknownError):  # The term is over in either case.
             holding.release(self._client.seconds(CLIENT_TIMEOUT))
         return is_finished
 
     def _stop_in_time(self) -> None:
         """Give the work as much time as after a loss, before the client closes."""
+        # A holder counts its lock as lost after SURE_PART of the `ttl`, and has the rest to stop.
         self.stop((1 - SURE_PART) * self._session.ttl)

@@ -113,7 +113,7 @@ class Lock(ClaimQueue):
         # The last holding of each flow that has used this object, so that the flow never reads another caller's token.
         self._last: WeakKeyDictionary[Flow, Holding] = WeakKeyDictionary()
         self._latest: Holding | None = None  # The last holding that any caller has entered through this object.
-        self._losses = Losses()
+        self._losses = Losses()  # Chooses the event that `lost` returns.
 
     @property
     def token(self) -> int:
@@ -178,7 +178,7 @@ class Lock(ClaimQueue):
             seconds = 0.0
         elif waits_for_ever_by_default and timeout is not CLIENT_TIMEOUT:
             self._advise(timeout)
-        begin_flow()
+        begin_flow()  # Gives the caller's context a flow, by which later calls recognise the caller.
         timeout = self._store.seconds(timeout)
         caller = self.callers.current()
         # A semaphore gives its holder a further permit. Any other lock has to know whether the caller holds it already.
@@ -255,6 +255,7 @@ class Lock(ClaimQueue):
         return locked
 
     def __enter__(self) -> Self:
+        """Acquire the lock, and tie the acquisition to this `with`. Raises LockTimeoutError if the wait is over."""
         block = self._begin_block(self)
         try:
             if not self.acquire():
@@ -274,8 +275,9 @@ class Lock(ClaimQueue):
         *,
         block: Block | None = None,
     ) -> None:
+        """Release what this `with` has acquired, on whichever thread the statement ends."""
         if self._client_thread.is_forked:
-            return
+            return  # The lock belongs to the parent process.
         block = block or Block()
         # A block holds nothing if the lock was entered by hand, or by an acquire() that a program has replaced.
         if block.held is None and error is None:
@@ -399,7 +401,7 @@ class Lock(ClaimQueue):
                 return False
             self._losses.settle(holding)
             holding.owner = caller
-            holding.table = self._holdings
+            holding.table = self._holdings  # The client refers to a reentrant table only weakly.
             self._holdings[holding] = None  # After the owner is set, because other threads see the holding from now on.
             self._enter(holding)
         except BaseException:
@@ -474,7 +476,7 @@ class Lock(ClaimQueue):
         assert block.caller is not None
         holding = self._own(block.caller)
         if holding is None:
-            return
+            return  # acquire() has failed, or a program has replaced it.
         entry = next(reversed(holding.entries), None)  # As _last_entry(), which would be a call for each lock.
         if entry not in block.before:
             block.held = holding
@@ -487,7 +489,7 @@ class Lock(ClaimQueue):
         A signal handler may have raised just after acquire() has succeeded.
         """
         self._fill_block(block)
-        block.note_end(None)
+        block.note_end(None)  # Gives up what the block holds.
 
     def _advise(self, timeout: float) -> None:
         """Log once for each client that `timeout` does not limit the wait for the lock, as it does in `threading`.

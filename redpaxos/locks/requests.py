@@ -2,6 +2,9 @@
 
 A *claim* is the key that holds or waits for a lock, a permit, a place or a queue item. It *is first* when no earlier
 claim is in its way (claims.py). All of this runs on the client's thread, and holding.py decides when.
+
+A *line* says where claims queue up, and by which rule. Its `lookahead` is how many of the claims ahead are read at
+once; with 0 a claim never waits.
 """
 
 import math
@@ -43,17 +46,18 @@ class ClaimRequests:
         line = self._line
         # One transaction appends the claim and reads the queue's tail: the new claim, and then the claims ahead of it.
         tail = Range(line.prefix, limit=1 + line.lookahead, descending=True)
-        self.making = operation(Transaction((), (Append(line.prefix, line.value, ephemeral=True), tail), ()))
+        append = Append(line.prefix, line.value, ephemeral=True)
+        self.making = operation(Transaction(conditions=(), then=(append, tail), otherwise=()))
         entered: Branch = await self.execute(self.making, min(end, loop.now + timeout))
         page = expect(entered.results[1], Found)
         key = appended_key(line.prefix, entered.revision)
-        while page.items and page.items[0].key == key:
+        while page.items and page.items[0].key == key:  # While the claim exists, it begins the page.
             claim = page.items[0]
             is_alone = len(page.items) == 1 and not page.more
             if is_alone or not line.lookahead:
                 return claim
             try:
-                obstacle = await line.obstacle_in(engine, page, 1, min(end, loop.now + timeout))
+                obstacle = await line.obstacle_in(engine, page, skip=1, deadline=min(end, loop.now + timeout))
                 if obstacle is None:
                     return claim
                 if loop.now >= deadline:
@@ -67,7 +71,7 @@ class ClaimRequests:
                 if is_hopeless or loop.now >= deadline:
                     raise
                 await loop.sleep(loop.now + PAUSE_SECONDS)
-        raise OutcomeUnknownError(PLACE_LOST, "")
+        raise OutcomeUnknownError(PLACE_LOST, request_id="")
 
     async def search(self, command: ClaimFree, deadline: float) -> ClaimedKey | None:
         """Claim the first free key, and return it; None if none is free.

@@ -6,6 +6,9 @@
 - A cancellation, Ctrl-C and SystemExit leave the note, as a death does: they end the work at any line.
 - With `keep=0` a result counts only for callers that came before it. A later caller replaces it by the note of its own
   start.
+
+The *note* (note.py) is the key in the cluster that says whether the job is started or done. `known` is the note as this
+caller has last read or written it.
 """
 
 import inspect
@@ -106,7 +109,8 @@ class Job:
     """One call of a job. In Celery, `message` is the id of the message that is delivered."""
 
     def __init__(self, client: Client, key: Key, rules: Rules, codec: ResultCodec, message: str = "") -> None:
-        # Release 3 knows the job by the key as it is printed, but has no jobs with `keep=0`.
+        # Hosts with release 3 of redpaxos know the job by the key as it is printed, so the note is under both keys.
+        # That release has no jobs with `keep=0`.
         keys = [key.text] if rules.keep == 0 else [key.text, key.as_printed]
         self._note = LockedNote(client, keys, rules.ttl)
         self._key = self._note.key
@@ -208,11 +212,13 @@ class Job:
         # The note may be this caller's own, from an attempt that got no answer.
         has_died = was_started and known != self._start
         if has_died and self._rules.if_died == "raise":
+            # The note was read before this caller had the lock, and the worker may have finished since.
             if self._note.is_unchanged():
                 self._note.release()
                 keys = " and ".join(["that key", *map(repr, self._note.keys[1:])])
                 raise WorkerDiedError(
-                    f"a worker started {self._key!r} and left no result: delete {keys} to run the job again", ""
+                    f"a worker started {self._key!r} and left no result: delete {keys} to run the job again",
+                    request_id="",
                 )
             return False
         self._start = Note("started", self._note.token)
@@ -229,7 +235,7 @@ class Job:
         if self._note.is_forked:
             return result  # The work has forked this process, and the parent stores the result.
         for note in self._codec.notes_with(result, Note("done", self._note.token, message=self._message)):
-            if not note.has_result:
+            if not note.has_result:  # The last note has only the reason why the result is not stored.
                 _log.error(
                     "%.200r is done, but other callers will not get its result: %s", self._key, note.why_not_stored
                 )

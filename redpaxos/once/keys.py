@@ -193,7 +193,7 @@ def _held_by(part: Any) -> list[Any]:
 
 def _flaw_in(text: str, parts: list[Any]) -> str:
     """Return what keeps the text from telling calls apart, or "" if nothing does. `parts` are the objects behind it."""
-    numbers = {int(number, 0) for number in _NUMBER.findall(text)}
+    numbers = {int(number, 0) for number in _NUMBER.findall(text)}  # With base 0, the prefix 0x means hexadecimal.
     if not numbers.isdisjoint(map(id, parts)):
         return _ADDRESS
     for flaw, pattern in _VAGUE.items():

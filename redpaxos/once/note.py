@@ -6,6 +6,9 @@ beginning and its digest.
 
 Some calls had another KEY in release 3 (keys.py). Such a call takes the locks of both keys and writes its note under
 both, in one transaction. So a host of release 3 waits for it and finds its result, and the other way round.
+
+A *release* is a version of redpaxos. A *holding* (locks/holding.py) is one acquisition of a lock, and has a `token`
+only from then until it is given up.
 """
 
 import re
@@ -77,7 +80,7 @@ class LockedNote:
         self.may_block = True  # False in a task of asyncio, whose thread must not wait at the end of the `with`.
 
     def __enter__(self) -> None:
-        Block.of(self).end = self._give_up
+        Block.of(self).end = self._give_up  # Is called even if a signal keeps `__exit__` from running.
 
     @ends_block
     def __exit__(
@@ -85,7 +88,7 @@ class LockedNote:
     ) -> None:
         if error is not None and self.may_block:
             for holding in self._holdings.values():
-                holding.leave(error)
+                holding.leave(error)  # Gives the lock up, and may wait a moment for the cluster.
         self._give_up()
 
     @property
@@ -147,7 +150,7 @@ class LockedNote:
         """Release the lock, if it is held."""
         for holding in self._holdings.values():
             if holding.token:
-                with suppress(RedpaxosError):
+                with suppress(RedpaxosError):  # The lock was lost, or is free after its ttl at the latest.
                     holding.release(self._store.seconds(CLIENT_TIMEOUT))
 
     def _new_holding(self, key: str) -> Holding:
@@ -183,14 +186,16 @@ class LockedNote:
     def _check_waiting(self) -> None:
         """Raise OutcomeUnknownError if it is of no use to wait for the cluster."""
         connection = self._store.session.thread.engine.connection
-        if connection.other_cluster is not None:
+        if connection.other_cluster is not None:  # Only another cluster of the same name answers.
             raise connection.doubt(f"the state of job {self.key!r} is unknown")
         if not can_wait():
             raise OutcomeUnknownError(
-                f"the state of job {self.key!r} is unknown, because no answer can arrive here", ""
+                f"the state of job {self.key!r} is unknown, because no answer can arrive here", request_id=""
             )
         if self._store.is_closed:
-            raise OutcomeUnknownError(f"the state of job {self.key!r} is unknown, because the client was closed", "")
+            raise OutcomeUnknownError(
+                f"the state of job {self.key!r} is unknown, because the client was closed", request_id=""
+            )
 
     def _learn_from(self, items: list[Item | None]) -> None:
         """Take the note from what the keys have. If they differ, prefer a job that is done, then the later start."""

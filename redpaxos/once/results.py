@@ -2,6 +2,8 @@
 
 A note has the result as plain JSON, which the return annotation turns into its types again. Where that would change the
 result, the note also has its exact form (exact.py). Release 3 reads only the plain one.
+
+The *note* (note.py) is what the cluster stores of a job. A *release* is a version of redpaxos.
 """
 
 import inspect
@@ -162,6 +164,7 @@ def _may_be_stored(kind: type) -> bool:
     That is so for models of pydantic, dicts and paths, and for general classes such as `object` and `Iterable`.
     """
     with suppress(TypeError):  # issubclass() refuses most protocols, which then get the benefit of the doubt.
+        # A class is general if one that can be stored is a subclass of it.
         is_general = any(issubclass(stored, kind) for stored in (*COLLECTIONS, dict, str, int, float, PurePath))
         return is_general or is_model(kind) or issubclass(kind, dict | PurePath)
     return True

@@ -52,12 +52,12 @@ class Barrier:
         line = Line(self._places, b"%d" % self.parties, lookahead=0, is_placed_once=True)
         place = Holding(self._store.session, line, f"the place in {self.name!r}")
         try:
-            place.acquire(0.0, deadline.answer_seconds())
+            place.acquire(wait=0.0, timeout=deadline.answer_seconds())
             has_passed = self._has_passed(place, deadline)
             self._tidy_up(place)
         except (NotDoneError, OutcomeUnknownError) as error:
             raise OutcomeUnknownError(
-                f"barrier {self.name!r} may have counted this caller, and may have opened: {error}", ""
+                f"barrier {self.name!r} may have counted this caller, and may have opened: {error}", request_id=""
             ) from error
         finally:
             place.give_up()
@@ -86,11 +86,11 @@ class Barrier:
         # The gate is read first: a place that is still there afterwards was there when the gate was moved.
         found = self._store.ls(self._gate, timeout=deadline.answer_seconds())
         items = list(self._store.items(self._places, timeout=deadline.answer_seconds()))
-        gate = found.items[0] if found.items else Item(self._gate, b"0", 0, 0, 0)
+        gate = found.items[0] if found.items else Item(self._gate, b"0", revision=0, created=0, version=0)
         passed = int(gate.value)  # The revision of the last place that has passed. A place's token is its revision.
-        if place.token not in (item.revision for item in items):
+        if place.token not in (item.revision for item in items):  # The place has gone, as when its session has ended.
             place.give_up()
-            raise OutcomeUnknownError(_LOST, "")
+            raise OutcomeUnknownError(_LOST, request_id="")
         if place.token <= passed:
             return True
         last = _last_of_group([item for item in items if item.revision > passed])

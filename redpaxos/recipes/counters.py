@@ -1,4 +1,7 @@
-"""Count in the key-value store: a number that callers add to, and ids that are given only once."""
+"""Count in the key-value store: a number that callers add to, and ids that are given only once.
+
+A *release* is a version of redpaxos. A client takes its cluster for release 1 until the first answer.
+"""
 
 import reprlib
 import time
@@ -48,7 +51,7 @@ class Counter:
         can_store_add = self._store.release >= CLAIM_RELEASE and abs(amount) < AMOUNT_LIMIT
         if can_store_add:
             added = self._store.call(Add(self._key, int(amount)), _answer_seconds(seconds, deadline))
-            if isinstance(added, Found):
+            if isinstance(added, Found):  # Otherwise the store cannot read the number in the key.
                 return _number(added.items[0])
         return self._add_by_comparing(amount, seconds, deadline)
 

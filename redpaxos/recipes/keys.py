@@ -79,7 +79,10 @@ class Deadline:
         """Return whether a key of this range is free now, which means that no caller has claimed the key."""
         thread = self._store.session.thread
         query = encode_query(free)
-        body = thread.run(thread.engine.reads.ask, KEY_VALUE, query, "linearizable", "", self.answer_seconds())
+        no_chosen_node = ""
+        body = thread.run(
+            thread.engine.reads.ask, KEY_VALUE, query, "linearizable", no_chosen_node, self.answer_seconds()
+        )
         return bool(expect(decode_answer(body), Found).items)
 
     def await_free(self, free: Free) -> bool:

@@ -1,6 +1,7 @@
 """Know which members of a party are alive.
 
-A member has a *place*: a claim that never has to wait, and that ends with the member's session.
+A member has a *place*: a claim that never has to wait, and that ends with the member's session. A *holding*
+(locks/holding.py) keeps that claim, and has a `token` only from joining until it is given up.
 """
 
 from collections.abc import Iterator
@@ -69,7 +70,7 @@ class Party:
         After OutcomeUnknownError it is gone when `ttl` is over at the latest.
         """
         if (place := self._place()).token:
-            with suppress(LockLostError):
+            with suppress(LockLostError):  # A member that has lost its place is gone too.
                 place.release(self._store.seconds(timeout))
 
     def members(self, *, timeout: float = CLIENT_TIMEOUT) -> list[str]:
@@ -83,12 +84,13 @@ class Party:
         """
         known: list[str] | None = None
         while True:
+            # The revision is read before the members, so that the wait below misses no change.
             revision = self._store.ls(self._line.prefix, limit=0).revision
             members = self.members()
             if members != known:
                 known = members.copy()
                 yield members
-            Deadline(self._store, None).await_change(self._line.prefix, revision)
+            Deadline(self._store, timeout=None).await_change(self._line.prefix, revision)
 
     def __enter__(self) -> Self:
         self._join(CLIENT_TIMEOUT, Block.of(self))
@@ -123,8 +125,8 @@ class Party:
         place = Holding(self._store.session, self._line, self._what)
         former.give_up()
         try:
-            place.acquire(0.0, seconds)
-            self._losses.settle(place)
+            place.acquire(wait=0.0, timeout=seconds)
+            self._losses.settle(place)  # An event that `lost` has returned before now follows this place.
             self._places[place] = None
             self._places.pop(former, None)
             if place is not self._place():  # Another thread has joined at the same time, and its place counts.

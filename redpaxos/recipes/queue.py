@@ -7,6 +7,9 @@ time to live instead of a session.
 
 The store finds and claims the first free item in one command. Before release 4 workers race for that item, with the
 same keys.
+
+A *holding* (locks/holding.py) keeps one claim, and a *line* tells it which claim to make. A *release* is a version of
+redpaxos.
 """
 
 import queue
@@ -43,6 +46,7 @@ from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.kv_messages import checked_value, expect, with_ttl
 
 _PAGE_COUNT = 64
+"""How many keys a worker that races reads at first."""
 
 
 class EmptyError(NotDoneError, queue.Empty):
@@ -191,7 +195,7 @@ class Queue:
         for line in lines:
             holding = Holding(self._store.session, line, f"an item of queue {self.name!r}")
             try:
-                if holding.acquire(0.0, deadline.answer_seconds(), patience=deadline.left()):
+                if holding.acquire(wait=0.0, timeout=deadline.answer_seconds(), patience=deadline.left()):
                     return self._item_of(holding)
             except BaseException:
                 holding.give_up()
@@ -212,7 +216,7 @@ class Queue:
         while True:
             # A worker that expects no item reads first, so an idle queue writes nothing to the log.
             if is_likely or deadline.has_free(free):
-                yield Line(self._order, b"", search=ClaimFree(free, holder_value(""), attached=self._values))
+                yield Line(self._order, value=b"", search=ClaimFree(free, holder_value(""), attached=self._values))
             self._had_item = False
             if not deadline.left():
                 return
@@ -254,7 +258,8 @@ class Queue:
         unchanged = Condition(entry.key, Subject.REVISION, "=", entry.revision)
         # Each claim writes the entry again, so that its version counts the attempts. _keys_of() uses the two reads.
         counting = (Put(entry.key, b""), Get(entry.key), Get(appended_key(self._values, entry.created)))
-        return Line(entry.key + CLAIM_MARK, holder_value(""), opening=Transaction((unchanged,), counting, ()))
+        opening = Transaction((unchanged,), then=counting, otherwise=())  # Is carried out once the claim is first.
+        return Line(entry.key + CLAIM_MARK, holder_value(""), opening=opening)
 
     def _first_free_entry(self, page: Found, deadline: Deadline) -> Item | None:
         """Return the first entry that no claim follows, from this page on."""

@@ -3,6 +3,9 @@
 The token is the value of the lock's claim, so any process that knows the token can release the lock. A caller waits
 with a claim that ends with its session. Once that claim is first, a time limit takes the place of the session: the lock
 then outlives its process, as a key in Redis does.
+
+A *claim* is the key that holds or waits for the lock, and the first claim holds it. A *holding* (locks/holding.py)
+keeps a claim in this process. A *flow* (locks/callers.py) stands for the thread or task that calls.
 """
 
 import hashlib
@@ -64,7 +67,7 @@ class Acquisition:
 
     def bind(self, client: Client, login: Hashable, name: Any) -> None:
         """Say which lock this is about, and through which client to reach it from now on."""
-        self._has_moved = self.client is not None
+        self._has_moved = self.client is not None  # A second call comes after the login has changed.
         self._store = client._store(_TTL_SECONDS)  # noqa: SLF001 - a part of the client.
         self.queue = ClaimQueue(self._store, _to_name(name))
         self.client = client
@@ -99,6 +102,7 @@ class Acquisition:
 
     def release(self) -> bool:
         """Release the lock. Returns False if this acquisition does not hold it."""
+        # Without a holding, or with one whose client may be refused by now, the claim is found and deleted directly.
         if self.holding is None or self._has_moved:
             is_released = self._delete_claim()
             if self.holding is not None:

@@ -1,4 +1,8 @@
-"""Implement both replacements of redis-py's lock, in blocking calls. The lock for asyncio runs them in a greenlet."""
+"""Implement both replacements of redis-py's lock, in blocking calls. The lock for asyncio runs them in a greenlet.
+
+The `local` of a lock (local.py) knows which acquisition is the caller's. A *claim* is the key that holds the lock in
+the cluster, and a *holding* keeps that key in this process.
+"""
 
 import logging
 import os
@@ -154,6 +158,7 @@ class OnCluster:
 
     def _is_locked(self) -> bool:
         with _errors_of_redis():
+            # An acquisition without a token serves only to reach the lock.
             return self._bound(Acquisition(b"")).queue.locked()
 
     def _is_owned(self) -> bool:
@@ -207,7 +212,7 @@ class OnCluster:
         """
         new = self.local.own()
         if new is None or new is before:
-            return
+            return  # acquire() has added nothing.
         if not new.is_open:
             return  # The attempt has failed.
         block.held = new
@@ -222,7 +227,7 @@ class OnCluster:
         The lock may be held all the same: a signal handler may have raised an exception just after acquire().
         """
         self._fill_block(block, before)
-        block.note_end(None)
+        block.note_end(None)  # Gives up what the block holds.
 
     def _empty_block(self, block: Block | None, held: Acquisition | None) -> None:
         """Untie the acquisition from its `with` once release() has returned, so that the `with` does not give it up.

@@ -45,7 +45,7 @@ def login_of(server: Any) -> Hashable:
     with suppress(TransportUrlError):  # Connecting raises that again, unless the configuration file names the servers.
         addresses = [each for address in addresses_of_client(server) for each in (address, *address.sentinels)]
         return tuple((address.service, _fingerprint(address.settings)) for address in addresses)
-    return type(server).__name__
+    return type(server).__name__  # The address of this client cannot be read.
 
 
 def _fingerprint(settings: dict[str, Any]) -> Hashable:

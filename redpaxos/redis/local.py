@@ -49,6 +49,7 @@ class Local:
         """Note how the caller's attempt has ended. A failed attempt does not replace what the caller holds."""
         flow = current_flows()[0]
         if acquisition.is_open:
+            # A token that this caller has set is dropped, because own() would prefer it to the new acquisition.
             former = self._last.pop(_task_or_thread(), None) or self._last.get(flow)
             self._overtaken = None if self._latest is former else self._latest
             self._last[flow] = acquisition

@@ -33,7 +33,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
 
         Callers get it in the order of asking, and do not poll.
         """
-        begin_flow()
+        begin_flow()  # So later calls recognise this caller, and the tasks and threads that have its context.
         return self._acquire(token, blocking, blocking_timeout, sleep)
 
     def locked(self) -> bool:

@@ -16,6 +16,7 @@ from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.settings import Settings
 
 _SENT_BYTES = FRAME_BYTES // 2
+"""The largest content that a client sends."""
 SIZE_LIMIT = (
     f"a value has at most {Settings().value_bytes} bytes, or up to {_SENT_BYTES} if the nodes have a higher value_bytes"
 )

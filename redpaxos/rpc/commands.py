@@ -6,6 +6,7 @@
   not end as not done.
 - A decree goes first to the *owner* of first ballots, the one proposer that may skip phase 1. Clients that want the
   same name decided meet there, so their proposers do not compete.
+- A *group* is one instance of the protocol: the log, or one decree. A *decree* is a name that gets one value, once.
 """
 
 import json
@@ -26,8 +27,10 @@ from redpaxos.rpc.leaders import LeaderFinder, ProposerId, answers, leads
 from redpaxos.rpc.reads import Reads
 
 _SEARCH_SECONDS = 0.25
+# The *patience* is how long an attempt waits for its answer. It doubles with each attempt of a call.
 _FIRST_PATIENCE_SECONDS = 0.25
 _LAST_PATIENCE_SECONDS = 2.0
+# The pause after a redirection, which doubles too.
 _FIRST_PAUSE_SECONDS = 0.02
 _LAST_PAUSE_SECONDS = 0.25
 _BUSY_SECONDS = 0.25
@@ -37,6 +40,7 @@ _OWNER_SECONDS = 10.0
 _UNKNOWN_COUNT = 10_000
 """The client remembers this many calls whose outcome is unknown."""
 _INTEGER_DIGITS = 4000
+"""By default Python converts no text of over 4300 digits to an int."""
 
 
 class _Attempts:
@@ -64,12 +68,12 @@ class _Attempts:
     def hear(self, source: str, message: WireMessage) -> None:
         """Close the attempts that a proposer has answered for good, and end the call if the answer settles it."""
         if not isinstance(message, Outcome) or self.ended.outcomes:
-            return
+            return  # It is no answer, or the call has ended already.
         if message.kind is not OutcomeKind.DONE and self.open.isdisjoint(message.attempts):
             return  # It answers another call with the same id, or an attempt that has been answered.
         if message.kind is not OutcomeKind.UNKNOWN:
             self.open -= set(message.attempts)
-        if message.kind in (OutcomeKind.UNKNOWN, OutcomeKind.REDIRECT):
+        if message.kind in (OutcomeKind.UNKNOWN, OutcomeKind.REDIRECT):  # The call goes on at another proposer.
             self.is_redirected = True
             return
         # Any other refusal ends only its own attempts, because the settings of another node may allow more.
@@ -90,7 +94,7 @@ class Commands:
         # The proposer that was the last to answer, and when.
         self._answered: ProposerId | None = None
         self._answered_at = -math.inf
-        self._owner_sought_at = -math.inf
+        self._owner_sought_at = -math.inf  # When the client last looked for an owner that was away.
         self._unknown: dict[tuple[str, str], None] = {}  # The groups and ids of calls that ended with an open attempt.
 
     async def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Entry:
@@ -98,7 +102,7 @@ class Commands:
         attempts = _Attempts()
         key = group, request_id
         asking = self._loop.start(self._keep_asking(group, request_id, command, attempts))
-        # That task never returns. If it raises, its error ends the call.
+        # That task never returns. If it raises, its error ends the call. A reply calls the keys of `wakers` when done.
         asking.wakers[lambda: attempts.ended.finish(*asking.outcomes[0])] = None
         self._connection.listen(key, attempts.hear)
         try:
@@ -191,7 +195,7 @@ class Commands:
             return leaders.leader or self._answered
         other = self._answered or leaders.leader
         if leaders.owner is not None or other is None:
-            return leaders.owner
+            return leaders.owner  # If that is None too, the caller searches.
         if now - self._owner_sought_at >= _OWNER_SECONDS:
             # This call does not wait for the search. Later calls profit if the owner is back.
             self._owner_sought_at = now

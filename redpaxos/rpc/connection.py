@@ -1,6 +1,8 @@
 """Send a client's messages, and pass each answer to the task that waits for it.
 
 A *topic* is what a question has in common with its answers, such as a number. A task listens to its question's topic.
+
+A *release* is a version of redpaxos. A cluster runs as one release, and each frame says as which its sender speaks.
 """
 
 import math
@@ -94,7 +96,7 @@ class Connection:
         self._codec = codec
         self._cluster = cluster
         self._channels = Channels(cluster)
-        self._incarnation = random.getrandbits(60)
+        self._incarnation = random.getrandbits(60)  # Nodes count the frames of each incarnation of a sender from 1.
         self._sent_count: dict[str, int] = {}  # By channel.
         # Drops frames that the network repeats, so that no answer counts twice.
         self._duplicate_filter = DuplicateFilter()
@@ -122,7 +124,7 @@ class Connection:
 
         def hear(source: str, answer: WireMessage) -> None:
             if heard.outcomes:
-                return
+                return  # An earlier answer was accepted.
             if accept is None or accept(source, answer):
                 heard.finish((source, answer))
 
@@ -160,8 +162,8 @@ class Connection:
         envelope = Envelope(
             self._cluster,
             self.name,
-            "",
-            "",
+            "",  # A client has no store,
+            "",  # and so no store id.
             self._incarnation,
             sequence,
             letters,
@@ -217,6 +219,7 @@ class Connection:
         """Pass the answers in a frame to their listeners, unless it is malformed, repeated, or of another cluster."""
         try:
             envelope = self._codec.decode(payload, channel)
+            # Only nodes answer, and each on a channel that has its own name.
             if Channels.sender(channel) != envelope.source or envelope.source.startswith(CLIENT_PREFIX):
                 raise MalformedError("forged", f"{envelope.source!r} on {channel!r}")
         except MalformedError as error:
@@ -225,11 +228,13 @@ class Connection:
         stream = f"{channel}/{envelope.store_id}"
         if not self._duplicate_filter.is_fresh(stream, envelope.incarnation, envelope.sequence):
             return
+        # A client that was given no cluster id trusts the first that it hears. Of any other cluster it drops the
+        # frames, and only notes that cluster for its error messages.
         is_first_id = not self.cluster_id and is_cluster_id(envelope.cluster_id)
         if is_first_id or envelope.cluster_id == self.cluster_id:
             self.cluster_id = envelope.cluster_id
             self.other_cluster = None
-            self.release = min(envelope.offer or 1, RELEASE)
+            self.release = min(envelope.offer or 1, RELEASE)  # To a client, `offer` is the cluster's release.
         elif not _is_report_of_new_node(envelope):
             first_heard_at = self.loop.now if self.other_cluster is None else self.other_cluster.first_heard_at
             self.other_cluster = ForeignCluster(first_heard_at, printable(envelope.cluster_id))
@@ -257,4 +262,4 @@ def topic_of(group: str, message: WireMessage) -> Hashable:
         case TransferLeadership(attempt=attempt) | LeadershipTransferred(attempt=attempt):
             return attempt
         case _:
-            return getattr(message, "number", None)
+            return getattr(message, "number", None)  # Other answers repeat their question's number.

@@ -27,7 +27,7 @@ class Engine:
         only_node: str = "",
         settings: CallSettings = CALL_SETTINGS,
     ) -> None:
-        self.loop = Loop(0.0)
+        self.loop = Loop(now=0.0)
         self.connection = Connection(self.loop, transport, cluster, name, codec=codec, random=random)
         self.leaders = LeaderFinder(self.connection)
         self.reads = Reads(self.connection, self.leaders, only_node)

@@ -1,4 +1,7 @@
-"""A client's requests that let data go: trim the log, and list and forget decrees."""
+"""A client's requests that let data go: trim the log, and list and forget decrees.
+
+A *decree* is a name that gets one value, once. A forgotten decree has lost its value, and is never decided again.
+"""
 
 import secrets
 from collections.abc import Callable, Iterator, Sequence
@@ -24,6 +27,7 @@ from redpaxos.rpc.handles import RawReport, RollCall
 from redpaxos.rpc.thread import ClientThread
 
 _ATTEMPT_SECONDS = 1.0
+"""A request without an answer is sent again after this long."""
 
 
 async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning: bool = False) -> int:
@@ -47,7 +51,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
 
     await engine.leaders.require_release(TRIM_RELEASE, "trimming the log", timeout)
     # The first question changes nothing. So a mistyped revision is rejected, even if the log is about to reach it.
-    start = await ask(1, is_beginning=False, on_sent=None)
+    start = await ask(revision=1, is_beginning=False, on_sent=None)
     if not _can_begin_at(start, before, is_beginning=is_beginning):
         raise RejectedError(f"the log cannot begin at revision {before}: its next entry will have {start.end_revision}")
     try:
@@ -58,7 +62,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
         if not sent.done():
             raise
         problem = f"the log did not begin at revision {before} within {timeout} s, and may yet; ask again"
-        raise OutcomeUnknownError(problem, "") from error
+        raise OutcomeUnknownError(problem, request_id="") from error
     return start.first_revision
 
 
@@ -66,7 +70,7 @@ def _can_begin_at(log: LogStart, revision: int, *, is_beginning: bool) -> bool:
     """Return whether trim_log() can have the log begin at this revision, or an earlier call has done so."""
     if is_beginning:
         is_done = log.first_revision == log.end_revision == revision
-        return is_done or log.end_revision <= 1
+        return is_done or log.end_revision <= 1  # Only a log that has never had an entry can jump.
     is_done = log.first_revision >= revision
     return is_done or revision <= log.end_revision
 
@@ -90,12 +94,13 @@ def list_decrees(
         for name, votes in sorted(_votes_by_name(pages, after).items()):
             is_forgotten = any(vote.ballot == FORGOTTEN for vote in votes)
             is_unanimous = len(votes) == len(pages) and all(vote == votes[0] for vote in votes)
+            # A digest of 0 means that the acceptor has not cast the vote itself.
             is_chosen = is_unanimous and bool(votes[0].digest)
             try:
                 if not is_forgotten and not is_chosen:
                     find(name, timeout=budget.left)
             except UndecidedError:
-                continue
+                continue  # The votes have chosen no value.
             except ForgottenError:
                 is_forgotten = True
             yield name, is_forgotten
@@ -127,11 +132,13 @@ def forget_decrees(
     sent: Reply[None] = Reply()  # Done once a request may have left. From then on, silence means unknown.
 
     def is_last(node: str, answer: WireMessage) -> bool:
+        """Note an answer, and return whether every actor has answered now."""
         if isinstance(answer, DecreesForgotten):
             silent.discard((node, answer.kind))
         return not silent
 
     async def forget(request: ForgetDecrees, seconds: float) -> None:
+        """Repeat the request until every actor has answered. Raises NotDoneError after `seconds`."""
         connection = thread.engine.connection
         deadline = thread.engine.loop.now + seconds
         last_answer = await connection.ask(
@@ -150,7 +157,9 @@ def forget_decrees(
         if not sent.done():
             raise
         problem = f"no answer from {_shown({node for node, _ in silent})} within {budget.timeout} s"
-        raise OutcomeUnknownError(f"{problem}: some nodes may have forgotten the value; ask again", "") from error
+        raise OutcomeUnknownError(
+            f"{problem}: some nodes may have forgotten the value; ask again", request_id=""
+        ) from error
 
 
 def _shown(nodes: set[str]) -> str:
@@ -162,6 +171,7 @@ async def _pages(connection: Connection, request: ListDecrees, timeout: float) -
     by_members: dict[str, dict[str, DecreesPage]] = {}
 
     def is_last(node: str, page: WireMessage) -> bool:
+        """Note a page, and return whether it completes a quorum."""
         if not isinstance(page, DecreesPage):
             return False
         by_members.setdefault(page.members, {})[node] = page

@@ -34,6 +34,8 @@ _ANSWERING_THREADS = (CLIENT_THREAD, "transport ", "AcceptorActor-", "ProposerAc
 
 
 class _ClientTimeout(float):
+    """A number that a call recognises by its identity, and that a signature shows by its name."""
+
     def __repr__(self) -> str:
         return "CLIENT_TIMEOUT"
 
@@ -170,6 +172,7 @@ class InterruptibleFuture(Reply[T], Future[T]):
         return self.take()
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
+        """Wait until the reply is done, and return its error or None. Raises TimeoutError after `timeout` seconds."""
         if not self.outcomes:
             self.sleep(timeout)
         if not self.outcomes:
@@ -181,7 +184,7 @@ class InterruptibleFuture(Reply[T], Future[T]):
             raise InvalidStateError(f"{self!r} is done already")
 
     def set_exception(self, exception: BaseException | None) -> None:
-        if not self.finish(None, exception):
+        if not self.finish(error=exception):
             raise InvalidStateError(f"{self!r} is done already")
 
     def finish(self, result: T | None = None, error: BaseException | None = None) -> bool:
@@ -215,6 +218,7 @@ def can_wait() -> bool:
     if sys.is_finalizing():
         return False
     thread = threading.current_thread()
+    # Only the threads of redpaxos have that flag.
     carries_answers = hasattr(thread, OWN_FLAG) and thread.name.startswith(_ANSWERING_THREADS)
     return not carries_answers
 

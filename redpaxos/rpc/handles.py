@@ -24,6 +24,7 @@ from redpaxos.rpc.thread import ClientThread
 RawReport: TypeAlias = dict[str, Any]
 
 _LONGEST_TTL_SECONDS = 24 * 60 * 60
+# With this many operations or bytes without an answer, await_room() waits.
 _WAITING_COUNT = 16_384
 _WAITING_BYTES = 16 * 1024 * 1024
 _CONSISTENCIES = get_args(Consistency)
@@ -43,9 +44,9 @@ class SessionHandle:
         """Start an operation. Its `reply` gets its result, or its error after at most its `timeout`."""
         check_size("operation", pending.body)
         thread = self.thread
-        thread.posted_bytes += len(pending.body)
+        thread.posted_bytes += len(pending.body)  # await_room() counts these too.
         if not thread.post(thread.engine.sessions.submit, self.ttl, pending, reply=pending.reply, may_gather=True):
-            raise RejectedError(FORKED)
+            raise RejectedError(FORKED)  # post() fails only in a forked process.
 
     def await_room(self, timeout: float) -> None:
         """Wait while too many operations have no answer. Raises NotDoneError after `timeout` seconds.
@@ -80,6 +81,7 @@ class QueryClient:
 
     def __init__(self, thread: ClientThread) -> None:
         self._thread = thread
+        # Not at the exit, where the program's exit handlers may still use the client.
         finalize(self, _close_unreferenced, thread).atexit = False
 
     def ask(self, machine: str, question: bytes, consistency: Consistency, *, node: str = "", timeout: float) -> bytes:
@@ -96,7 +98,7 @@ class QueryClient:
         return thread.run(thread.engine.reads.ask, machine, question, consistency, node, thread.seconds(timeout))
 
     def watch(self, machine: str, question: bytes, *, node: str = "", timeout: float) -> bytes | None:
-        """Return the machine's answer once it has one, or how far it is after a while.
+        """Return the machine's answer once it has news. After a while without any, the answer tells only its progress.
 
         Returns None if the time is over.
         """
@@ -117,7 +119,7 @@ class RollCall:
     """The actors that have reported, and those that their reports name."""
 
     def __init__(self, reports: Iterable[RawReport] = ()) -> None:
-        self.reports: dict[tuple[str, str], RawReport] = {}
+        self.reports: dict[tuple[str, str], RawReport] = {}  # By node and kind of actor.
         self.actors: set[tuple[str, str]] = set()  # Node and kind, of the nodes that have reported.
         self.members: set[str] = set()
         self.voters: set[str] = set()  # The nodes whose acceptor has reported, and is admitted.

@@ -38,14 +38,14 @@ class ClientLocks:
         # Only the client's thread uses these two.
         self.kept: dict[Kept, None] = {}
         self.removals: dict[Reply[Any], Removal] = {}  # Those under way, by the reply that gets their outcome.
-        # Callers use these two.
+        # Callers use these two. The first has the acquisitions that the reentrant objects of each lock share.
         self.reentrant_tables: WeakValueDictionary[Any, Any] = WeakValueDictionary()
         self.has_advised = False  # Whether a warning has explained the `timeout` of acquire().
 
     async def finish_removals(self, prefix: str = "", deadline: float | None = None) -> bool:
         """Wait for the removals with this prefix that are under way now, and return whether these have all ended.
 
-        Without a `deadline`, wait for each removal as long as it lingers.
+        Without a `deadline`, wait for each removal until its `lingers_until`.
         """
         present = {reply: removal for reply, removal in self.removals.items() if removal.prefix.startswith(prefix)}
         for reply, removal in present.items():
@@ -59,7 +59,10 @@ class ClientLocks:
         await self.finish_removals()
 
     async def prepare_exit(self, *, is_last: bool) -> None:
-        """Wait for the removals that are under way. At the last chance, first give up for callers that cannot."""
+        """Wait for the removals that are under way, because the process ends.
+
+        `is_last` says that the program's exit handlers have run. Then first give up the claims that callers have left.
+        """
         if is_last:
             for kept in list(self.kept):
                 kept.leave_at_exit()

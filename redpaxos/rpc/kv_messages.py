@@ -98,7 +98,7 @@ def encode_command(command: KeyValueCommand) -> bytes:
     """Return a command as bytes. Raises RejectedError, which names the field, if no replica would accept it."""
     body = encode_query(command)
     try:
-        command_decoder.decode(body)
+        command_decoder.decode(body)  # Only decoding checks the types and limits of the fields.
     except msgspec.ValidationError as error:
         # The cause may be a value that is text. That is rare, so only a command that has failed is converted.
         plain = _with_bytes(command)
@@ -121,6 +121,7 @@ def _with_bytes(command: KeyValueCommand) -> KeyValueCommand:
         return replace(command, value=checked_value(command.value))
     if isinstance(command, Expiring):
         return replace(command, write=_with_bytes(command.write))
+    # A transaction whose parts are no lists stays as it is, and the caller then reports it as invalid.
     if isinstance(command, Transaction) and all(isinstance(part, list | tuple) for part in astuple(command)):
         then = tuple(map(_with_bytes, command.then))
         otherwise = tuple(map(_with_bytes, command.otherwise))
@@ -150,7 +151,7 @@ def expect(result: KeyValueResult, kind: type[Result]) -> Result:
 
 
 def needed_release(command: KeyValueCommand) -> tuple[int, str]:
-    """Return the first release that executes the command, and the words for what the release before it lacks."""
+    """Return the first release of redpaxos that executes the command, and that feature's name for an error message."""
     if isinstance(command, Add | ClaimFree):
         return CLAIM_RELEASE, f"the command {type(command).__name__}"
     operations = (*command.then, *command.otherwise) if type(command) is Transaction else (command,)

@@ -2,6 +2,8 @@
 
 A client may have thousands of calls under way. If the leader is slow, all those calls time out at once. So the calls
 search together: one call asks the proposers, and all calls that search at about that time share the answers.
+
+A *release* is a version of redpaxos. A cluster runs as an older release until its leader *turns* it to a newer one.
 """
 
 import math
@@ -66,7 +68,8 @@ class LeaderFinder:
 
     def __init__(self, connection: Connection) -> None:
         self.leader: ProposerId | None = None  # The last proposer that said that it leads, until it is doubted.
-        # The owner of first ballots (paxos/consensus/first_ballots.py), once it is known and until it is doubted.
+        # The owner of first ballots, which is the one proposer that may skip phase 1 of a decree
+        # (paxos/consensus/first_ballots.py). None until it is known, and once it is doubted.
         self.owner: ProposerId | None = None
         # Is called whenever a proposer says that it leads.
         self.on_leader: Callable[[ProposerId], object] = lambda leader: None
@@ -75,9 +78,9 @@ class LeaderFinder:
         self.last_heard_at = -math.inf
         self._connection = connection
         self._loop = connection.loop
-        self._owner_name = ""
+        self._owner_name = ""  # The owner's node, which follows from the members.
         self._asked_at = -math.inf
-        self._question_count = 0
+        self._question_count = 0  # Numbers the questions, so that a search can skip older answers.
         self._heard: dict[str, _LastAnswer] = {}  # By node, in the order of arrival.
         connection.listen(LEADERS, self._hear)
 
@@ -93,6 +96,7 @@ class LeaderFinder:
         question = self._question_count
 
         def first_that(test: Wanted) -> ProposerId | None:
+            """Return the first proposer that passes the test, of those that have answered since the question."""
             for answer in self._heard.values():
                 if answer.question >= question and test(answer.proposer, answer.leader):
                     return answer.proposer
@@ -171,7 +175,7 @@ class LeaderFinder:
             if not open_attempts:
                 raise
             problem = f"{error}; {transferee} may still take over, and redpaxos status shows who leads"
-            raise OutcomeUnknownError(problem, "") from error
+            raise OutcomeUnknownError(problem, request_id="") from error
 
     async def _hand_over(self, leader: ProposerId, transferee: str, deadline: float, open_attempts: set[int]) -> bool:
         """Ask one leader to hand over, and return whether the transferee leads.
@@ -191,10 +195,11 @@ class LeaderFinder:
             case _, LeadershipTransferred() as answer:
                 if answer.kind is OutcomeKind.REJECTED:
                     raise RejectedError(answer.reason)
-                self.doubt(leader)
+                self.doubt(leader)  # The leader may have changed, so the next call has to search.
                 if answer.kind is not OutcomeKind.UNKNOWN:
                     open_attempts.discard(request.attempt)
                 if answer.kind in (OutcomeKind.NOT_DONE, OutcomeKind.UNKNOWN):
+                    # While an attempt is open, transfer() makes an OutcomeUnknownError of this.
                     raise NotDoneError(answer.reason)
                 return answer.kind is OutcomeKind.DONE
         return False

@@ -28,6 +28,7 @@ from redpaxos.rpc.reads import PAGE_SECONDS
 from redpaxos.rpc.thread import ClientThread
 
 _FOLLOW_SECONDS = 0.2
+"""How often a reader that follows the slots asks for new ones."""
 
 LoggedAction = OpenSession | Operations | CloseSession | ExpireSession | DigestRequest | MajorityDigest
 """An action that gives no entry: a step in the life of a session, or a comparison of the replicas' states."""
@@ -38,8 +39,7 @@ class LoggedCommand(Struct, frozen=True):
 
     revision: int
     id: str
-    # The JSON text as the client wrote it.
-    json: bytes
+    json: bytes  # The JSON text as the client wrote it.
 
 
 class LoggedSlot(Struct, frozen=True):
@@ -121,6 +121,7 @@ class LogReader:
         slot = from_slot
         while True:
             page = self._slots(slot, node, timeout)
+            # This numbers the page's slots, skips the truncated ones, and returns where the next page begins.
             found, slot = assign_slots(slot, page.slots, page.truncated_slots)
             yield from (logged_slot(number, chosen) for number, chosen in found)
             if slot >= page.end_slot:
@@ -130,15 +131,17 @@ class LogReader:
 
     def end_slot(self, *, node: str, timeout: float) -> int:
         """Return the first slot that the node has not executed."""
+        # No slot is that high, so the page is empty and tells only the end.
         return self._slots(END_SLOT, node, timeout).end_slot
 
     def learned(self, group: str, timeout: float) -> Entry | None:
         """Return the decision of a decree's group as one node knows it, or None if none comes in `timeout` seconds."""
         budget = TimeBudget(timeout)
         # One number for all questions that wait, so that a node that is asked again answers once.
-        waiting = ReadLog(secrets.randbits(60), 1, waits=True)
+        waiting = ReadLog(secrets.randbits(60), first_revision=1, waits=True)
         while True:
-            source, page = self._entries(group, 1, "", max(budget.left, 2 * PAGE_SECONDS))
+            # A decision is the only entry of its group. Even without time left, there is time to ask two nodes.
+            source, page = self._entries(group, revision=1, node="", timeout=max(budget.left, 2 * PAGE_SECONDS))
             if page.entries:
                 return page.entries[0]
             left = budget.left
@@ -149,7 +152,7 @@ class LogReader:
     def first_revision(self, *, node: str, timeout: float) -> int:
         """Return the first revision that is not trimmed."""
         try:
-            self._entries(LOG, 1, node, timeout)
+            self._entries(LOG, revision=1, node=node, timeout=timeout)
         except TrimmedError as error:
             return max(error.first_revision, self.trimmed_end)
         return self.trimmed_end
@@ -159,6 +162,7 @@ class LogReader:
 
         Without `node`, any node answers, and the revisions that this client was told of count too.
         """
+        # No revision is that high, so the page is empty and tells only the end.
         _, page = self._entries(LOG, END_SLOT, node, timeout)
         return page.end_revision if node else max(page.end_revision, self._reads.told_revision + 1)
 

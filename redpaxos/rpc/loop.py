@@ -21,6 +21,7 @@ T = TypeVar("T")
 Work: TypeAlias = Coroutine[None, None, T]
 Timer: TypeAlias = list[Any]
 """A list, which a heap compares fast: the due time, a number that breaks ties, and the function (None if cancelled)."""
+# Indexes into a Timer.
 _DUE = 0
 _ACT = 2
 
@@ -39,7 +40,7 @@ class Loop:
         self.soon = self._ready.append  # Has a function called in this pass, after those that are ready now.
         self._current: Reply[Any] = Reply()  # The task that is running, or ran last.
         self._timers: list[Timer] = []
-        self._timer_limit = _SPARE_TIMER_COUNT
+        self._timer_limit = _SPARE_TIMER_COUNT  # With more timers than this, the cancelled ones are dropped.
         self._numbers = count()
         self._is_closed = False
 
@@ -57,7 +58,7 @@ class Loop:
         """End another task where it waits, if it still runs. Its `finally` blocks run, and must not wait."""
         if (work := self._tasks.pop(task, None)) is not None:
             work.close()
-            task.finish(None, NotDoneError(CLOSED if self._is_closed else "the call was given up"))
+            task.finish(error=NotDoneError(CLOSED if self._is_closed else "the call was given up"))
 
     def close(self) -> None:
         """End all tasks. Each gets NotDoneError where it waits, so that the task can say what became of its request."""
@@ -121,7 +122,7 @@ class Loop:
                     return first[_DUE]  # type: ignore[no-any-return]
                 heapq.heappop(self._timers)
                 if act is None:
-                    continue
+                    continue  # The timer was cancelled.
             try:
                 act()
             except BaseException as error:  # Not even SystemExit ends the thread.
@@ -131,7 +132,7 @@ class Loop:
     def _step(self, task: Reply[Any], error: Exception | None = None) -> None:
         """Run a task until it waits or ends. With `error`, raise that where the task waits."""
         if (work := self._tasks.get(task)) is None:
-            return
+            return  # The task has ended, or was cancelled, since it was woken.
         self._current = task
         try:
             if error is None:
@@ -143,9 +144,9 @@ class Loop:
             task.finish(end.value)
         except Exception as failure:
             del self._tasks[task]
-            if not isinstance(failure, RedpaxosError):
+            if not isinstance(failure, RedpaxosError):  # An error of redpaxos is an outcome, and any other is a bug.
                 self.on_failure(failure)
-            task.finish(None, failure)
+            task.finish(error=failure)
 
 
 def cancel_timer(timer: Timer | None) -> None:

@@ -28,8 +28,10 @@ Consistency = Literal["linearizable", "session", "stale"]
 
 PAGE_SECONDS = 1.0
 """How long the client waits for one node's page of the log."""
+# The *patience* is how long a read waits for one node. It doubles with each try.
 _FIRST_PATIENCE_SECONDS = 0.25
 _LAST_PATIENCE_SECONDS = 2.0
+# The pause after a node has said that it cannot answer. For a watch it doubles each time.
 _FIRST_PAUSE_SECONDS = 0.02
 _LAST_PAUSE_SECONDS = 2.0
 _WATCH_SECONDS = 2.0
@@ -60,6 +62,7 @@ class Reads:
         leaders = self._leaders
         is_linearizable = consistency == "linearizable"
         needs_leader = is_linearizable and not node
+        # The node has to have executed the slots below this one: for a session, all that earlier answers reflected.
         from_slot = self._connection.seen_slot if consistency == "session" else 0
         read = Read(next(self._connection.numbers), machine, question, is_linearizable, from_slot=from_slot)
         began = loop.now
@@ -110,6 +113,7 @@ class Reads:
             answer = self._answer_in(await self._connection.ask(target, read, min(deadline, loop.now + _WATCH_SECONDS)))
             if answer is not None and answer.known:
                 return answer.body
+            # A cluster of the same name with another id may have replaced this client's, as after a restore.
             other = self._connection.other_cluster
             if other is not None and loop.now - other.first_heard_at >= self.patience_seconds:
                 raise self._connection.silence("the watch has ended")
@@ -167,7 +171,7 @@ class Reads:
         match await self._connection.ask(node, question, self._loop.now + timeout, group=group):
             case None:
                 return None
-            case _, LogStart(first_revision=first):
+            case _, LogStart(first_revision=first):  # The node no longer has what was asked for.
                 raise TrimmedError(first) if group == LOG else ForgottenError(FORGOTTEN_REASON)
             case _, page:
                 entries = page.entries if isinstance(page, LogPage) else ()
@@ -176,7 +180,7 @@ class Reads:
                 return page
 
     def leave(self, node: str) -> None:
-        """Read elsewhere from now on, because this node is silent or stays behind."""
+        """Let the next read look for a node again, because this one is silent or stays behind."""
         if self._any_node == node:
             self._any_node = ""
 

@@ -3,6 +3,8 @@
 A caller only appends to the inbox and wakes that thread. So a caller takes no lock, starts no thread, and can leave
 nothing half changed. That makes post() safe in a signal handler, in the collector and in an exit handler, wherever
 these interrupt the program. The client's thread works in passes: it empties the inbox, runs the engine, and sleeps.
+
+The *engine* (engine.py) has all state of the client. A *release* is a version of redpaxos.
 """
 
 import atexit
@@ -43,6 +45,7 @@ from redpaxos.transport.threads import start_thread
 T = TypeVar("T")
 
 _REPEAT_SECONDS = 0.25
+"""answers() sends its question again after this long without any answer."""
 _GATHER_COUNT = 8
 """With this many operations under way, the client *gathers* new ones for a moment, and sends them together."""
 _GATHER_SECONDS = 0.001
@@ -77,10 +80,10 @@ class ClientThread:
         self._process = os.getpid()
 
         self.before_close: dict[Callable[[], object], None] = {}  # close() calls these first, on its caller's thread.
-        self.is_closing = False
-        self.is_closed = False
-        self._has_begun_end = False
-        self._ended: Reply[None] = Reply()
+        self.is_closing = False  # From the request to close on.
+        self.is_closed = False  # Once the client waits for its unlocks no more.
+        self._has_begun_end = False  # Keeps end() from running twice, since its own passes call it.
+        self._ended: Reply[None] = Reply()  # Done when the transport is closed too.
 
         # Each entry has a function, its arguments, and the reply that is refused if the function is never called.
         self.inbox: deque[tuple[Callable[..., object], tuple[Any, ...], Reply[Any] | None]] = deque()
@@ -98,7 +101,7 @@ class ClientThread:
         if host is None:
             self._thread = start_thread(CLIENT_THREAD, partial(self._run, bell))
         else:
-            self._thread, self._wake = host
+            self._thread, self._wake = host  # The transport's thread, and the function that wakes it.
             self._is_guest = True
             self._wake()
         _watch_exit(self)
@@ -163,7 +166,7 @@ class ClientThread:
     def result_of(self, reply: Reply[T]) -> T:
         """Wait for a reply that the client's thread finishes in time by itself, and return its result."""
         if not wait_for(reply):
-            raise OutcomeUnknownError(f"the call goes on without its caller, because {_CANNOT_WAIT}", "")
+            raise OutcomeUnknownError(f"the call goes on without its caller, because {_CANNOT_WAIT}", request_id="")
         try:
             return reply.take()
         finally:
@@ -204,12 +207,14 @@ class ClientThread:
         last = unread  # The end at which the client's thread adds answers.
 
         def collect(source: str, answer: WireMessage) -> None:
+            """Add an answer to the chain."""
             nonlocal last
             former = last
             last = Reply()
             former.finish(_Link((source, answer), last))
 
         async def ask() -> None:
+            """Send the question, and collect the answers until the time is over."""
             sent: Reply[None] = Reply()
             deadline = loop.now + timeout
             connection.listen(topic, collect)
@@ -298,16 +303,18 @@ class ClientThread:
         self.is_closing = True
         self.is_closed = True
         self._has_begun_end = True
+        # Tell each holder that its lock is lost, and then end the calls.
         last_acts = [*(kept.set for kept in self.locks.kept), self.engine.close]
         self.inbox.extend((act, (), None) for act in last_acts)
         self.run_pass()
         self.run_pass()  # For what the first pass has posted, such as the callbacks of lost locks.
-        _open.discard(self)
+        _open.discard(self)  # The end of the process need not wait for this client.
         self._transport.close()
         self._ended.finish()
         self._refuse_posted()
 
     def _run(self, bell: Bell) -> None:
+        """Run passes until the client is closed. This is the client's own thread, if no transport hosts it."""
         try:
             while not self.is_closed:
                 bell.sleep(self.run_pass())
@@ -328,9 +335,10 @@ class ClientThread:
             while True:
                 _act, _arguments, reply = self.inbox.popleft()
                 if reply is not None:
-                    reply.finish(None, NotDoneError(CLOSED))
+                    reply.finish(error=NotDoneError(CLOSED))
 
     async def _close(self) -> None:
+        """Tell the holders that their locks are lost, wait for the unlocks under way, and have the client ended."""
         await self.locks.prepare_close()
         self.is_closed = True  # The present pass then calls end().
 
@@ -338,7 +346,7 @@ class ClientThread:
 # ---- the end of the process ------------------------------------------------------------------------------------------
 
 _open: set[ClientThread] = set()
-_prepared_processes: set[int] = set()
+_prepared_processes: set[int] = set()  # The ids of the processes that _watch_exit() has looked at.
 
 AFTER_LAST_UNLOCK: list["WeakMethod[Callable[[], None]]"] = []
 """Methods that end this process's nodes at its exit. They run last, as exit handlers and unlocks may need the nodes."""
@@ -349,9 +357,10 @@ def _watch_exit(thread: ClientThread) -> None:
     _open.add(thread)
     util = sys.modules.get("multiprocessing.util")
     if util is None or os.getpid() in _prepared_processes:
-        return
+        return  # The program does not use multiprocessing, or an earlier client has done the rest.
     _prepared_processes.add(os.getpid())
-    # A child of multiprocessing runs no exit handler, only the finalizers of multiprocessing.
+    # A child of multiprocessing runs no exit handler, only the finalizers of multiprocessing. Those with a low
+    # priority run late.
     if util.process.parent_process() is not None:
         util.Finalize(None, _prepare_exit, kwargs={"is_last": True}, exitpriority=-100)
 
@@ -379,6 +388,7 @@ class _ExitHandler:
         _prepare_exit(is_last=False)
 
     def __del__(self) -> None:
+        """At the exit, give up the locks that are left, and then end the nodes of this process."""
         if self._is_ending:
             _prepare_exit(is_last=True)
             for method in reversed(AFTER_LAST_UNLOCK):
