@@ -2,6 +2,8 @@
 
 Everything that a role group must not forget is in the store. So one that waits for nothing can be evicted, and is made
 again when needed.
+
+A *decree* decides a single value, and its *role group* has this actor's roles for it.
 """
 
 from collections import Counter, OrderedDict
@@ -11,7 +13,9 @@ from redpaxos.actors.timers import Timers
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Learned, Record, Voted
 
+# The records that have a value.
 _VALUED = (Voted, Learned)
+# Eviction begins above so many role groups, or above so many bytes of values in them.
 _ROLE_GROUP_COUNT = 1024
 _DECREE_BYTES = 64 * 1024 * 1024
 

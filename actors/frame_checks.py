@@ -6,6 +6,9 @@ A frame has to pass three checks, in this order:
 2. The *lineage* checks that the sender's store is no old copy. It may hold the frame until the store has shown that.
 3. The duplicate filter checks that the frame's number is new.
 
+A frame's *mark* says how far the synced writes of its sender's store have got. The lineage begins its work at the
+cluster's *turn* to release 4, and is *alive* once it has found no other process with a copy of the own store.
+
 A sender whose frame has passed becomes a *known sender*, and its next frame may skip these checks.
 """
 
@@ -95,19 +98,23 @@ class FrameChecks:
             self._known_senders.add(channel, envelope, seen, None if is_client else witness)
 
     def check_loopback(self, channel: str, source: str) -> None:
-        """Note that a frame came. Send the actor's message to itself again if that message is overdue."""
+        """Note that a frame came. Send the actor's message to itself again if that message is overdue.
+
+        An actor sends a message to itself to find out whether the server lets it publish.
+        """
         if channel in self._outbox.inner_channels:
             # The node's other actor may have handed this frame over, which shows nothing about the transport.
             return
         if not self.loopback.is_missed(source):
             return
         self._outbox.sends.append((LOG, Send(self._node, AskReport())))
+        # One overdue message may only be slow, so the warning waits for the second.
         if self.loopback.is_mute and self.loopback.missed_count > 1:
             warning = "hears others but not itself: check in ACL LOG if it may publish"
             self._rejections.warn_once("unheard", self._node, warning)
 
     def refuse_sender(self, channel: str, error: EnvelopeRejectedError) -> None:
-        """Count a frame whose sender Peers has rejected, and send the error's answer if it has one."""
+        """Count a frame whose sender Peers has rejected, unless that is ordinary. Send the error's answer, if any."""
         # An error without a kind is part of an ordinary start, such as a wait for the cluster's id, and is not counted.
         if error.kind:
             self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)

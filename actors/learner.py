@@ -45,6 +45,7 @@ class LearnerActor(RoleActor):
 
     def on_stop(self) -> None:
         """Save a last snapshot if that is quick, so that the next start has less to execute."""
+        # Without roles the actor has never begun. A restart in this process keeps the state in memory instead.
         if self._log.roles and not self._wiring.host.will_restart():
             with contextlib.suppress(StorageError):
                 self._save_final_snapshot()
@@ -66,6 +67,7 @@ class LearnerActor(RoleActor):
 
     def answer_on_fast_path(self, group: str, source: str, message: Message) -> Effects | None:
         """Return what to write for a decree's decision, or None if the decree needs roles."""
+        # A change of members needs roles, because the node has to hear of it and restart.
         if not isinstance(message, Decided) or decides_members(group):
             return None
         return learned_at_once(group, source, message, self._wiring.storage)
@@ -106,6 +108,7 @@ class LearnerActor(RoleActor):
                 for name, make in self._wiring.context.machines
                 if make is not standard.get(name)
             }
+            # Only users' machines are tested. The standard ones are known to restore what they have saved.
             if machines:
                 verify_snapshot((part.content for part in parts if not part.digest), machines)
         except Exception as error:
@@ -124,4 +127,5 @@ class LearnerActor(RoleActor):
         while effects.save and self._wiring.clock() < deadline:
             for part in effects.save:
                 self.save(part)
+            # The replica gives its next parts when its timer expires, which is not waited for here.
             effects = replica.handle(self._node, Expired(SAVE))

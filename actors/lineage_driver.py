@@ -57,10 +57,12 @@ class LineageDriver:
         self._outbox.lineage_sends += effects.send
         self._timers.change(LINEAGE_GROUP, effects.timers)
         # The roles take back the answers of a doubted store first, so that no resumed frame completes a quorum with it.
+        # Each local message of the lineage names a store that may be an old copy, and so is doubted.
         for doubted in effects.send_local:
             # Each decree that counts answers has a timer.
             for group in sorted({LOG, *self._timers.groups()} - {LINEAGE_GROUP}):
                 self._dispatch(group, self._node, doubted)
+        # The lineage is alive only once no twin has answered its search.
         if self._lineage.is_alive:
             self._wiring.host.found_no_twin()
         if self._lineage.heard:
@@ -71,6 +73,7 @@ class LineageDriver:
     def _restart_if_reverted(self) -> None:
         """Restart the node if another one has got more frames from this actor than the actor remembers sending."""
         while self._lineage.heard:
+            # Each item is another node's word on the highest frame number that it got from this actor on a channel.
             heard = self._lineage.heard.pop()
             if heard.sequence > self._outbox.sequence_counter.last(heard.channel):
                 warning = "has forgotten messages that it sent: its machine was reverted"

@@ -39,8 +39,10 @@ def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[st
         facts = StoreFacts(store)
         if facts.first_members == asked.shown:
             continue
+        # The operator may also give the members of a later time, which the store knows already.
         if facts.first_members and facts.later_members.follows(asked):
             continue
+        # The store is new, or the operator corrects the first members, which is allowed until the node takes part.
         objection = objection_to_correction(node, name, stores, asked)
         if objection:
             raise StoreMismatchError(objection)
@@ -48,7 +50,7 @@ def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[st
 
 
 def check_peer_stores(node: str, stores: Mapping[str, Storage]) -> None:
-    """Raise StoreMismatchError if a store is behind, or remembers another store beside it."""
+    """Raise StoreMismatchError if a store is an old copy, or remembers another store of this node than it has."""
     for name, store in stores.items():
         if StoreFacts(store).is_copied:
             raise BannedStoreError(str(StoreBehindError(node, name, "another process")))
@@ -71,7 +73,7 @@ def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> No
 
 
 def cluster_id_for_actor(stores: Mapping[str, Storage], given: str = "") -> ClusterId:
-    """Return a new ClusterId for an actor of the node that has these stores."""
+    """Return the object in which one actor keeps the cluster's id. `given` is the operator's --cluster-id."""
     return ClusterId(given, stores[ACCEPTOR_STORE].identity.store_id if ACCEPTOR_STORE in stores else "")
 
 
@@ -103,6 +105,7 @@ def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Members
     """Raise NoSeatError if the members have no seat for this store. Record the seat of a name that has come back."""
     objection = objection_to_seat(node, facts, members)
     if objection:
+        # The store has voted, and its name is still a member's: so the name has come back on another disk.
         if facts.is_admitted and node in members.members:
             raise FormerSeatError(objection)
         raise NoSeatError(objection)

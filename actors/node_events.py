@@ -13,6 +13,7 @@ from redpaxos.paxos.messages import local
 from redpaxos.paxos.storage.cluster_id import founding_value
 from redpaxos.paxos.values import Command
 
+# After these the roles in memory no longer fit the stores, so the node restarts.
 _RESTART_CAUSES = (local.StateTransferred, local.NeedsSnapshot, local.Restored)
 # The name of each transition in the log. These never change.
 _TRANSITIONS: dict[type, str] = {
@@ -31,6 +32,7 @@ _TRANSITIONS: dict[type, str] = {
     local.NeedsSnapshot: "snapshot_needed",
     local.Restored: "snapshot_received",
 }
+# A report has so many of the latest changes of leader.
 _CHANGE_COUNT = 10
 NODE_EVENTS = frozenset((*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn))
 """The types of the local messages that concern the node."""
@@ -43,14 +45,14 @@ class NodeEvents:
         self._actor_name = actor_name
         self._wiring = wiring
         self._rejections = rejections
-        self._has_retired = False
+        self._has_retired = False  # Whether the node has given up leadership in order to stop.
         self._will_restart = False
-        self._has_learned_members = False
+        self._has_learned_members = False  # Whether a change of members was decided.
         # Whether notify_node() may have anything to tell.
         self.has_news = False
-        # The latest terms of leadership: when each began, its leader, and why. Then how many there were.
+        # The latest terms of leadership: when each began, its leader, and why.
         self._changes: deque[tuple[int, str, str]] = deque(maxlen=_CHANGE_COUNT)
-        self._change_count = 0
+        self._change_count = 0  # Also counts the terms that have left `_changes`.
         # Since when this node has known no leader; None while it knows one.
         self._leaderless_since: int | None = None
         # Whether this node takes part in a transfer of leadership.
@@ -71,6 +73,7 @@ class NodeEvents:
             elif isinstance(message, local.ConflictingVotes):
                 self._rejections.refuse("contradicted", message.ballot.node, f"{group!r}: {message}")
             elif type(message) in _TRANSITIONS and not is_decree(group):
+                # Decrees have no lasting leader, and are too many to log.
                 self._wiring.host.trace(_TRANSITIONS[type(message)], f"{self._actor_name} {group}: {message}")
                 self._note_leadership(message)
                 if isinstance(message, _RESTART_CAUSES):

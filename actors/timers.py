@@ -32,7 +32,7 @@ class Timers:
         self._scheduler = scheduler
         # The generation of each running timer, by group and name. No generation is used twice.
         self._running: dict[tuple[str, str], int] = {}
-        self.generation = 0
+        self.generation = 0  # Of the timer that was started last.
         # When each generation is due, unless there is a scheduler. One that no longer runs stays until it is the first.
         self._heap: list[tuple[float, int, tuple[str, str]]] = []
 

@@ -1,5 +1,7 @@
 """Keep a server's login up to date: from a file, from a command, or from the credential provider of a user's client.
 
+That file, command or provider is the *source*.
+
 Each new connection asks the source, or joins a question that is under way. A command may take seconds, but a leader
 that is away for a third of a second is replaced. So the source runs on a thread of its own, and if it is slow, the
 connection tries the last answer first.
@@ -41,7 +43,9 @@ _LOOK_SECONDS = 30.0
 """How often the source is asked while no connection opens."""
 _RENEW_SECONDS = 300.0
 """The least age at which connections are replaced, if the source gives another token each time."""
+# How often a running command's output is read.
 _READ_SECONDS = 0.02
+# A longer answer is no login.
 _LOGIN_BYTES = 16 * 1024
 
 _log = logging.getLogger("redpaxos")
@@ -140,6 +144,7 @@ class Login:
             now = time.monotonic()
             self._rest_until = now + _REST_SECONDS
             self._retry_at = now + _RETRY_SECONDS
+            # Only the first failure in a row is logged. Without an earlier answer, the caller gets the error instead.
             if answer is not None and self._error is None:
                 _log.warning("%s; the last login stays in use", raised, extra={"event": "redis_login_failed"})
         with self._changed:

@@ -13,6 +13,7 @@ from redpaxos.transport.base import Deliver, Transport, TransportClosedError, Tr
 from redpaxos.transport.channel_names import decode_name, is_prefix
 
 _log = logging.getLogger(__name__)
+# Has the deliveries that are due on each thread; see _delivering_afterwards().
 _thread = threading.local()
 
 _PARAMETERS = {"subscribe": ("channel", "deliver"), "publish": ("channel", "payload"), "close": ()}
@@ -121,6 +122,7 @@ class _Completed:
             self._transport.publish(channel, payload)
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
+        """Publish each payload, also after one has failed, and then raise the last error."""
         failure = None
         for channel, payload in frames:
             try:
@@ -131,6 +133,7 @@ class _Completed:
             raise failure
 
     def close(self) -> None:
+        """Wait for the call and the delivery that are under way, and close the PubSub, only the first time."""
         with self._calling:
             was_closed = self._is_closed
             self._is_closed = True
@@ -168,6 +171,7 @@ class _Completed:
             due.append(partial(self._deliver, deliver, channel, bytes(payload)))
 
     def _deliver(self, deliver: Deliver, channel: str, payload: bytes) -> None:
+        """Call a subscriber, unless the transport is closed. Its error is logged, and does not reach the PubSub."""
         with self._delivering:
             try:
                 if not self._is_closed:

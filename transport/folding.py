@@ -26,6 +26,7 @@ _CLUSTER = rb"redpaxos:\{[\w.-]{1,80}\}:"
 # A target that ends in `/others` is not folded, because its subscribers name each sender, and need no pattern.
 _TARGET = rb"[\w.-]{1,80}(?:/desk)?:from:"
 _FOLDED = re.compile(rb"(%b)%b" % (_CLUSTER, _TARGET))
+# The beginning of a PUBLISH command, with three groups: the folded channel, the sender and the payload's size.
 _PUBLISH = re.compile(rb"\*3\r\n\$7\r\nPUBLISH\r\n\$\d+\r\n(%b%b)([^\r\n]+)\r\n\$(\d+)\r\n" % (_CLUSTER, _TARGET))
 
 
@@ -92,7 +93,8 @@ class Folding:
             return None
         sender, separator, payload = reply[-1].partition(b"\n")
         if not (sender and separator):
-            return None
+            return None  # Anyone may publish on the channel, also what is not folded.
+        # A client that folds has no patterns, and listens for answers on its own folded channel.
         if sender.startswith(b"client-"):
             self.note_listeners([b"%b%b:from:" % (folded[1], sender)], now)
         pattern = reply[1] if reply[0] == b"pmessage" else channel + b"*"

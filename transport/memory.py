@@ -29,6 +29,7 @@ class MemoryTransport:
         """Deliver every payload of a channel or, with a final `*`, of a prefix; see the port."""
         self._refuse_when_closed()
         with self._hub.lock:
+            # The table is replaced and never changed, so that receive() needs no lock.
             self._callbacks = {**self._callbacks, channel: (*self._callbacks.get(channel, ()), deliver)}
 
     def publish(self, channel: str, payload: bytes) -> None:
@@ -86,6 +87,7 @@ class MemoryHub:
         """Remove an endpoint, and wait until no other thread is delivering to it."""
         with self.lock:
             self._endpoints = tuple(other for other in self._endpoints if other is not endpoint)
+            # A subscriber that closes its own endpoint must not wait for itself.
             if self._delivering_thread != threading.get_ident():
                 self.lock.wait_for(lambda: self._receiver is not endpoint)
 

@@ -34,11 +34,13 @@ AVOID_SECONDS = 1.0
 FORGET_SECONDS = 60.0
 """A node that is silent for this long has no say in the server of an audience."""
 
+# A channel keeps its payloads for so long, and at most so many, in order to send them again.
 _KEPT_SECONDS = 0.25
 _KEPT_COUNT = 64
 # Larger payloads are not sent again, so that those of a channel stay below the 32 MB at which Redis cuts a subscriber
 # off.
 _KEPT_BYTES = 300_000
+# A server on which a peer was not heard for so long gets only the rare probes.
 _UNHEARD_SECONDS = 0.25
 # A probe that is due waits this long for a small payload.
 # Under heavy load payloads are few and large, and their copies cost most.
@@ -46,6 +48,7 @@ _LARGE_DELAY_SECONDS = 0.12
 _SMALL_BYTES = 4096
 # Limits each table, since anyone may publish under any name. What is forgotten is in doubt, or is delivered twice.
 _TABLE_COUNT = 8192
+# Arrivals are remembered in two tables of at most this size, so that the older half can be dropped at once.
 _ARRIVAL_COUNT = 2048
 
 # The names of redpaxos/channels/names.py.
@@ -115,6 +118,7 @@ class Paths:
         """Return the servers on which to publish a payload."""
         route = self._routes.get(channel) or self._add_route(channel)
         if route is None:
+            # The channel names no target. So use all servers, except those to which another one passes payloads on.
             return self.relays.announcing
         probe_at = route.probe_at if len(payload) <= _SMALL_BYTES else route.probe_at + _LARGE_DELAY_SECONDS
         servers = self._probe(route, now) if now >= probe_at else route.servers
@@ -133,6 +137,7 @@ class Paths:
             while kept:
                 sent_at, first, payload = kept[0]
                 is_recent = sent_at >= now - _KEPT_SECONDS
+                # This payload's server still carries the channel, so the payload and all later ones stay kept.
                 if is_recent and route.servers == (first,):
                     break
                 kept.popleft()
@@ -146,6 +151,7 @@ class Paths:
         """Note that a payload has arrived. Return False if another server has brought it too."""
         peer = self._senders.get(channel) or self._add_sender(channel)
         if peer is None:
+            # Without a sender, equal payloads are copies only if their servers pass on to each other.
             return self.relays.is_new(server, channel, payload, now)
         peer.heard_at[server] = now
         key = hash((channel, payload))
@@ -176,7 +182,7 @@ class Paths:
             return servers
         peer = self._nodes.get(route.target) or self._clients.get(route.target)
         if peer is None:
-            return servers
+            return servers  # The target is an audience, or was never heard.
         since = now - _UNHEARD_SECONDS
         return tuple(server for server in servers if server in route.servers or peer.heard_at[server] > since)
 

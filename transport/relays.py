@@ -48,8 +48,9 @@ class Relays:
     def is_new(self, server: int, channel: str, payload: bytes, now: float) -> bool:
         """Return False if a payload is the copy of one that a related server has brought."""
         if server not in self._related:
-            return True
+            return True  # No other server passes payloads to or from this one.
         seconds = now - self._expected_since
+        # Expectations age in two tables: the older one is dropped, and after a long pause both are.
         if seconds > COPY_SECONDS:
             self._older_expected = self._expected if seconds < 2 * COPY_SECONDS else Counter()
             self._expected = Counter()

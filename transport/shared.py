@@ -24,6 +24,7 @@ class SharedTransport:
         self._subscribing = threading.Lock()
 
     def __call__(self) -> Transport:
+        """Return one more endpoint."""
         if os.getpid() != self._process:
             raise TransportClosedError("a forked process cannot use its parent's transport, and has to connect itself")
         endpoint = _Endpoint(self)

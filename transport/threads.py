@@ -42,6 +42,7 @@ def _run(run: Callable[[], object], process: int) -> None:
     """Be the body of a thread. If the thread is a greenlet, list it, so that a forked child can suspend it."""
     has_scheduler = any(name in sys.modules for name in _SCHEDULERS)
     current = sys.modules["greenlet"].getcurrent() if has_scheduler else None
+    # A greenlet without a parent is the main one of a real thread, which a fork does not copy.
     if current is not None and current.parent is not None:
         _greenlets.add(current)
     try:
@@ -67,6 +68,7 @@ def _suspend(inherited: Any) -> None:
     forking = greenlet.getcurrent()
 
     def stay_away() -> NoReturn:
+        """Switch from the inherited greenlet back to the forking one, and never return to its code."""
         # Python never unwinds a greenlet that its own stack refers to.
         # A late wake-up or timeout goes back to the scheduler.
         successor = forking
@@ -75,6 +77,7 @@ def _suspend(inherited: Any) -> None:
                 greenlet.greenlet.switch(successor)
             successor = inherited.parent
 
+    # The loop below lets every frame outside the scheduler call stay_away() as soon as it runs again.
     frame: FrameType | None = inherited.gr_frame
     if frame is None:  # It is the one that forks.
         return
@@ -83,7 +86,7 @@ def _suspend(inherited: Any) -> None:
             frame.f_trace = lambda *_: sys.call_tracing(stay_away, ())
         frame = frame.f_back
     tracer = sys.gettrace()
-    sys.settrace(lambda *_: None)
+    sys.settrace(lambda *_: None)  # The trace functions of frames run only while the thread has one.
     with suppress(greenlet.error):  # It belongs to a real thread, which the fork has ended.
         greenlet.greenlet.throw(inherited)
     sys.settrace(tracer)

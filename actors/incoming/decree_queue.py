@@ -6,6 +6,7 @@ from redpaxos.paxos.messages.local import JsonRequest
 from redpaxos.paxos.messages.wire import Query, Submit
 from redpaxos.paxos.values import Command
 
+# A queue refuses requests beyond so many.
 _WAITING_DECREE_COUNT = 10_000
 # What a waiting request counts as, beside its values.
 _REQUEST_BYTES = 200
@@ -46,6 +47,7 @@ def _size_bytes(message: DecreeRequest) -> int:
 
 
 def _commands(message: DecreeRequest) -> tuple[Command, ...]:
+    """Return the values that a request proposes; none if it only asks for the decision."""
     match message:
         case Submit():
             return message.commands

@@ -31,8 +31,9 @@ class JsonQueue:
         self._refused: deque[bytes] = deque(maxlen=_REFUSED_COUNT)
         # False only if no proposal waits, and none was refused since the last next().
         self.has_work = False
-        # How many still waited after the last next(), and the ballot at which this node led then.
+        # How many proposals still waited after the last next().
         self._left_count = 0
+        # The ballot at which this node led at the last next(); None if it did not lead.
         self._term: Ballot | None = None
         # Each total has one thread that changes it, so none needs a lock. The transport's thread changes these two.
         self._added_bytes = 0
@@ -65,6 +66,7 @@ class JsonQueue:
         not tell whether the leader has got them chosen.
         """
         self.has_work = False
+        # What was left from an earlier term is dropped, since another leader may have got it chosen meanwhile.
         if term != self._term:
             self._drop(self._left_count)
             self._term = term
@@ -89,6 +91,7 @@ class JsonQueue:
         return taken
 
     def _drop(self, count: int) -> None:
+        """Drop the oldest proposals, and count them as refused."""
         dropped = self._take(count)
         self._dropped_count += len(dropped)
         self._keep_refused(dropped[-_REFUSED_COUNT:])

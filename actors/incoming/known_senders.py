@@ -27,6 +27,7 @@ class _KnownSender(Struct, gc=False):
     """What the checks have found of the last frame on one channel."""
 
     header: object
+    # The numbers that have come on this channel. The duplicate filter has the same object.
     seen: Seen
     # What this actor knows of the marks of the sender's store. None for a client, which has no store.
     witness: Witness | None

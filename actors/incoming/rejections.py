@@ -3,6 +3,7 @@
 from collections import Counter, defaultdict
 from collections.abc import Callable
 
+# Anyone may publish under any name, so each kind is logged for at most so many senders.
 _SENDER_COUNT = 1000
 _LENGTH = 2000
 """The longest warning, and the longest sender to remember. A publisher may name a channel with megabytes."""

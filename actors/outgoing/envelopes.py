@@ -33,6 +33,7 @@ class Envelopes:
         lineage = self._lineage
         if route.is_for_client or route.target in peers.client_releases:
             # A client gets the frame in its own release, and learns from the offer which release the cluster has.
+            # A client of which nothing is known gets release 1, which all can read.
             release = peers.client_releases.get(route.target, 1)
             offer = self._releases.cluster
             mark = None

@@ -37,6 +37,7 @@ from redpaxos.paxos.storage.releases import release_of_store, store_format
 _SHRINK_BYTES = 16 * 1024 * 1024
 # A file shrinks only if less than this is in use, because SQLite copies that part in memory.
 _COPIED_BYTES = 512 * 1024 * 1024
+# The size of the first Bloom filter, and how many of a filter's bits each name needs.
 _FIRST_BITS = 1 << 23
 _BITS_A_NAME = 16
 
@@ -175,6 +176,7 @@ class Database:
         problems = [str(row[0]) for row in self._connection.execute("PRAGMA quick_check(1)")]
         if problems != ["ok"]:
             raise damaged(self.path, problems[0].splitlines()[-1], "a sound SQLite database")
+        # Reading a row checks it. The same pass fills the filters, from the group and the id that begin a row.
         for table in schema.tables_of(self.release):
             group = ""
             for row in self.read(table, f"SELECT * FROM {table}"):
@@ -226,6 +228,7 @@ class Database:
         used_bytes = self._pragma("page_count") * page_bytes - free_bytes
         if free_bytes <= max(used_bytes, _SHRINK_BYTES):
             return
+        # The copy may take three quarters of the free space, so that it never fills the disk.
         room_bytes = min(_COPIED_BYTES, shutil.disk_usage(self.path).free * 3 // 4)
         if used_bytes < room_bytes:
             self._connection.execute("VACUUM")
@@ -245,7 +248,7 @@ class Database:
         The order between tables does not matter, except that a truncation removes earlier votes.
         """
         rows: dict[str, list[Row]] = {}
-        # Each synced write has a Marked record of the store's lineage, and only the last one counts.
+        # Each synced write has a Marked record, by which old copies of a store are detected. The last one counts.
         marked: dict[str, Marked] = {}
         for record in records:
             match record:
@@ -285,24 +288,27 @@ class Database:
         first = record.first_revision
         columns = (group, slot, *record.ballot, first, record.command_count, record.value)
         if not self._put_one(schema.ADD_LEARNED, "learned", *columns):
+            # The slot has a row already, which has to have the same value.
             known = next(self.read("learned", schema.READ_LEARNED_AT, group, slot), None)
             if known is None or known[6] != record.value:  # Column 6 is the value.
                 raise InvariantViolation(f"{group}: slot {slot} was learned with another value")
             return
+        # Slot 0 gets no row, which saves one for each decree: a look-up that finds no row takes slot 0.
         if record.command_count and slot:
             self._put_one(schema.ADD_REVISION, "revision", group, first, slot)
         if record.new_ids:
             rows = [with_checksum("executed", group, command_id, revision) for command_id, revision in record.new_ids]
             if self._connection.executemany(schema.ADD_EXECUTED, rows).rowcount < len(rows):
-                # Ids that have expired are used again.
+                # Some ids have a row already. Those that a trim has let expire are used again, so replace their rows.
                 end = self._horizon(group).first_id_revision
                 expired = [(group, command_id, min(revision, end)) for command_id, revision in record.new_ids]
                 self._connection.executemany(schema.REMOVE_EXECUTED, expired)
                 self._connection.executemany(schema.ADD_EXECUTED, rows)
 
     def _horizon(self, group: str) -> Horizon:
+        """Return how far the log is trimmed. A store of release 1 has no table for that, and was never trimmed."""
         row = next(self.read("horizon", schema.READ_HORIZON, group), None) if self.release > 1 else None
-        return Horizon(*row[:-1]) if row else Horizon(group)
+        return Horizon(*row[:-1]) if row else Horizon(group)  # The last column is the checksum.
 
     def _trim(self, record: Horizon | Purged | Removed) -> None:
         """Apply a record that trims the log: raise its horizon, replace a slot's value, or remove a slot."""
@@ -312,7 +318,7 @@ class Database:
             case Purged(group, slot, value):
                 row = next(self.read("learned", schema.READ_LEARNED_AT, group, slot), None)
                 if row is not None:
-                    self._put_one(schema.PUT["learned"], "learned", *row[:6], value)
+                    self._put_one(schema.PUT["learned"], "learned", *row[:6], value)  # Column 6 is the value.
             case Removed(group, slot, first_revision, end_revision, ids):
                 self._connection.execute(schema.REMOVE_LEARNED, (group, slot))
                 self._connection.execute(schema.REMOVE_REVISION, (group, first_revision, slot))
@@ -324,14 +330,14 @@ class Database:
     def _truncate(self, group: str, slot: int) -> None:
         """Delete what is not needed below this slot. Slots below an earlier truncation are not searched again."""
         known = next(self.read("truncated", schema.READ_TRUNCATED, group), None)
-        before = known[1] if known else 0
+        before = known[1] if known else 0  # The slot of the earlier truncation.
         if slot > before:
             self._put_one(schema.PUT["truncated"], "truncated", group, slot)
             self._connection.execute(schema.FORGET_VOTED, (group, slot))
             self._connection.execute(schema.FORGET_LEARNED, (group, before, slot))
 
     def _put_peer(self, record: PeerStore) -> None:
-        """Record the first id of a peer's store."""
+        """Record the id of a peer's store. Raise InvariantViolation if another one is recorded."""
         if not self._put_one(schema.ADD_PEER, "peer", record.store, record.store_id):
             known = next(self.read("peer", schema.READ_PEER, record.store), None)
             if known is None or known[1] != record.store_id:

@@ -22,7 +22,7 @@ _REFUSED = ("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM", "SQLITE_AUTH")
 
 def damaged(path: Path, found: str, expected: str, advice: str = _NODE_IS_LOST) -> StoreDamagedError:
     """Return the error for a store that has something that was never written, or lacks something that was."""
-    found = " ".join(found.split())[:200]
+    found = " ".join(found.split())[:200]  # One short line, whatever the damaged file has.
     return StoreDamagedError(f"{path} is damaged: found {found}, expected {expected}; {advice}")
 
 

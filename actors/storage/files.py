@@ -13,7 +13,9 @@ from typing import Any
 # Other systems have no such command.
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 
+# The upper bounds of the histogram's buckets, in seconds.
 SYNC_BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
+# The median is that of the syncs of so many seconds, and of at most so many syncs.
 _RECENT_SECONDS = 60.0
 _RECENT_COUNT = 256
 
@@ -25,10 +27,12 @@ class SyncTimes:
         # A histogram of sync times: a count for each bucket, not cumulative, and one for slower syncs.
         self._counts = [0] * (len(SYNC_BUCKETS) + 1)
         self._sum_seconds = 0.0
-        # When each of the latest ones ended, and how long it took. The same for the latest one in each bucket.
+        # When each of the latest syncs ended, and how long it took.
         self._recent: deque[tuple[float, float]] = deque(maxlen=_RECENT_COUNT)
+        # The end and the duration of the latest sync in each bucket.
         self._latest: dict[int, tuple[float, float]] = {}
-        # The same for those that are not counted yet. A vote waits for note(), so they are counted in bulk.
+        # The end and the duration of each sync that is not counted yet. A vote waits for note(), so syncs are counted
+        # in bulk.
         self._new: list[tuple[float, float]] = []
 
     def note(self, began: float) -> None:
@@ -39,6 +43,7 @@ class SyncTimes:
             self._count_new()
 
     def _count_new(self) -> None:
+        """Add the syncs that were only noted so far to the histogram and to the recent ones."""
         for at, seconds in self._new:
             bucket = bisect_left(SYNC_BUCKETS, seconds)
             self._counts[bucket] += 1
@@ -127,6 +132,6 @@ def create_directory(directory: Path, mode: int = 0o700) -> None:
     """Create a directory that only its user can enter, and its missing parents, and sync their names."""
     if not directory.is_dir():
         if not directory.parent.exists():
-            create_directory(directory.parent, 0o777)
+            create_directory(directory.parent, mode=0o777)  # A parent gets the usual mode, as from `mkdir -p`.
         directory.mkdir(mode, exist_ok=True)
         sync_entries(directory.parent)

@@ -36,10 +36,12 @@ JOURNAL_BYTES = 8 * 1024 * 1024
 
 _LABEL = b"redpaxos-journal-1"
 _NONCE_BYTES = 8
+# The start of sector 0: the label, the store's id, the file's size and the nonce. The checksum follows.
 _TOP = Struct(f"<20s32sQ{_NONCE_BYTES}s")
 # The nonce, the number, the last synced number and the length. The checksum follows.
 _HEADER = Struct(f"<{_NONCE_BYTES}sQQI")
 _CHECKSUM = Struct("<I")
+# What a frame takes beside its payload.
 _FRAME_BYTES = _HEADER.size + _CHECKSUM.size
 
 

@@ -179,12 +179,14 @@ class MemoryStorage:
                 self._executed[record.group, command_id] = revision
         if record.command_count:
             insort(self._revisions[record.group], (record.first_revision, record.slot))
+        # The slot is kept without its `new_ids`, because the stores on disk do not return them either.
         bare = Learned(
             record.group, record.slot, record.ballot, record.value, record.first_revision, record.command_count, ()
         )
         self._learned[record.group].put(bare)
 
     def _remove(self, record: Removed) -> None:
+        """Remove a trimmed slot, its revisions and its command ids. An id that was used again later stays."""
         self._learned[record.group].forget(record.slot, record.slot + 1, lambda _: False)
         revisions = self._revisions[record.group]
         place = (record.first_revision, record.slot)
@@ -194,6 +196,7 @@ class MemoryStorage:
                 del self._executed[record.group, command_id]
 
     def _truncate(self, record: Truncated) -> None:
+        """Drop the votes below the record's slot, and the learned slots there that have no commands."""
         before = self._truncated.get(record.group, 0)
         if record.slot > before:
             self._truncated[record.group] = record.slot
@@ -240,6 +243,7 @@ class MemoryStorage:
         """Return the learned slot that has the revision, or the last one before it that has any command."""
         self._require_open()
         revisions = self._revisions.get(group, [])
+        # END_SLOT is above all slots, so this finds the end of those that begin at or before the revision.
         index = bisect_right(revisions, (revision, END_SLOT))
         return self._learned[group].by_slot.get(revisions[index - 1][1]) if index else None
 
@@ -247,6 +251,7 @@ class MemoryStorage:
         """Return the slot and the revision after the last learned slot."""
         self._require_open()
         last = self._learned[group].last() if group in self._learned else None
+        # Slots are counted from 0, and revisions from 1.
         slot, revision = (0, 1) if last is None else (last.slot + 1, last.first_revision + last.command_count)
         return max(slot, self._truncated.get(group, 0)), revision
 
@@ -266,7 +271,7 @@ class MemoryStorage:
         return self._executed.get((group, command_id))
 
     def marks(self) -> dict[str, tuple[Mark, ...]]:
-        """Return the marks that were last written for each store."""
+        """Return the marks that were last written for each store, by which old copies of it are detected."""
         self._require_open()
         return dict(self._marks)
 

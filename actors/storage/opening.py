@@ -1,5 +1,7 @@
 """Open a store: create it if it never existed, check it before it is used, and count the opening.
 
+The *guard* is a file beside the database, which locks the store and counts its synced writes.
+
 Creation is atomic. The database is built under another name, synced and renamed. The guard gets its first record last.
 So a database that was never opened may lack the guard record, because its creation was interrupted. A guard record
 without a database means that the store was lost.
@@ -94,6 +96,7 @@ def open_database(
             reopened = owner._replace(boot_count=owner.boot_count + 1, write_count=write_count)
             database.commit(records, reopened, sync=True)
             _convert(database, journal_bytes)
+            # A file shrinks only at the first opening in a process, not at a restart within it.
             if before is None:
                 database.shrink()
             guard.write(GuardRecord(owner.store_id, write_count))
@@ -148,7 +151,8 @@ def _create_if_missing(path: Path, cluster: str, node: str, guard: Guard, page_b
     for suffix in ("-wal", "-journal", "-frames"):
         if beside(path, suffix).exists():
             raise incomplete(path, f"no database file beside {path.name}{suffix}", "both")
-    _build(beside(path, "-new"), Owner(path.name, cluster, node, secrets.token_hex(16), 0, 0), page_bytes)
+    owner = Owner(path.name, cluster, node, store_id=secrets.token_hex(16), boot_count=0, write_count=0)
+    _build(beside(path, "-new"), owner, page_bytes)
     move_durably(beside(path, "-new"), path)
 
 
@@ -182,6 +186,7 @@ def _connect_to_existing(path: Path, checkpoint_bytes: int) -> sqlite3.Connectio
     try:
         (page_bytes,) = connection.execute("PRAGMA page_size").fetchone()
         connection.executescript(f"{_PRAGMAS} PRAGMA wal_autocheckpoint = {checkpoint_bytes // page_bytes}")
+        # An empty write transaction takes the lock, which the exclusive mode then keeps.
         connection.execute("BEGIN IMMEDIATE")
         connection.execute("COMMIT")
     except BaseException:
@@ -200,7 +205,7 @@ def _read_owner(connection: sqlite3.Connection, path: Path) -> Owner:
     rows = connection.execute("SELECT * FROM store").fetchall()
     if len(rows) != 1 or not schema.is_intact("store", rows[0]):
         raise damaged(path, f"{len(rows)} rows that name its owner, or one with a wrong checksum", "one row")
-    return Owner(*rows[0][:-1])
+    return Owner(*rows[0][:-1])  # The last column is the checksum.
 
 
 def _check_owner(path: Path, owner: Owner, cluster: str, node: str) -> None:
@@ -235,6 +240,7 @@ def _check_guard(path: Path, owner: Owner, guard: Guard) -> None:
 
 
 def _connect(path: Path, mode: str) -> sqlite3.Connection:
+    """Connect without waiting for locks, and without implicit transactions. `mode` is that of SQLite's URIs."""
     address = f"{path.absolute().as_uri()}?mode={mode}"
     return sqlite3.connect(address, uri=True, timeout=0, isolation_level=None, check_same_thread=False)
 
@@ -252,7 +258,7 @@ def _build(path: Path, owner: Owner, page_bytes: int) -> None:
             "PRAGMA journal_mode = WAL",
             "BEGIN",
             f"PRAGMA application_id = {schema.APPLICATION_ID}",
-            f"PRAGMA user_version = {store_format(1, has_journal=False)}",
+            f"PRAGMA user_version = {store_format(1, has_journal=False)}",  # Every store begins as release 1.
             *schema.TABLES.values(),
             "COMMIT",
         )

@@ -1,5 +1,7 @@
 """Keep a replica's snapshot in a file beside its store.
 
+Parts are numbered from 0, and only the last one has a digest.
+
 Parts are appended to a draft. After the last one, a separate thread tests and syncs the draft, because that may take
 long. Then the draft replaces the snapshot in one step. So there is always a snapshot that survives a power failure, and
 the log below it may be truncated.
@@ -19,6 +21,7 @@ from redpaxos.actors.storage.files import move_durably, private
 from redpaxos.actors.storage.worker import Worker
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 
+# In the file, each part follows its length.
 _LENGTH_BYTES = 4
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -158,17 +161,18 @@ class _Parts:
             raise as_storage_error(self._path, error) from error
 
     def _read(self) -> Iterator[SnapshotPart]:
+        """Yield the parts. At any damage, yield one invalid part and stop, so that the snapshot's check fails."""
         with self._path.open("rb") as file:
             left = os.fstat(file.fileno()).st_size
             while left:
                 length = int.from_bytes(file.read(_LENGTH_BYTES), "big")
                 left -= _LENGTH_BYTES + length
                 if left < 0:
-                    # This part is invalid, so that the check of the snapshot reports the damage.
-                    yield SnapshotPart(0, 0, b"")
+                    # The file ends within this part.
+                    yield SnapshotPart(slot=0, number=0, content=b"")
                     return
                 try:
                     yield _decode(file.read(length))
                 except (msgspec.MsgspecError, UnicodeDecodeError):
-                    yield SnapshotPart(0, 0, b"")
+                    yield SnapshotPart(slot=0, number=0, content=b"")
                     return

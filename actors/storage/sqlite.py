@@ -11,6 +11,8 @@ not notice:
 - an old copy of the whole directory, guard included. The other nodes do (paxos/joining/lineage.py).
 - damage to the last synced writes in the seconds before a power failure, if the failure also took the last guard
   records.
+
+A row has the columns of its table in actors/storage/schema.py: first the group, and last a checksum.
 """
 
 import secrets
@@ -36,6 +38,7 @@ from redpaxos.paxos.storage.reader import AcceptorState
 from redpaxos.paxos.storage.records import Horizon, Learned, Mark, Record, Voted, in_order
 from redpaxos.paxos.storage.releases import LINEAGE_RELEASE, RELEASE, release_of_record
 
+# The state of an acceptor that has neither promised nor voted in a group.
 _NOTHING = AcceptorState(ZERO, 0, ())
 
 
@@ -89,6 +92,7 @@ class SqliteStorage:
         self._closed = True
         try:
             self.snapshot_file.close()
+            # After an error nothing more is written, since what SQLite has in memory cannot be trusted.
             if self._first_error is None:
                 self._checkpoint()
         except (sqlite3.Error, OSError, StoreDamagedError) as error:
@@ -107,7 +111,10 @@ class SqliteStorage:
             self._database.checkpoint()
 
     def _catch_up(self, *, is_needed: bool) -> None:
-        """Wait until no other thread uses the database. Without a journal none does."""
+        """Wait until no other thread uses the database. Without a journal none does.
+
+        With `is_needed`, a store that has a journal first moves its waiting records into the database.
+        """
 
     def _commit(self, records: Sequence[Record], write_count: int, *, sync: bool) -> None:
         """Write records in one transaction, which raises the database's count of writes to `write_count`."""
@@ -164,6 +171,7 @@ class SqliteStorage:
     def learned_at_revision(self, group: str, revision: int) -> Learned | None:
         """Return the learned slot that has the revision, or the last one before it that has any command."""
         place = self._read_one("revision", schema.READ_REVISION, group, revision)
+        # `place` is a group, a first revision and its slot. Slot 0 has no such row, so it is tried if none is found.
         row = self._read_one("learned", schema.READ_LEARNED_AT, group, place[2] if place else 0)
         if place is not None and row is None:
             self._fail(damaged(self.path, f"revision {place[1]} of {group} without its slot", f"slot {place[2]}"))
@@ -179,7 +187,7 @@ class SqliteStorage:
         """
         row = self._read_one("learned", schema.READ_LEARNED_LAST, group)
         if row is None:
-            return self.truncated(group), 1
+            return self.truncated(group), 1  # Revisions are counted from 1.
         _, slot, _, _, first_revision, command_count, _, _ = row
         return max(slot + 1, self.truncated(group)), first_revision + command_count
 
@@ -191,6 +199,7 @@ class SqliteStorage:
     def horizon(self, group: str) -> Horizon:
         """Return how far the log is trimmed."""
         self._require_open()
+        # A store of release 1 has no such table, and was never trimmed.
         row = self._read_one("horizon", schema.READ_HORIZON, group) if self._database.release > 1 else None
         return Horizon(*row[:-1]) if row else Horizon(group)
 
@@ -203,7 +212,7 @@ class SqliteStorage:
         return int(row[2]) if row else None
 
     def marks(self) -> dict[str, tuple[Mark, ...]]:
-        """Return the marks that were last written for each store."""
+        """Return the marks that were last written for each store, by which old copies of it are detected."""
         self._require_open()
         self._catch_up(is_needed=True)
         rows = self._rows("marked", schema.READ_MARKED) if self._database.release >= LINEAGE_RELEASE else ()

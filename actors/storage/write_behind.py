@@ -58,6 +58,7 @@ class WriteBehind:
         self._thread.shutdown()
 
     def _move(self, records: Sequence[Record], number: int, sync: bool) -> None:
+        """Commit the records, on the worker's thread. After a failed move do nothing, as writes would be missing."""
         if self._error is not None:
             return
         try:

@@ -27,6 +27,7 @@ def round_trip_lines(reports: list[Report]) -> list[str]:
 
 def priority_advice(health: Health) -> str:
     """Say which follower should lead because it is much nearer to Redis than the leader; empty if none is."""
+    # A cluster that cannot write may have no leader, and has more urgent problems.
     if not health.well:
         return ""
     leader = health.nodes[health.leader]
@@ -45,6 +46,7 @@ def priority_advice(health: Health) -> str:
 
 def _could_replace(follower: Report, leader: Report, health: Health) -> bool:
     """Return whether a higher priority would let this node lead, from another place than the leader's."""
+    # A node without a priority has no proposer, or was told never to lead.
     if not follower.priority or health.why_not_ready(follower.node):
         return False
     takes_over_unasked = follower.priority > (leader.priority or 0)

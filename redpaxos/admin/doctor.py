@@ -23,10 +23,12 @@ from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.finders import make_finder
 from redpaxos.transport.redis.login import ask, close, connect, explain_failure, explain_reply, is_full, lacks_patterns
 
+# The round trip is the median of so many.
 _TRIP_COUNT = 5
 # A longer round trip gets a warning.
 _FAR_SECONDS = 0.1
 _CONNECTION_COUNT = 12  # Of three nodes.
+# A server that uses more than this share of its memory limit gets a warning.
 _FULL_SHARE = 0.9
 _MIB = 1024 * 1024
 _BUFFER_BYTES = 2 * MAX_PAYLOAD_BYTES  # Also the default of Redis.
@@ -69,9 +71,10 @@ def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
     except TransportDownError as error:
         reason = str(error)
         check = _failed_check(reason)
+        # A reason with a semicolon has advice of its own.
         yield Finding(check, "failed", reason if "; " in reason else f"{reason}; {_ADVICE[check]}")
     finally:
-        finder.move_to_next()
+        finder.move_to_next()  # Closes the connection to a Sentinel.
 
 
 def _failed_check(reason: str) -> str:
@@ -203,6 +206,8 @@ def _channel_commands(channels: Channels, node: str, has_patterns: bool) -> Iter
     """Yield the subscriptions and publications of a client and, if one is named, of a node.
 
     The publications go to a client with a random name, so that no node hears them.
+
+    `has_patterns` says whether the server allows PSUBSCRIBE.
     """
     client = CLIENT_PREFIX + secrets.token_hex(6)
     targets = (*sorted(BROADCAST_TARGETS), node, node + LEARNER_SUFFIX, client) if node else (client,)
@@ -270,7 +275,7 @@ def _connections(facts: dict[str, str]) -> Finding:
     if limit is None or used is None:
         return Finding("connections", "unknown", f"{_NOT_TOLD}; {need}")
     free = limit - used + 1  # One is this examination's.
-    if free < _CONNECTION_COUNT + 2:
+    if free < _CONNECTION_COUNT + 2:  # Three nodes and one client.
         return Finding("connections", "warning", f"{free} of {limit} are free, but {need}; raise maxclients")
     return Finding("connections", "ok", f"{free} of {limit} are free; {need}")
 
@@ -300,6 +305,7 @@ def _buffer(facts: dict[str, str]) -> Finding:
         return Finding("buffer", "ok", "no limit for subscribers")
     if limit < _BUFFER_BYTES:
         return Finding("buffer", "warning", f"a subscriber is cut off when it is {limit / _MIB:g} MiB behind; {need}")
+    # Only a server that has this setting, above 0, leaves large messages out of the count.
     if uncounted_bytes := _number(facts, _UNCOUNTED_SIZE):
         danger = (
             f"the limit may miss messages of {uncounted_bytes} bytes or more, "

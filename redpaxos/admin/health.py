@@ -1,6 +1,10 @@
 """Judge a cluster and each of its nodes by their reports.
 
 The commands, `/ready`, the metrics and the page all show this verdict.
+
+A new acceptor is *admitted*, and may vote, once enough other members have recorded its store: its *acquaintances*. At
+the cluster's *first start* all acceptors wait for that, and then *found* the cluster. The first members have the
+membership number 0, and each change raises it. A cluster *turns* to a later release once all its nodes *offer* it.
 """
 
 from collections import Counter
@@ -148,7 +152,7 @@ class Health:
         unadmitted = [report for report in reports if report.awaits_admission]
         for report in unadmitted:
             if report.membership.number:
-                continue
+                continue  # A member that came later founds no cluster.
             if reason := _why_not_founding(report):
                 return f"first start: {report.node} founds no cluster, because {reason}"
         waiting: dict[str, list[str]] = {}
@@ -177,6 +181,7 @@ class Health:
         if old := _names(report.node for report in self.reports if report.release < self.release):
             return f"{line}, and older nodes take no part: upgrade {old}"
         later = min((report.release for report in self.reports if report.release > self.release), default=0)
+        # While nodes disagree on the members, it is open which of them a turn has to wait for.
         if not later or self._different_members():
             return line
         if conditions := self._conditions_of_turn():
@@ -263,6 +268,7 @@ class Health:
             return self._why_stopped(name) or f"no answer; {CHECK_NAME_AND_SECRET}"
         # An acceptor alone knows only to whom it gave its last promise.
         followed = own.promised[1] if own.leader is None and own.promised else own.leader
+        # Another wire version matters only if it is that of the node's leader, or if the node knows no leader.
         unreadable = _other_versions([own]) if followed in ("", *own.other_versions) else ""
         return unreadable or self.awaiting_admission([own]) or self.why_not_ready(name) or self._why_behind(own)
 
@@ -309,6 +315,7 @@ class Health:
             for report in others
             if report.awaits_admission and name not in (report.node, *report.acquainted)
         )
+        # Only a first start waits for the answer of each member.
         if still_waiting and not own.membership.number:
             advice = "if that lasts, check their Redis servers and ACL LOG"
             return f"it answers here, but has not answered {still_waiting}; {advice}"
@@ -334,6 +341,7 @@ def _why_silent(name: str, others: list[Report]) -> str:
     if refusals := [report.refused_members[name] for report in others if name in report.refused_members]:
         return f"it does not answer, and its last message was refused: {refusals[0]}"
     acceptors = [report for report in others if "acceptor" in report.answers]
+    # A report without `stores` is of an older release, which does not tell whose stores it knows.
     may_have_run = any(report.stores is None or name in report.stores for report in acceptors)
     if may_have_run:
         return "it does not answer; start it on its directory, or replace it if its disk is lost"

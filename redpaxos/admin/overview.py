@@ -20,6 +20,7 @@ Table = dict[str, Any]
 
 _READ_SECONDS = 2.0
 _WAITING_SECONDS = 0.1
+# The tables show at most so many changes of leader, locks, and waiters of each lock.
 _CHANGE_COUNT = 8
 _LOCK_COUNT = 2000
 _WAITER_COUNT = 5
@@ -49,7 +50,7 @@ class Observer:
         names = sorted({*health.members, *health.nodes})
         troubles = health.troubles()
         figures: dict[str, float] = {}
-        locks = _table("Locks", "They are read only while the cluster works.", (), [])
+        locks = _table("Locks", "They are read only while the cluster works.", columns=(), rows=[])
         if health.well:
             figures, locks = self._read(client, max(timeout, _READ_SECONDS))
         facts = [health.release_line()] if health.reports else []
@@ -84,8 +85,8 @@ class Observer:
             seconds = read_seconds(client, timeout)
             locks = list(locks_of(client.kv, timeout=timeout))
         except RedpaxosError as error:
-            return {}, _table("Locks", f"They cannot be read: {error}", (), [])
-        waiter_count = sum(len(claims) - 1 for _, claims in locks)
+            return {}, _table("Locks", f"They cannot be read: {error}", columns=(), rows=[])
+        waiter_count = sum(len(claims) - 1 for _, claims in locks)  # A lock's first claim is the holder's.
         return {"read_seconds": seconds, "locks": len(locks), "waiters": waiter_count}, self.lock_table(locks)
 
     def lock_table(self, locks: Iterable[tuple[str, list[Claim]]]) -> Table:
@@ -119,7 +120,7 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
     if report is None:
         return [name, "no answer", *[""] * (len(columns) - 2)]
     hindrance = _hindrance(report)
-    # Clients wait for the acceptor's syncs, so these count.
+    # Clients wait for the acceptor's syncs, which come first in a report.
     syncs = next(iter(report.syncs.values()), Syncs())
     cells = {
         "node": name,
@@ -127,6 +128,7 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
         "state": hindrance or _standing(health, report),
         "phase": hindrance or report.phase,
         "leader": "none" if report.leader == "" else report.leader,
+        # A ballot is a round and a node. Round 0 means that the acceptor has promised nothing.
         "ballot": "{}.{}".format(*report.promised) if report.promised and report.promised[0] else None,
         "slots": report.slots,
         "behind": health.slots_behind(report),

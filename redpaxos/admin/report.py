@@ -78,14 +78,14 @@ class Report(Struct, frozen=True):
     dropped: int | None = None
     reconnects: int | None = None
     reconnected_lately: bool = False
-    loss: str = ""  # Why; empty before release 4.
+    loss: str = ""  # Why it last lost a connection; empty before release 4.
     # Its acceptor.
     admitted: bool | None = None
-    acquainted: tuple[str, ...] = ()
+    acquainted: tuple[str, ...] = ()  # The members that have answered its request for admission.
     acquaintances_needed: int = 0
     refreshing: bool = False
     stores: dict[str, str] | None = None
-    promised: tuple[int, str] | None = None
+    promised: tuple[int, str] | None = None  # A ballot: its round and its node.
     # Its learner.
     slots: int | None = None
     known_end: int = 0

@@ -2,6 +2,8 @@
 
 Each sender numbers its frames on each channel. A repeated number is a duplicate, and a skipped one is a gap. Frames may
 arrive out of order, so a recent gap may close again.
+
+An *incarnation* is one start of a sender. A later one has a higher number, and counts its frames anew.
 """
 
 from collections import OrderedDict
@@ -11,7 +13,9 @@ from msgspec import Struct
 
 # A receiver remembers of so many latest numbers whether they came.
 _WINDOW = 256
+# A bit for each of these numbers.
 _ALL = (1 << _WINDOW) - 1
+# A filter remembers at most so many senders, and a counter so many channels.
 _SENDER_COUNT = 20_000
 _CHANNEL_COUNT = 20_000
 
@@ -81,7 +85,7 @@ class DuplicateFilter:
         """Record a frame. Return False if it is a duplicate, too old to tell, or from an earlier incarnation."""
         seen = self._seen.get(sender)
         if seen is None or incarnation > seen.incarnation:
-            self._remember(sender, Seen(incarnation, number, number))
+            self._remember(sender, Seen(incarnation, number, number))  # The highest number, and noted.
             return True
         if incarnation == seen.incarnation and number == seen.highest + 1:
             # Nearly every frame has the next number.

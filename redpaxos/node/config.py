@@ -1,4 +1,7 @@
-"""The configuration of one node, and its checks."""
+"""The configuration of one node, and its checks.
+
+A *seat* is a node's place among the members, which belongs to one acceptor store.
+"""
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -64,7 +67,7 @@ class NodeConfig(Struct, frozen=True):
             check_name("member", member)
         if len(set(self.members)) < len(self.members):
             raise ConfigurationError(f"members {','.join(self.members)} name a node twice")
-        first_members(self.members).quorum  # noqa: B018 - it raises.
+        first_members(self.members).quorum  # noqa: B018 - it raises if the members can have no quorum.
         if not self.roles or set(self.roles) - set(ROLES):
             raise ConfigurationError(f"roles {','.join(self.roles) or '(none)'}: choose among {','.join(ROLES)}")
         if self.replaces and self.joins:
@@ -96,7 +99,7 @@ class NodeConfig(Struct, frozen=True):
 
 
 def with_standard_machines(machines: Machines) -> Machines:
-    """Return the machines with the key-value store, unless they name it.
+    """Return the machines and the key-value store, unless one of the machines has that store's name.
 
     Raises ConfigurationError if two have the same name.
     """

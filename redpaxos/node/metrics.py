@@ -22,6 +22,7 @@ class NodeMetrics(Collector):
     def collect(self) -> Iterator[Metric]:
         """Yield the metrics of the process and of the node."""
         health = self._monitor.health()
+        # A node that is starting has no report yet, and gets an empty one.
         report = health.nodes.get(self._monitor.name, Report(""))
         yield from PROCESS_COLLECTOR.collect()
         yield _family("ready", "Whether /ready holds.", {"": not self._monitor.why_not_ready(health)})
@@ -45,7 +46,7 @@ class NodeMetrics(Collector):
 
 def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, str]]:
     """Yield the name, the value and the help of each metric without a label."""
-    if report.leader is not None:
+    if report.leader is not None:  # The node has a proposer.
         yield "has_leader", bool(report.leader), "Whether this node knows a leader."
         yield "is_leader", report.leads, "Whether this node leads."
     yield "leader_changes_total", report.leader_change_count, "Terms of leadership that this node has seen begin."
@@ -70,7 +71,7 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, st
 def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> Metric:
     """Return a metric with a value for each value of its label, if it has one.
 
-    A name that ends in _total is a counter.
+    A metric without a label has one value, under the empty key. A name that ends in _total is a counter.
     """
     make_family = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
     family = make_family(f"redpaxos_{name}", text, labels=label)
@@ -80,6 +81,7 @@ def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> M
 
 
 def _syncs(report: Report) -> Metric:
+    """Return the histogram of each actor's sync times. Prometheus wants cumulative counts."""
     family = HistogramMetricFamily("redpaxos_sync_seconds", "How long a synced write takes.", labels=["actor"])
     for kind, syncs in report.syncs.items():
         bounds = (*map(str, SYNC_BUCKETS), "+Inf")

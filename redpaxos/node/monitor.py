@@ -17,12 +17,14 @@ from redpaxos.transport.threads import make_thread
 
 _log = logging.getLogger("redpaxos")
 
+# The time between two looks, at each of which the monitor checks the node for early warnings.
 _LOOK_SECONDS = 5.0
 # The other nodes are asked at each of so many first looks, while they may still start, and then once in so many.
 _WIDE_LOOK_COUNT = 6
 _ANSWER_SECONDS = 3.0
 # However many browsers show the page, the cluster is asked at most this often.
 _OVERVIEW_SECONDS = 1.0
+# The monitor's own client is closed when the page was not shown for so long.
 _IDLE_SECONDS = 10.0
 _STOP_SECONDS = 0.5
 
@@ -55,7 +57,7 @@ class Monitor:
         self._overview_at = -math.inf
         self._clock_troubles: list[Trouble] = []
         self._logged_kinds: set[str] = set()
-        self._without_acceptor = ""
+        self._without_acceptor = ""  # The last finding about members without an acceptor, which is logged once.
         self._stopped = threading.Event()
         self._thread = make_thread("redpaxos-monitor", self._watch)
 
@@ -106,7 +108,7 @@ class Monitor:
         """Log each warning when it begins, and when it ends."""
         health = self.health()
         if not health.reports:
-            return
+            return  # The node is starting, which does not show that a warning has ended.
         texts = {trouble.kind: trouble.text for trouble in self.troubles(health)}
         for kind in sorted(texts.keys() - self._logged_kinds):
             _log.warning("node %s: %s", self.name, texts[kind], extra={"event": kind})
@@ -130,6 +132,7 @@ class Monitor:
         self._without_acceptor = found
 
     def _connected(self) -> Client:
+        """Return the monitor's own client, and connect it first if there is none."""
         self._client = self._client or self._connect()
         if self._stopped.is_set():
             # stop() may have come while the client connected.
@@ -144,6 +147,7 @@ class Monitor:
                 self._client = None
 
     def _watch(self) -> None:
+        """Be the monitor's thread: look for early warnings every few seconds, until stop()."""
         look_count = 0
         while not self._stopped.wait(_LOOK_SECONDS):
             look_count += 1

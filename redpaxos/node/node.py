@@ -2,6 +2,9 @@
 
 An incarnation ends when the members change, or when the node has got its state from others. The node's own thread
 starts the next one.
+
+A *seat* is a node's place among the members. A node *stands by* while another process has its directory. A *twin* is
+another process that runs a copy of the node's store.
 """
 
 import errno
@@ -163,6 +166,7 @@ class Node:
         cannot be used.
         """
         with self._starting:
+            # The node has started or was stopped already. A `with` calls this also for a node that serve() has started.
             if self._thread is not None or self._stopping.is_set():
                 return
             fill_standard_descriptors()
@@ -263,13 +267,14 @@ class Node:
     def _end(self, end: Callable[[Incarnation], None]) -> None:
         """End the present incarnation with `end`, let no other begin, and wait until the node has stopped."""
         if self._is_forked:
-            return
+            return  # The node runs in the parent, whose files and sockets this child must leave alone.
         self._stopping.set()
         self._seat.stop()
         with self._starting:
             incarnation = self._incarnation
         if incarnation is not None:
             end(incarnation)
+        # A node that has never started has no thread that would free what it holds.
         if self._thread is None:
             self._finish()
         elif self._thread is not threading.current_thread():
@@ -284,6 +289,7 @@ class Node:
                 except (NodeFailedError, StorageError, _PortTakenError) as error:
                     self._recover(error)
             if self._incarnation is not None:
+                # This raises the failure of an incarnation that has failed while the node was stopped.
                 self._incarnation.wait()
         except BaseException as error:
             self.failure = error
@@ -324,7 +330,7 @@ class Node:
     def _set_aside(self, error: Exception) -> None:
         """Move stores that are behind out of the way, so that the node goes on as after a lost disk.
 
-        Others than files cannot be moved.
+        Stores are behind if they are an old copy. Raises the error if they are no files, and so cannot be moved.
         """
         if not isinstance(self._make_storage, DiskStores):
             raise error
@@ -351,6 +357,7 @@ class Node:
         monitor.start()
 
     def _listen(self, monitor: Monitor, held: ExitStack) -> None:
+        """Serve the page, the metrics and the probes at `http`, until `held` is closed."""
         from redpaxos.node.server import MonitorServer  # Prometheus's client is slow to import.
 
         host, _, port = self.config.http.rpartition(":")
@@ -361,6 +368,7 @@ class Node:
             raise kind(f"--http: cannot listen on {self.config.http}: {error}") from error
         server.start()
         held.callback(server.stop)
+        # A forked child must not keep the port after this process has died.
         NOT_INHERITED.add(server.fileno())
         held.callback(NOT_INHERITED.discard, server.fileno())
         _log.info(
@@ -374,6 +382,7 @@ class Node:
         return store
 
     def _start_incarnation(self, membership: Membership | None) -> None:
+        """Start the next incarnation with the replica of the one before, unless the node is stopping."""
         with self._starting:
             if self._stopping.is_set():
                 return
@@ -406,7 +415,7 @@ class Node:
         self._held = None
         with held or ExitStack():
             self._close_incarnation()
-        self._has_looked = False
+        self._has_looked = False  # Without the directory's lock, a twin may start at any time.
 
     def _finish(self) -> None:
         """Free all that the node holds, and let wait() return."""

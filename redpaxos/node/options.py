@@ -86,7 +86,8 @@ def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
         raise AddressError(str(error)) from error
     except StorageError as error:
         raise NodeFailedError(f"the node cannot start: {error}") from error
-    AFTER_LAST_UNLOCK.append(WeakMethod(node.leave))  # A node that has ended may be collected.
+    # The node leaves when the process exits. The reference is weak, so that a node that has ended may be collected.
+    AFTER_LAST_UNLOCK.append(WeakMethod(node.leave))
     return node
 
 
@@ -137,17 +138,17 @@ def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTranspo
         find_addresses(servers)
         return partial(open_transport, servers)
     if callable(own):
-        open_own(own).close()
+        open_own(own).close()  # Only a trial, which raises if the function gives no transport.
     return own
 
 
 def load_machines(given: Any) -> Machines:
     """Return the machines of a mapping, of pairs, or of text like `votes=tally:Votes,…`.
 
-    Raises ConfigurationError if one is none.
+    Raises ConfigurationError if one of them is not a state machine.
     """
     if isinstance(given, str):
-        # Text cannot replace the key-value store.
+        # Text cannot replace the key-value store: with the standard machines in front, its name would occur twice.
         return (*STANDARD_MACHINES, *load_machines(given.split(","))) if given.strip() else ()
     parts = given.items() if isinstance(given, Mapping) else given
     machines = tuple(_imported(part.strip()) if isinstance(part, str) else part for part in parts)
@@ -164,6 +165,7 @@ def load_machines(given: Any) -> Machines:
 
 
 def _imported(part: str) -> tuple[str, Any]:
+    """Return the name and the class that text of the form NAME=MODULE:CLASS stands for."""
     name, _, path = part.partition("=")
     module, _, attribute = path.partition(":")
     if not (module and attribute):
@@ -185,6 +187,7 @@ def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
         raise ConfigurationError("give either redis or transport")
     found = read_options(given.get("config"))
     changes = given.get("settings")
+    # A mapping changes only the settings that it names, while a Settings object replaces them all.
     if isinstance(changes, Mapping):
         if unknown := sorted(changes.keys() - set(Settings.__struct_fields__)):
             raise ConfigurationError(f"there is no setting {unknown[0]!r}")

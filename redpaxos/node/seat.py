@@ -30,6 +30,7 @@ _log = logging.getLogger("redpaxos")
 
 _PAUSE_SECONDS = 1.0
 _QUERY_SECONDS = 3.0
+# How long the members may be silent while they restart after a change.
 _RESTART_SECONDS = 3.0
 # How a node fails that has started as a first member, while the others know another store under its name.
 _REFUSALS = (NoSeatError, PeerStoreMismatchError, OldCopyError, BannedStoreError)
@@ -53,7 +54,7 @@ class SeatFinder:
         self._asks_itself = bool(config.replaces) or config.joins
         # Whether the node waits where it would otherwise be refused.
         self._may_wait = config.seeks_seat and (config.waits or config.rejoins)
-        self.was_refused = False  # Once it was, the node never starts as a first member.
+        self.was_refused = False  # Once the members have refused the node, it never starts as a first member.
         self._client: Client | None = None
         self._stopped = threading.Event()
         self._is_asked = threading.Event()  # Ends the pause of a node that waits.
@@ -61,7 +62,8 @@ class SeatFinder:
     def find(self) -> Membership | None:
         """Wait until the node may start, or stop().
 
-        Return the members that name its store, or None if the stores know all it needs.
+        Return the members that name the node's store. Return None if its own stores know all that it needs, or after
+        stop().
         """
         name = self._config.name
         if not self._config.seeks_seat:
@@ -96,13 +98,14 @@ class SeatFinder:
     def may_wait_after(self, error: Exception) -> bool:
         """Return whether the members have refused a node that may wait for a seat."""
         cause = error.__cause__ or error
+        # A twin that runs has the seat rightly, so this node fails instead of waiting for it.
         is_refusal = isinstance(cause, _REFUSALS) and not isinstance(cause, TwinRunsError)
         return self._may_wait and is_refusal
 
     def is_behind(self, error: Exception) -> bool:
         """Return whether the node has failed because one of its stores is an old copy.
 
-        An empty log store forgets ballots too.
+        An emptied log store beside an acceptor that votes counts as one, because it has forgotten its ballots too.
         """
         cause = error.__cause__ or error
         if isinstance(cause, FormerSeatError):
@@ -113,12 +116,16 @@ class SeatFinder:
         return isinstance(cause, OldCopyError) and self._is_admitted()
 
     def note_refusal(self, error: Exception) -> None:
-        """Let find() wait from now on. Raises the error if the store, which has to be closed, has voted."""
+        """Let find() wait from now on. Call this only while the stores are closed.
+
+        Raises the error if the acceptor's store has voted, because only an empty store can get a new seat.
+        """
         self.was_refused = True
         if self._is_admitted():
             raise error
 
     def _is_name_in_use(self) -> bool:
+        """Return whether a running node answers under this node's name. Return False if Redis cannot be asked."""
         try:
             return any(self._connected().reports(node=self._config.name, timeout=_QUERY_SECONDS))
         except NotDoneError:
@@ -131,6 +138,7 @@ class SeatFinder:
             return StoreFacts(acceptor).is_admitted
 
     def _connected(self) -> Client:
+        """Return the client, and connect it first if there is none. After stop() it is closed, so that calls end."""
         client = self._client or self._connect()
         self._client = client
         if self._stopped.is_set():
@@ -144,6 +152,7 @@ class SeatFinder:
             client.close()
 
     def _warn(self, event: str, does: str, error: Exception) -> None:
+        """Log what the node `does` because of the error. After stop(), the error only comes from the closed client."""
         if not self._stopped.is_set():
             _log.warning("node %s %s: %s", self._config.name, does, error, extra={"event": event})
 
@@ -188,10 +197,11 @@ class SeatFinder:
         reports = read_reports(client.status())
         is_listed = name in self._config.members and not self.was_refused
         if is_listed and not _rule_out(reports, name, store_id):
-            return None
+            return None  # The node may start as a first member.
         # All members restart at a change of members, and are silent for a moment.
         reports = reports or read_reports(client.status(timeout=_RESTART_SECONDS))
         members = reported_members(reports)
+        # An operator's command asks the waiting nodes, so a change may just have been decided.
         awaits_seat = is_asked and members.store_of(name) != store_id
         if awaits_seat and any(report.release < SEATS_RELEASE for report in reports):
             # Nodes of earlier releases count new members only when they hear from one.

@@ -28,6 +28,7 @@ _HEADERS = {
     "Content-Security-Policy": "default-src 'self'; base-uri 'none'",
     "X-Content-Type-Options": "nosniff",
 }
+# How often the server's thread checks whether it has to stop.
 _STOP_SECONDS = 0.1
 _CONNECTION_COUNT = 32
 """Further connections are closed at once, so that the node keeps threads and files for its own work."""
@@ -60,9 +61,11 @@ class MonitorServer(socketserver.ThreadingTCPServer):
         self.server_close()
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
+        """Admit a connection only if there is room for it. finish_request() gives the room back."""
         return self._room.acquire(blocking=False)
 
     def process_request(self, request: Any, client_address: Any) -> None:
+        """Serve a connection on a thread of the library, which does not go on in a forked child."""
         try:
             start_thread("redpaxos-http-request", partial(self.process_request_thread, request, client_address))
         except RuntimeError:
@@ -71,6 +74,7 @@ class MonitorServer(socketserver.ThreadingTCPServer):
             raise
 
     def finish_request(self, request: Any, client_address: Any) -> None:
+        """Answer the request, and give the connection's room back."""
         try:
             super().finish_request(request, client_address)
         except ConnectionError:
@@ -86,8 +90,8 @@ class MonitorServer(socketserver.ThreadingTCPServer):
                 case "/metrics":
                     return HTTPStatus.OK, "text/plain; version=0.0.4", generate_latest(self._registry)
                 case "/live":
-                    self._monitor.health()
-                    return _verdict("")
+                    self._monitor.health()  # Raises TimeoutError if an actor hangs.
+                    return _verdict(problem="")
                 case "/ready":
                     return _verdict(self._monitor.why_not_ready(self._monitor.health()))
                 case "/overview":
@@ -116,6 +120,7 @@ class _Handler(BaseHTTPRequestHandler):
     timeout = 5.0
 
     def do_GET(self) -> None:
+        """Send the server's answer for the path, whatever the query. For HEAD, leave out the content."""
         status, kind, content = self.server.answer(self.path.partition("?")[0])
         self.send_response(status)
         headers = _HEADERS | {"Content-Type": f"{kind}; charset=utf-8", "Content-Length": str(len(content))}

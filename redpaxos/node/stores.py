@@ -20,6 +20,7 @@ _log = logging.getLogger("redpaxos")
 
 _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 _STORES = ("acceptor.sqlite3", "log.sqlite3")
+# Stores that are an old copy are set aside, in a directory with this prefix and a number.
 _ASIDE = "set-aside-"
 # Stores are moved here, file by file. The directory gets its number when it has all.
 _MOVING = "set-aside-moving"
@@ -34,10 +35,10 @@ class DiskStores:
     def __init__(self, directory: Path, config: NodeConfig) -> None:
         self._directory = directory
         self._config = config
-        self._former: dict[str, SqliteStorage] = {}
+        self._former: dict[str, SqliteStorage] = {}  # The store that was last opened under each name.
 
     def __call__(self, name: str) -> Storage:
-        """Open a store. One that is opened again is not read as a whole."""
+        """Open a store. If this process has checked all its rows at an earlier opening, that is not repeated."""
         config = self._config
         checked_before = self._former[name].checked if name in self._former else None
         path = self._directory / f"{name}.sqlite3"
@@ -60,6 +61,7 @@ class DiskStores:
         with usable(self._directory):
             create_directory(moving)
             for path in list(self._directory.iterdir()):
+                # The lock file stays, since this process still holds the directory by it.
                 if path.name.startswith(_STORES) and not path.name.endswith("-lock"):
                     path.rename(moving / path.name)
             sync_entries(moving)
@@ -86,6 +88,7 @@ class DiskStores:
             with usable(self._directory):
                 _sync_path(self._directory)
                 _make_private(self._directory)
+            # A crash has interrupted set_aside().
             if (self._directory / _MOVING).exists():
                 self.set_aside()
             config = self._config
@@ -140,6 +143,7 @@ def _make_private(directory: Path) -> None:
     """
     paths = [path for path in directory.iterdir() if path.name != "lost+found"]
     own = [path for path in paths if path.name.startswith((*_STORES, _ASIDE))]
+    # The sticky bit shows a directory for several users, even if it is empty.
     is_shared = own != paths or directory.stat().st_mode & stat.S_ISVTX
     for path in own if is_shared else (directory, *own):
         # A mounted volume may belong to another user, and a store's temporary file may be gone.

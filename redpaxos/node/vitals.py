@@ -15,6 +15,7 @@ from redpaxos.actors.storage.base import Storage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.transport.base import TransportStats
 
+# For so long after a lost connection, reports mention it.
 _RECENT_SECONDS = 300.0
 
 

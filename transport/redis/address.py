@@ -18,6 +18,7 @@ _HAS_DRIVER_INFO = "driver_info" in signature(AbstractConnection.__init__).param
 _NO_NAME = {"driver_info": None} if _HAS_DRIVER_INFO else {"lib_name": None, "lib_version": None}
 # The beginnings of the settings that tie a connection to the pool or client that it came from.
 _OF_THE_POOL = ("connection_pool", "maint", "orig_", "oss_cluster", "himport", "cache", "client_cache", "parser_class")
+# A transport uses so many nodes of a Redis Cluster.
 _CLUSTER_NODE_COUNT = 3
 _LONGEST_SECONDS = 3600.0  # A socket takes no endless time-out.
 
@@ -85,14 +86,14 @@ def make_address(connection_class: Any, given: dict[str, Any]) -> Address:
     settings = {name: value for name, value in given.items() if not name.startswith(_OF_THE_POOL)}
     reply_seconds = _bounded(given.get("socket_timeout") or IO_SECONDS)
     settings.update(
-        retry=Retry(NoBackoff(), 0),  # Retries hide for how long the server was away.
+        retry=Retry(NoBackoff(), retries=0),  # Retries hide for how long the server was away.
         retry_on_error=[],
         retry_on_timeout=False,
         socket_timeout=reply_seconds,
         socket_connect_timeout=_bounded(given.get("socket_connect_timeout") or reply_seconds),
         health_check_interval=0,
         decode_responses=False,
-        protocol=2,
+        protocol=2,  # The links parse RESP2.
         db=0,  # Pub/sub knows no databases, and SELECT may be forbidden.
         **_NO_NAME,
     )

@@ -4,7 +4,9 @@ A contact requests every subscription and the transport's private heartbeat chan
 opens. From then on heartbeats go through the server and back, and a missing echo ends the contact.
 
 The first request is a pattern. If the server has no such command for this user, the contact requests folded channels
-instead of patterns.
+instead of patterns. A *folded* channel has no sender in its name, but in each payload (transport/folding.py).
+
+A *dialer* (dialer.py) is the thread that connects to the server, and a *link* is the two sockets that it opens.
 """
 
 import logging
@@ -53,7 +55,7 @@ class Contact:
         self.errand: Callable[[], None] | None = None  # The next maintain() calls it, to send something for the dialer.
         self.echo_count = 0
         self.sent_count = 0
-        self._sent_counts = deque([0], maxlen=3)  # The same at the last heartbeats.
+        self._sent_counts = deque([0], maxlen=3)  # What `sent_count` was at each of the last heartbeats.
         self._heartbeat_channel = heartbeat_channel
         self._heartbeat: HeartbeatTracker | None = None  # None before the first request.
         self._round_trips = RoundTrips()
@@ -64,7 +66,10 @@ class Contact:
     def stats(self, address: str) -> ServerStats:
         """Return the state of the server. Any thread may call this."""
         recent_count = self.sent_count - self._sent_counts[0]
-        return ServerStats(address, "", recent_count, self._round_trips.recent_seconds, self._round_trips.best_seconds)
+        no_problem = ""
+        return ServerStats(
+            address, no_problem, recent_count, self._round_trips.recent_seconds, self._round_trips.best_seconds
+        )
 
     def maintain(self, subscriptions: Subscriptions, now: float) -> str:
         """Request new subscriptions, and send or check the heartbeat.
@@ -101,7 +106,7 @@ class Contact:
             self.folding.forget_silent(now)
             announcement = self.folding.announcement
             if announcement:
-                channel = FOLDED_LISTENERS.key[:-1]
+                channel = FOLDED_LISTENERS.key[:-1]  # The pattern without its star.
                 self.link.publishing.send(PUBLISH % (len(channel), channel, len(announcement), announcement))
         return self._refusal() or self.link.listening.problem or self.link.publishing.problem
 
@@ -125,6 +130,7 @@ class Contact:
 
     def note_answer(self, subscriptions: Subscriptions, reply: Any) -> None:
         """Note that the server has confirmed or refused the oldest request."""
+        # An error that answers no request is put down to the heartbeat channel, which ends the contact.
         subscription = self._unanswered.popleft() if self._unanswered else self._heartbeat_channel
         refusal = "" if type(reply) is list else explain_reply(str(reply))
         self.answers[subscription] = refusal
@@ -136,7 +142,7 @@ class Contact:
             self._as_patterns.remove(subscription)
             del self.answers[subscription]  # maintain() requests it again.
         elif refusal or subscription is SERVER_CHANGED:
-            return
+            return  # `answers` has a refusal already, and SERVER_CHANGED has no payloads whose loss would count.
         elif subscription is not self._heartbeat_channel:
             if self.server in subscription.confirmed_by:  # An earlier contact had it, so payloads may have been lost.
                 subscriptions.gaps += 1
@@ -155,6 +161,7 @@ class Contact:
 
     def _refusal(self) -> str:
         """Return a refusal that subscribe() cannot raise, or "". It ends the contact, and the next one asks again."""
+        # Before the first echo, a server that is out of memory or connections fails the whole contact.
         if not self.echo_count:
             for refusal in self.answers.values():
                 if refusal and is_full(refusal):
@@ -169,6 +176,7 @@ class Contact:
 
 
 def _warn_once(server: str) -> None:
+    """Warn that a server has no patterns, once in this process."""
     # The threads of two actors come here at the same moment, and setdefault() is atomic.
     own_entry = object()
     if _warned.setdefault(server, own_entry) is own_entry:

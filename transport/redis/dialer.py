@@ -32,6 +32,7 @@ from redpaxos.transport.redis.login import LoginRefusedError, close, connect
 from redpaxos.transport.redis.subscriptions import Subscription
 from redpaxos.transport.threads import make_thread
 
+# How often a Sentinel is asked for the primary.
 _SENTINEL_SECONDS = 0.5
 _ECHO_COUNT = 6
 """The server counts as changed when so many heartbeats come back on the old connection, and none on the new one."""
@@ -277,6 +278,7 @@ class Dialer:
 
     def _has_moved(self, address: Address, contact: Contact) -> bool:
         """Return whether a new connection would reach another server than the contact does."""
+        # A Sentinel's word is final. Any other address may lead to another server under the same name.
         if self._finder.find().name != address.name:
             return True
         return not self._address.sentinels and self._misses_heartbeats(address, contact)
@@ -294,6 +296,7 @@ class Dialer:
             self._wake()
             end_count = contact.echo_count + _ECHO_COUNT
             while not self._is_contact_over():
+                # A message is [b"message", channel, payload].
                 if connection.can_read(_READ_SECONDS) and connection.read_response()[2] == contact.beat:
                     break
                 if contact.echo_count >= end_count:

@@ -58,7 +58,8 @@ class FakeRedisTransport:
 
     def stats(self) -> TransportStats:
         """Return the counters as they are now."""
-        return TransportStats((ServerStats("fakeredis", "", 0),), 0, 0, self._subscriptions.oversize)
+        server = ServerStats("fakeredis", problem="", sent=0)
+        return TransportStats((server,), reconnects=0, gaps=0, oversize=self._subscriptions.oversize)
 
     def close(self) -> None:
         """End the thread and both connections; see the port."""
@@ -68,6 +69,7 @@ class FakeRedisTransport:
 
     @contextmanager
     def _sending(self) -> Iterator[None]:
+        """Surround a command: exclude other threads, refuse after close(), and translate the errors of redis-py."""
         with self._lock:
             if self._subscriptions.is_stopped:
                 raise TransportClosedError("the transport to fakeredis is closed")
@@ -77,10 +79,12 @@ class FakeRedisTransport:
                 raise TransportDownError(f"no connection to fakeredis: {error}") from error
 
     def _run(self) -> None:
+        """Be the thread that delivers, and close both connections at its end."""
         while not self._subscriptions.is_stopped:
             try:
                 if self._listening.can_read(_READ_SECONDS):
-                    self._subscriptions.dispatch(0, self._listening.read_response(disconnect_on_error=False))
+                    reply = self._listening.read_response(disconnect_on_error=False)
+                    self._subscriptions.dispatch(server=0, reply=reply)
             except redis.ConnectionError:  # A test has switched the server off, which keeps its subscriptions.
                 time.sleep(_READ_SECONDS)
         with self._lock:

@@ -43,6 +43,7 @@ class Waker:
             self.descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
             self.ring = partial(os.eventfd_write, self.descriptor, 1)
             self.clear = partial(os.eventfd_read, self.descriptor)
+            # Not at the interpreter's exit, when other threads may still ring.
             finalize(self, os.close, self.descriptor).atexit = False
             return
         reading, writing = socket.socketpair()
@@ -96,7 +97,11 @@ class PlainParser:
         return reply
 
     def _parse(self, start: int) -> tuple[Any, int]:
-        """Return the reply that begins here, and where it ends."""
+        """Return the reply that begins here, and where it ends. Raise EOFError if it is not whole yet.
+
+        Its first byte tells its kind: `$` bytes, `*` a list, `:` a number, `+` a status, `-` an error.
+        The 2 below is the length of a line's end.
+        """
         buffer = self._buffer
         line_end = buffer.find(b"\r\n", start)
         if line_end < 0:

@@ -42,6 +42,7 @@ class _Sentinels(Finder):
         self._connection: Any = None
 
     def find(self) -> Address:
+        """Return the primary that the first Sentinel with an answer names. Raises TransportDownError if none does."""
         reasons = []
         for _ in range(len(self._sentinels)):
             try:
@@ -64,6 +65,7 @@ class _Sentinels(Finder):
         self._sentinels.rotate(-1)
 
     def _find_primary(self) -> Address:
+        """Return the primary that the current Sentinel names. Raises TransportDownError if it is not to be used."""
         address = self._address
         reply = self._ask("GET-MASTER-ADDR-BY-NAME")
         match reply:
@@ -95,7 +97,8 @@ class _Sentinels(Finder):
 class _ClusterNodes(Finder):
     """Stays with one node of its share of a Redis Cluster, until that node fails or leaves the share.
 
-    It asks the cluster itself, because a user's client learns of new nodes only while it is used.
+    The share is every `count`th node from `place` on, so that the addresses of one transport use different nodes.
+    The finder asks the cluster itself, because a user's client learns of new nodes only while it is used.
     """
 
     def __init__(self, address: Address, share: ClusterShare) -> None:
@@ -106,6 +109,7 @@ class _ClusterNodes(Finder):
         self._has_failed = False
 
     def find(self) -> Address:
+        """Bring the list of nodes up to date, and return the node in use, or the next of the share after a failure."""
         if self._nodes:
             self._nodes = self._ask_any() or self._nodes
         else:
@@ -144,7 +148,7 @@ class _ClusterNodes(Finder):
         close(connection)
         remap = self._share.client.nodes_manager.remap_host_port
         if not isinstance(ranges, list):
-            return []
+            return []  # The node has refused the command.
         listed = set()
         for slot_range in ranges:
             # A range has its first and last slot, its primary and its replicas.

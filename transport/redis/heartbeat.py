@@ -61,9 +61,11 @@ class HeartbeatTracker:
         """Return how long a read may block until a heartbeat is due or its echo is late."""
         if self._unanswered_since is None:
             return max(0.0, self._next_at - now)
+        # While an echo is missing, look several times, so that is_lost() learns in time whether anything arrives.
         return max(0.0, min(self._lost_at() - now, SILENCE_SECONDS / 4))
 
     def _lost_at(self) -> float:
+        """Return when the contact counts as lost, if no echo comes: after a silence, or after a longer limit anyway."""
         if self._unanswered_since is None:
             return math.inf
         silent_at = max(self._unanswered_since, self._active_at) + self._silence_seconds
@@ -103,7 +105,7 @@ class RoundTrips:
     def heard(self, now: float) -> None:
         """Note that an echo arrived."""
         if self._timed_since is None:
-            return
+            return  # It is unknown which heartbeat this echo belongs to.
         seconds = now - self._timed_since
         self._timed_since = None
         self._best = min(self._best, seconds)
@@ -124,7 +126,7 @@ class Backoff:
 
     def next_delay(self, chance: float) -> float:
         """Return the seconds to wait before the next attempt; `chance` is uniform in [0, 1)."""
-        delay = self._ceiling_seconds * (0.5 + chance / 2)
+        delay = self._ceiling_seconds * (0.5 + chance / 2)  # Between half of the ceiling and all of it.
         self._ceiling_seconds = min(self.CAP_SECONDS, self._ceiling_seconds * 2)
         return delay
 

@@ -92,7 +92,7 @@ def ask(connection: Any, *command: str | bytes) -> Any:
 
 def is_replica(connection: Any) -> bool:
     """Return whether the server is a replica whose publishers reach only its own subscribers, as far as it says so."""
-    reply = ask(connection, "HELLO", "2")
+    reply = ask(connection, "HELLO", "2")  # This keeps RESP2, and lists the server's mode and role.
     # In a cluster, replicas pass on what is published.
     fields = reply if isinstance(reply, list) else []
     return b"replica" in fields and b"cluster" not in fields
@@ -175,4 +175,5 @@ def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
         return f"{other}; if it does not speak TLS, use redis://" if has_hung_up or "handshake" in str(cause) else ""
     if has_tls and has_hung_up:
         return "if it wants a certificate of each client, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE"
+    # A server that speaks TLS hangs up on plain text.
     return "if it speaks TLS, use rediss://" if has_hung_up and type(connection) is redis.Connection else ""

@@ -28,11 +28,11 @@ class ThreadedTransport(PolledTransport):
     """
 
     server_check_seconds = 60.0
-    """Longer than for actors, because clients are many, and the nodes tell them."""
+    """Longer than for actors, because clients are many, and the nodes tell them of a fail-over."""
 
     def __init__(self, addresses: Sequence[Address], wait_seconds: float = 0.0) -> None:
         super().__init__(addresses)
-        self._guest: Guest | None = None
+        self._guest: Guest | None = None  # Work that runs on this transport's thread, between two polls.
         self._thread = make_thread(f"transport {addresses[0].name}", self._run)
         self._thread.start()
         try:
@@ -61,6 +61,7 @@ class ThreadedTransport(PolledTransport):
     _wait = PolledTransport._wait_aside  # noqa: SLF001 - no caller polls.
 
     def _run(self) -> None:
+        """Be the transport's thread: poll and run the guest's passes until close(), and then free the connections."""
         try:
             while not self._subscriptions.is_stopped:
                 self.poll(_POLL_SECONDS if self._guest is None else min(self._guest.run_pass(), _POLL_SECONDS))

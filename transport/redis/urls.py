@@ -113,6 +113,7 @@ def parse_url(url: str) -> Address:
 def _behind_sentinels(parts: SplitResult) -> Address:
     """Return the address of a service. Its Sentinels have the same options, but credentials of their own."""
     login, at, _ = parts.netloc.rpartition("@")
+    # redis-py parses the login and the options. The host "primary" only holds a place, until a Sentinel names one.
     pool = ConnectionPool.from_url(f"{_SENTINEL_SCHEMES[parts.scheme]}://{login}{at}primary?{parts.query}")
     settings = dict(pool.connection_kwargs)
     credentials = {name: settings.pop(f"sentinel_{name}", None) for name in ("username", "password")}
@@ -127,7 +128,7 @@ def _split(url: str) -> SplitResult:
     found = re.fullmatch(r"(sentinels?://(?:[^/?#]*@)?)([^/?#]*)(.*)", url)
     if found is None:
         return urlsplit(url)
-    parts = urlsplit(found[1] + found[3])
+    parts = urlsplit(found[1] + found[3])  # The URL without its hosts, which are put back below.
     return parts._replace(netloc=parts.netloc + found[2])
 
 
@@ -170,6 +171,7 @@ def _address_problem(url: str) -> str:
 
 def _has_cut_password(parts: SplitResult) -> bool:
     """Return whether a character of the password seems to have ended the part of the URL that holds it."""
+    # An @ ends the login. If it shows up in a later part of the URL, a #, ? or / in the password came first.
     flags = [option for option in parts.query.split("&") if "=" not in option]
     rest = [parts.fragment, *flags, "" if parts.scheme == "unix" else parts.path]
     has_cut_option = bool(parts.fragment) and "password=" in parts.query  # A # has ended the option password=.
@@ -178,6 +180,7 @@ def _has_cut_password(parts: SplitResult) -> bool:
 
 def _option_problem(parts: SplitResult, reason: str) -> str:
     """Return what is wrong with the options of a URL, for which redis-py gives this reason."""
+    # The options may hold the rest of a password, so the reason must not be quoted.
     if "@" in parts.query:
         return f"its options are invalid; {_ESCAPES}"
     option = _OPTION.search(reason)

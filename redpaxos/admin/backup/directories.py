@@ -63,7 +63,7 @@ class _Copy(NamedTuple):
 
     @property
     def end_slot(self) -> int:
-        """Every slot below is learned."""
+        """The first slot that the log has not learned."""
         return self.log.learned_end(LOG)[0]
 
     @property
@@ -78,7 +78,7 @@ class _Copy(NamedTuple):
         """Return a slot of the log, unless it is truncated or not learned."""
         if not self.log.truncated(LOG) <= slot < self.end_slot:
             return None
-        return self.log.learned(LOG, slot, 0)[0]
+        return self.log.learned(LOG, slot, limit_bytes=0)[0]  # A page has at least one slot.
 
 
 def back_up_directories(
@@ -124,7 +124,8 @@ def back_up_directories(
 def _open_copies(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -> list[_Copy]:
     """Open copies of a directory's stores.
 
-    A node that has learned nothing since it set stores aside has its data in those stores, so open them too.
+    A node moves stores that it finds to be old copies into a directory `set-aside-N`. If it has learned nothing since,
+    its data is in those stores, so open them too.
     """
     copies = [_open_copy(directory, scratch, cluster, stack)]
     if copies[0] is None or not copies[0].end_slot:
@@ -141,12 +142,14 @@ def _open_copy(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -
     if not found:
         return None
     try:
+        # The empty names match any cluster and node. A store that is missing is created empty.
         acceptor, log = (
             stack.enter_context(closing(SqliteStorage.open(place / name, cluster="", node=""))) for name in _STORES
         )
     except StorageError as error:
         text = str(error).replace(str(place), str(directory))
         if isinstance(error, StoreDamagedError):
+            # The error's own advice, after the semicolon, is for a node and not for a backup.
             raise RejectedError(
                 f"{text.partition('; ')[0]}; leave out this directory, or name a copy without that store's files"
             ) from error
@@ -214,7 +217,7 @@ def _check_one_history(copies: Sequence[_Copy]) -> None:
 
 
 def _untrimmed_part(learned: Learned) -> Batch:
-    """Return a slot's value without what a trim changes in it."""
+    """Return a slot's value without its commands, whose values a trim may have replaced on only some nodes."""
     batch = decode_batch(learned.value)
     return replace(batch, actions=tuple(action for action in batch.actions if not isinstance(action, Command)))
 
@@ -242,10 +245,12 @@ class _Merged(State):
         _check_nothing_dropped(replica.next_slot, snapshots)
         # A running replica frees the leftovers of deleted keys bit by bit, and begins no backup until it has.
         self._keys.free_leftovers(self._keys.leftover_count())
-        context = NodeContext(newest.node, Quorum(frozenset(), 0, 0), machines=machines)
+        no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler asks no other node.
+        context = NodeContext(newest.node, no_voters, machines=machines)
         self._handler = BackupHandler(context, log, replica)
         self.stopped_nodes = tuple(sorted({copy.node for copy in copies}))
         super().__init__(newest.node, cluster_id, has_quorum=False)
+        # The loader restores machines, and is none of the users'. The empty name is that of keep-alives.
         users_machines = self._machines - {KEY_VALUE, LOADER, ""}
         self.moment = replace(self.moment, machines=tuple(sorted(users_machines)))
 
@@ -269,6 +274,7 @@ class _Merged(State):
                 self.unconfirmed_slot_count += 1
             batch = self._executable(found.value)
             chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp))
+            # No node has sent this, so the source is empty.
             effects = replica.handle("", chosen) + replica.work()
             log.write(effects.persist, sync=False)
             replica.flush()
@@ -278,7 +284,7 @@ class _Merged(State):
         for copy in self._copies:
             if learned := copy.learned(slot):
                 return learned
-        votes = (vote for copy in self._copies for vote in copy.acceptor.votes(LOG, slot, slot, 0))
+        votes = (vote for copy in self._copies for vote in copy.acceptor.votes(LOG, slot, slot, limit_bytes=0))
         return max(votes, key=lambda vote: vote.ballot, default=None)
 
     def _executable(self, value: bytes) -> Batch:
@@ -289,6 +295,7 @@ class _Merged(State):
         batch = decode_batch(value)
         runs = [action for action in batch.actions if isinstance(action, Operations)]
         self._machines.update(run.machine for run in runs)
+        # An operation of the loader restores a piece of another machine, and names that machine.
         for body in (body for run in runs if run.machine == LOADER for body in run.bodies):
             with suppress(msgspec.MsgspecError):
                 self._machines.add(msgspec.msgpack.decode(body, type=LoadPiece).machine)
@@ -297,6 +304,7 @@ class _Merged(State):
         )
 
     def _ask(self, request: ReadBackup) -> BackupPage:
+        """Return the backup handler's answer, which is the one message that it sends for a request."""
         page = self._handler.handle("", request).send[0].message
         assert isinstance(page, BackupPage)
         return page
@@ -349,6 +357,7 @@ def _has_state(log: SqliteStorage, snapshot: Verdict) -> bool:
 
 def _decrees_in(store: SqliteStorage) -> Iterator[tuple[DecreeRecord, Ballot]]:
     """Yield the decrees that a store has forgotten, learned or voted in, by name, each with its ballot."""
+    # The groups of decrees sort together, right after that of the empty name. Any other group has no name.
     group = decree_group("")
     while True:
         group = store.next_group(group)
@@ -356,9 +365,11 @@ def _decrees_in(store: SqliteStorage) -> Iterator[tuple[DecreeRecord, Ballot]]:
         if not name:
             return
         if store.truncated(group):
-            yield DecreeRecord(name, "", None), ZERO
+            yield DecreeRecord(name, id="", json=None), ZERO  # A truncated decree is a forgotten one.
             continue
-        for found in store.learned(group, 0, 1) or store.votes(group, 0, 0, 1):
+        # A decree has only slot 0.
+        learned = store.learned(group, first_slot=0, limit_bytes=1)
+        for found in learned or store.votes(group, first_slot=0, last_slot=0, limit_bytes=1):
             for command in decode_batch(found.value).actions:
                 if isinstance(command, Command):
                     yield DecreeRecord(name, command.id, command.value.decode(), isinstance(found, Voted)), found.ballot

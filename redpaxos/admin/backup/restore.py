@@ -30,7 +30,9 @@ from redpaxos.rpc.leaders import leads
 _STEP_BYTES = 60_000
 _PIECE_BYTES = 48_000
 _KEY_BYTES = 48
+# So many decrees are decided at a time.
 _DECREE_THREAD_COUNT = 32
+# The pause between two questions for the end of the log.
 _POLL_SECONDS = 0.003
 # How many revisions a restore skips if it cannot trust the clock.
 _REVISION_GAP = 10**9
@@ -42,6 +44,7 @@ def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0)
     Raises RejectedError if the cluster has other data or lacks a machine, NotDoneError if this call wrote nothing, and
     OutcomeUnknownError if the cluster may have a part of the backup: then call it again.
     """
+    # Keys are restored with their times to live, and users' machines need a still later release.
     thread_of(client).require_release(LOADING_RELEASE if backup.header.machines else TTL_RELEASE, "a restore", timeout)
     progress = _progress(Source(client, timeout), backup)
     if progress.is_done:
@@ -50,7 +53,8 @@ def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0)
         _Loader(client, backup, timeout).load(progress.step_count)
     except (NotDoneError, OutcomeUnknownError) as error:
         why = error if isinstance(error, NotDoneError) else f"no answer within {timeout} s"
-        raise OutcomeUnknownError(f"the restore has stopped, and goes on if you run it again: {why}", "") from error
+        message = f"the restore has stopped, and goes on if you run it again: {why}"
+        raise OutcomeUnknownError(message, request_id="") from error
     return True
 
 
@@ -60,6 +64,7 @@ def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> lis
     `former` is a client with the header's name and id. Beside a restored cluster those nodes are a second history:
     each lock can have a holder in both.
     """
+    # A backup from before release 4 has no cluster id, so every node that answers counts.
     return [
         report.node
         for report in read_reports(former.status(timeout=timeout))
@@ -120,7 +125,7 @@ class _Loader:
     def load(self, done_count: int) -> None:
         """Load all but the first `done_count` steps of keys, verify everything, and open the store to clients."""
         checksum = self._backup.checksum
-        step = 0
+        step = 0  # This step has no keys. It begins the restore, and sets the revision at which the store goes on.
         self._execute(Restore(checksum, step, revision=revision_after(self._backup.header, time.time())))
         pieces = (piece for key in self._backup.records(KeyRecord) for piece in _pieces(key))
         for step, keys in enumerate(in_pages(pieces, _size_in_step, _STEP_BYTES), 1):
@@ -147,7 +152,7 @@ class _Loader:
     def _load_log(self) -> None:
         """Append the entries that the cluster's log lacks, and trim the log as the backup's log was trimmed."""
         summary = self._backup.summary
-        is_new_log = self._log_end() == 1
+        is_new_log = self._log_end() == 1  # Revisions are counted from 1.
         if is_new_log:
             self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
         begin = self._log_end()
@@ -164,7 +169,7 @@ class _Loader:
 
     def _log_end(self) -> int:
         """Return the first revision that the leader's log lacks."""
-        return self._append(0, ())
+        return self._append(first=0, commands=())  # Every log ends beyond revision 0, so the first answer counts.
 
     def _append(self, first: int, commands: tuple[Command, ...]) -> int:
         """Offer the leader the entries from revision `first` on. Return the log's end once it is beyond `first`."""
@@ -182,9 +187,10 @@ class _Loader:
                 offered = commands
                 offer_at = now + ATTEMPT_SECONDS
             try:
-                page = ask(self._client, self._leader, LoadLog(0, first, offered), ATTEMPT_SECONDS)
+                request = LoadLog(number=0, first_revision=first, commands=offered)  # ask() draws the number.
+                page = ask(self._client, self._leader, request, ATTEMPT_SECONDS)
             except NotDoneError:
-                self._leader = ""
+                self._leader = ""  # The node is silent, so look for the leader again.
                 continue
             if page.problem:
                 raise RejectedError(f"the cluster refuses the entries from revision {first} on: {page.problem}")
@@ -214,6 +220,7 @@ def _size_in_step(key: SavedKey) -> int:
 
 def _pieces(key: KeyRecord) -> Iterator[SavedKey]:
     """Split a key's value, because the largest value would not fit into a command together with its revisions."""
+    # An empty value is one piece too.
     for begin in range(0, len(key.value) or 1, _PIECE_BYTES):
         yield SavedKey(
             key.key,
@@ -231,6 +238,7 @@ def _verify(cluster: Source, backup: BackupFile) -> None:
         if found_key != key:
             raise _differs(f"key {(key or found_key).key!r}")
     _verify_log(cluster, backup)
+    # A decree of which the backup has only votes is decided in the restored cluster.
     decrees = (replace(decree, is_unconfirmed=False) for decree in backup.records(DecreeRecord))
     for found, decree in zip_longest(cluster.decrees(), decrees):
         if found != decree:
@@ -243,6 +251,7 @@ def _verify_log(cluster: Source, backup: BackupFile) -> None:
     for found in cluster.entries():
         entry = next((entry for entry in saved if entry.revision == found.revision), None)
         if entry is not None and entry.revision < cluster.summary.first_revision:
+            # The new cluster has trimmed this entry, and keeps only a digest of its value.
             entry = replace(entry, json=trimmed_value(entry.json.encode()).decode())
         if found != entry:
             raise _differs(f"revision {found.revision} of the log")

@@ -28,7 +28,7 @@ _STATUS_SECONDS = 2.0
 def ask(
     client: Client, node: str, request: ReadBackup | ReadDecrees | LoadLog, timeout: float, target: str = ""
 ) -> BackupPage:
-    """Send a request under a new number to a node, or to `target`, until the node answers.
+    """Send a request to a node, or to `target`, until the node answers. A random number replaces the request's own.
 
     Raises NotDoneError if the node does not answer within `timeout` seconds.
     """
@@ -67,6 +67,7 @@ class Source(State):
         while True:
             reports = read_reports(self._client.status(timeout=min(self._timeout, _STATUS_SECONDS)))
             replicas = [report for report in reports if report.has_state]
+            # Release 1 cannot answer a request for a backup.
             if able := [report for report in replicas if report.release > 1]:
                 return max(
                     able, key=lambda report: (report.cluster_id == self._client.cluster_id, report.slots, report.leads)
@@ -82,6 +83,7 @@ class Source(State):
     def _is_current(self, node: str, *, needs_quorum: bool) -> bool:
         """Return whether a quorum confirms that the node has executed every write that is done."""
         try:
+            # A linearizable read at this node, of no keys, succeeds only once the node is current.
             self._client.kv.ls(limit=0, node=node, timeout=self._timeout)
         except NotDoneError as error:
             if needs_quorum:
@@ -99,21 +101,24 @@ class Source(State):
         find = partial(self._client.decision, timeout=self._timeout)
         learned = self._stored(self.node)
         known = next(learned, None)
-        for name, is_forgotten in list_decrees(thread_of(self._client), "", find, self._timeout, release=1):
+        # Release 1 is asked for, so that a backup does not have to wait for the cluster's turn to a later one.
+        listed = list_decrees(thread_of(self._client), prefix="", find=find, timeout=self._timeout, release=1)
+        for name, is_forgotten in listed:
             while known is not None and known.name < name:
                 known = next(learned, None)
             if is_forgotten:
-                yield DecreeRecord(name, "", None)
+                yield DecreeRecord(name, id="", json=None)
             elif known is not None and known.name == name:
                 yield known
             else:
                 yield self._asked_for(name)
 
     def _asked_for(self, name: str) -> DecreeRecord:
+        """Ask the cluster for a decree that the node has not learned. A forgotten one has no JSON."""
         try:
             decision = self._client.decision(name, timeout=self._timeout)
         except ForgottenError:
-            return DecreeRecord(name, "", None)
+            return DecreeRecord(name, id="", json=None)
         return DecreeRecord(name, decision.id, decision.json.decode())
 
     def _surviving(self) -> Iterator[DecreeRecord]:
@@ -130,11 +135,11 @@ class Source(State):
         """Yield the decrees of the node's learner or, with the target ACCEPTORS, of its acceptor."""
         after: str | None = ""
         while after is not None:
-            page = ask(self._client, self.node, ReadDecrees(0, after), self._timeout, target)
+            page = ask(self._client, self.node, ReadDecrees(number=0, after=after), self._timeout, target)
             after = page.after or None
             for decree in page.decrees:
                 if decree.command is None:
-                    yield DecreeRecord(decree.name, "", None)
+                    yield DecreeRecord(decree.name, id="", json=None)  # The decree is forgotten.
                 else:
                     value = decree.command.value.decode()
                     yield DecreeRecord(decree.name, decree.command.id, value, is_unconfirmed=target == ACCEPTORS)

@@ -24,6 +24,7 @@ from redpaxos.paxos.values import Command
 
 Reports = list[Report]
 
+# How long announce() collects the answers of proposers.
 _ANSWER_SECONDS = 0.2
 
 
@@ -35,6 +36,7 @@ def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: f
     """
 
     def propose(members: Membership, reports: Reports) -> Membership:
+        """Return the members after the change, or raise if the cluster could not go on with them."""
         wanted = members.joined(name, store_id, members.number + 1, lost=lost)
         if any(report.node == lost and "acceptor" in report.answers for report in reports):
             raise RejectedError(f"{lost} is running: only a node that is gone for good can be replaced")
@@ -59,6 +61,7 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
     """
 
     def propose(members: Membership, reports: Reports) -> Membership:
+        """Return the members after the removal, or raise if the cluster could not go on with them."""
         wanted = members.without(name, members.number + 1)
         voting = voters(reports) & {*wanted.members}
         if not wanted.quorum.accepted(voting):
@@ -83,6 +86,7 @@ def require_replicas(members: Membership, leaving: set[str], reports: Reports) -
     replicas = {report.node for report in reports if report.has_state} & {*members.members}
     staying = {*members.members} - leaving
     only_acceptors = {report.node for report in reports if report.actors == ("acceptor",)} & staying
+    # Nothing is at risk if all that stay have replicas, or if no member has one: then no log is truncated.
     if not only_acceptors or not replicas:
         return
     needed_count = (len(staying) + 1) // 2
@@ -134,12 +138,13 @@ def decided_members(client: Client, reports: Reports, deadline: float) -> Member
     if not members.quorum.accepted(voting):
         count = f"{len(voting)} of the members {members.shown} vote, but {members.quorum.accept_count} have to"
         raise NotDoneError(f"{count}: start the others; {NEW_CLUSTER_ADVICE}")
+    # After a removal each member refreshes: it copies the votes of a quorum. Until then it decides no change.
     refreshing = {report.node for report in reports if report.refreshing}
     if not members.quorum.accepted(voting - refreshing):
         raise NotDoneError(
             f"after the last removal, {', '.join(sorted(refreshing))} must first read the votes of the others"
         )
-    while (later := _decided(client, members, None, deadline)) is not None:
+    while (later := _decided(client, members, command=None, deadline=deadline)) is not None:
         members = later
     return members
 
@@ -153,7 +158,7 @@ def announce(client: Client, members: Membership) -> None:
     with suppress(NotDoneError):
         for source, answer in thread.answers(PROPOSERS, FindLeader(), _ANSWER_SECONDS):
             if isinstance(answer, LeaderInfo):
-                query = Query(secrets.token_hex(16), 0, answer.incarnation)
+                query = Query(secrets.token_hex(16), attempt=0, incarnation=answer.incarnation)
                 thread.post(partial(thread.engine.connection.send, source, members_group(members.number), query))
 
 
@@ -193,6 +198,7 @@ def _decided(client: Client, before: Membership, command: Command | None, deadli
     number = before.number + 1
     request_id = command.id if command is not None else secrets.token_hex(16)
     try:
+        # Even after the deadline, the request gets a moment.
         decision = client.carry_out(members_group(number), request_id, command, max(0.1, deadline - time.monotonic()))
     except UndecidedError:
         return None

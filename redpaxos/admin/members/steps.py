@@ -18,6 +18,7 @@ Found = TypeVar("Found")
 
 _PAUSE_SECONDS = 0.1
 _STATUS_SECONDS = 0.5
+# The operator hears why the command waits only after so long.
 _TELL_SECONDS = 1.0
 
 
@@ -66,20 +67,21 @@ class MemberCommand:
         members = self._members()
         if self._is_replaced(members, lost, name):
             return members
-        _refuse_impossible(partial(members.joined, name, "", 0, lost=lost))
+        # Only the names are checked here, so the store and the number of the change do not matter.
+        _refuse_impossible(partial(members.joined, name, store_id="", number=0, lost=lost))
         if lost in voters(self.reports):
             raise RejectedError(f"{lost} is running: only a node that is gone for good can be replaced")
         store_id = self._retry(partial(self._store_of, name))
         return self._step(partial(join, self._client, name, store_id, lost=lost))
 
     def remove(self, names: Sequence[str]) -> Membership:
-        """Remove these members, the silent ones first."""
+        """Remove these members. The silent ones go first, so that a quorum of the rest votes after each step."""
         members = self._members()
         left = members
         # An earlier run has removed the former members. A name that never was a member stays, and is refused below.
         leaving = [name for name in dict.fromkeys(names) if name in members.members or name not in members.former]
         for name in leaving:
-            left = _refuse_impossible(partial(left.without, name, 0))
+            left = _refuse_impossible(partial(left.without, name, number=0))
         self._check_count(members, len(left.members), "remove one more, or replace a lost member")
         voting = voters(self.reports)
         for name in sorted(leaving, key=lambda name: name in voting):
@@ -98,6 +100,7 @@ class MemberCommand:
 
     def _members(self) -> Membership:
         """Ask the nodes for new reports, and return the latest membership in them."""
+        # If no node answers quickly, as during a restart, ask again with the usual timeout.
         self.reports = read_reports(self._client.status(timeout=_STATUS_SECONDS) or self._client.status())
         return reported_members(self.reports)
 
@@ -121,6 +124,7 @@ class MemberCommand:
         """Have one change decided, and give the nodes time to take it in."""
         members = self._retry(lambda: change(timeout=max(_STATUS_SECONDS, self._deadline - time.monotonic())))
         self._has_begun = True
+        # Unless the change was a removal, the last newcomer is the node that it has brought in.
         newcomers = set() if members.has_shrunk else {name for name, _ in members.newcomers[-1:]}
         expected = (voters(self.reports) & {*members.members}) | newcomers
         # The change is decided, so it is no failure if the nodes need longer than the command waits.
@@ -159,7 +163,9 @@ class MemberCommand:
                 return attempt()
             except RejectedError as error:
                 if self._has_begun:
-                    raise OutcomeUnknownError(f"{error}; it may be partly done: see member list", "") from error
+                    raise OutcomeUnknownError(
+                        f"{error}; it may be partly done: see member list", request_id=""
+                    ) from error
                 raise
             except (NotDoneError, OutcomeUnknownError) as error:
                 if isinstance(error, OutcomeUnknownError):
@@ -167,7 +173,7 @@ class MemberCommand:
                 if time.monotonic() >= self._deadline:
                     if self._has_begun:
                         advice = "see member list, and repeat the command"
-                        raise OutcomeUnknownError(f"{error}; it may be partly done: {advice}", "") from error
+                        raise OutcomeUnknownError(f"{error}; it may be partly done: {advice}", request_id="") from error
                     raise
                 is_time_to_tell = tells and time.monotonic() > tell_at
                 if is_time_to_tell and str(error) not in told:

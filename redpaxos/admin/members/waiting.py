@@ -29,7 +29,7 @@ class WaitingNode:
     """Tells every client that asks this node's name and the id of its acceptor's store, until the transport closes."""
 
     def __init__(self, transport: Transport, store: StoreIdentity, secret: Secret) -> None:
-        # Set when a client has asked. It may have had this node admitted.
+        # Set when a client has asked. That client may have made this node a member, so the node looks again.
         self.is_asked = threading.Event()
         self._transport = transport
         self._store = store
@@ -40,6 +40,7 @@ class WaitingNode:
 
     def _answer(self, channel: str, payload: bytes) -> None:
         """Answer a client's request for reports with this node's store."""
+        # Anyone may publish here, and a client that gets no answer asks again.
         with suppress(MalformedError, TransportError):
             if Letter(LOG, AskReport()) not in self._codec.decode(payload, channel).letters:
                 return
