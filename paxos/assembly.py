@@ -1,4 +1,8 @@
-"""Build the role groups of an acceptor, a learner and a proposer."""
+"""Build the role groups of an acceptor, a learner and a proposer.
+
+A *group* is the log or one decree. A decree's *first ballot* needs no phase 1 (consensus/first_ballots.py). A replica
+is *without state* until it has copied another replica's snapshot (replica/snapshot_transfer.py).
+"""
 
 from msgspec.structs import replace
 
@@ -103,9 +107,10 @@ def assemble_proposer(
             budget or DecreeBudget(context.settings),
         )
     learning, replica = _learner_roles(context, group, store_reader, former)
+    # The restored replica may have executed an upgrade, which the proposer has to know.
     context.releases.executed = replica.executor.release
     if replica.is_without_state:
-        # A leader has to know the sessions.
+        # A leader has to know the sessions, and a node with priority 0 never leads.
         context = replace(context, priority=0)
     proposer = LogProposer(group, context, store_reader, replica.executor.sessions.clock)
     broadcaster = DecisionBroadcaster(group, context)
@@ -141,6 +146,7 @@ def _assemble_decree_proposer(
     """Return the fast path for a new decree whose first ballot this node may use, and else all its roles."""
 
     def make_all(*, replays_first_ballot: bool) -> RoleGroup:
+        """Return all roles of the decree. The fast path calls this when it gets a message that it cannot handle."""
         learning, _ = _learner_roles(context, group, store_reader)
         proposer = DecreeProposer(group, context, store_reader, first_ballots=first_ballots)
         if replays_first_ballot:
@@ -150,6 +156,7 @@ def _assemble_decree_proposer(
         contending: list[Role] = [
             DecisionBroadcaster(group, context),
             proposer,
+            # The decision of the cluster's id is not announced on the JSON channel.
             *([] if group == FOUNDING else [JsonAnnouncer(group)]),
             DecreeHandler(group, context, store_reader, budget),
         ]
@@ -192,13 +199,15 @@ def _state_roles(
 def _learner_roles(
     context: NodeContext, group: str, store_reader: StoreReader, former: Replica | None = None
 ) -> tuple[list[Role], Replica]:
+    """Return the roles that learn and execute a group, and their replica. That is `former` if it fits the store."""
     if former is not None and former.resume_with(store_reader):
         replica = former
     else:
         try:
             replica = _replica(context, group, store_reader)
         except RestoreFailedError as error:
-            replica = _replica(context, group, store_reader, str(error))
+            # The snapshot could not be loaded, so the second replica executes the whole log instead.
+            replica = _replica(context, group, store_reader, restore_error=str(error))
     roles: list[Role] = [
         CatchingUpLearner(group, context, store_reader, skips_truncated=replica.is_without_state),
         replica,

@@ -1,4 +1,7 @@
-"""Encode commands as the value of a slot, decode them, and divide them into pages."""
+"""Encode commands as the value of a slot, decode them, and divide them into pages.
+
+Each executed command is an *entry* of the log, numbered by its *revision*. A *trimmed* entry has lost its value.
+"""
 
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -42,7 +45,7 @@ def encode_batch(ballot: Ballot, actions: tuple[Action, ...], timestamp: int = 0
 
 
 def action_size(action: Action) -> int:
-    """Return roughly how many bytes the action takes in a batch."""
+    """Return roughly how many bytes the action takes in a batch. The numbers estimate its encoding and small fields."""
     match action:
         case Operations():
             return operations_size(action)
@@ -133,6 +136,7 @@ def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> lis
     """
     commands = _commands(batch)
     revision = learned.first_revision + learned.command_count - 1
+    # Usually no command repeats an id, so each has the next revision.
     if len(commands) == learned.command_count:
         return list(range(learned.first_revision, revision + 1))
     backwards = list(enumerate(commands))[::-1]
@@ -179,6 +183,7 @@ def without_values(learned: Learned, first_revision: int, store_reader: StoreRea
         elif not isinstance(action, Trim):
             actions.append(action)
     end_revision = learned.first_revision + learned.command_count
+    # Revision 1 is the lowest, so this Trim lets no id expire.
     actions.append(Trim(min(first_revision, end_revision), first_id_revision=1))
     return encode_batch(batch.ballot, tuple(actions), batch.timestamp)
 

@@ -53,10 +53,11 @@ class NodeContext(Struct, frozen=True):
     machines: Machines = STANDARD_MACHINES
     # Of the nodes that could lead, the one with the highest priority does. A node with priority 0 never leads.
     priority: int = 1
-    # Sent to nodes that count other members.
+    # The members and their former changes. The node sends this to nodes that count other members.
     membership: Membership = Membership()
-    # Each actor has its own.
+    # When the present cycle began. Each actor has its own time, and its own objects in the two fields below.
     time: CycleTime = field(default_factory=CycleTime)
+    # Which release the cluster runs as, and which ones its nodes offer.
     releases: Releases = field(default_factory=Releases)
     cluster_id: ClusterId = field(default_factory=ClusterId)
 

@@ -89,6 +89,7 @@ def parse_proposal(payload: bytes) -> tuple[str, Command | None]:
     if not payload:
         raise MalformedError("not a proposal", "it is empty")
     try:
+        # The decoder leaves the value raw, so this checks that all of the payload is UTF-8.
         payload.decode()
         proposal = _decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -141,6 +142,7 @@ def check_json(text: bytes) -> bytes:
             text.decode()
         except UnicodeDecodeError as error:
             raise MalformedError("value", f"not UTF-8 at byte {error.start + 1}") from error
+    # Counting brackets is cheap, and spares most values the search for their depth.
     if max(text.count(b"["), text.count(b"{")) > _DEPTH and _depth(text) > _DEPTH:
         raise MalformedError("value", f"nested more than {_DEPTH} deep")
     try:
@@ -166,6 +168,7 @@ def why_not_json(content: bytes) -> str:
         return f"it is {encoding}, expected UTF-8 without a byte order mark"
     try:
         text = content.decode()
+        # Integers stay text, because Python refuses to convert very long ones.
         json.loads(text, parse_int=str, parse_constant=_refuse_constant)
     except UnicodeDecodeError as error:
         return f"byte {error.start + 1} is not UTF-8"
@@ -177,6 +180,7 @@ def why_not_json(content: bytes) -> str:
         return str(error)
     except RecursionError:
         return f"nested more than {_DEPTH} deep"
+    # The standard library accepts half of a surrogate pair, and msgspec does not.
     half = next((escape for escape in _ESCAPE.finditer(text) if escape[1]), None)
     return _half_a_character(half[1], _place(text, half.start(1))) if half else ""
 
@@ -230,6 +234,7 @@ def overload(payloads: Sequence[bytes], more_count: int = 0) -> tuple[Announceme
         except MalformedError as error:
             announcements.append(malformed(payload, str(error)))
         else:
+            # A question has no command, so an empty one stands in.
             announcements.append(rejection(group, command or Command("", b""), reason))
     if more_count:
         summary = _RejectedText(f"{reason}; {more_count} more proposals found no room")
@@ -260,6 +265,7 @@ def chosen_text(group: str, entry: Entry, *, repeated: bool = False) -> bytes:
 
 def _depth(text: bytes) -> int:
     """Return the nesting depth of a JSON text. Brackets inside strings do not count."""
+    # Each bracket becomes a byte of +1 or -1, so the running sum is the depth.
     steps = _STRING.sub(b"", text).translate(_STEPS, _OTHERS)
     return max(accumulate(memoryview(steps).cast("b")), default=0)
 
@@ -268,6 +274,7 @@ class JsonAnnouncer:
     """Announces what was chosen at this node's own ballot, for one group."""
 
     handles = (Elected, Executed)
+    # The role need not be told of each slot without entries, and never waits for one (paxos/role_group.py).
     observes = Executed
     is_idle = True
 

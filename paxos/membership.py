@@ -89,18 +89,21 @@ class Membership(Struct, frozen=True, gc=False):
             for store, store_id in recorded.items():
                 if store.startswith(f"{seat}/"):
                     present[name + store.removeprefix(seat)] = store_id
+            # The decision that gave the name its new seat has also named its acceptor store.
             present[f"{name}/acceptor"] = self.store_of(name)
         return present
 
     def follows(self, earlier: "Membership") -> bool:
         """Return whether these members came after `earlier`.
 
-        Other members may belong to another cluster of the same name.
+        Each earlier member has to be a present or a former one. Otherwise `earlier` may belong to another cluster.
         """
         return self.number > earlier.number and {*earlier.members} <= {*self.members, *self.former}
 
     def succeeds(self, earlier: "Membership") -> bool:
         """Return whether these members differ from `earlier` by one change. No decree may change more."""
+        # The change is read from the last newcomer and the first new leaver. Applied to `earlier`, it has to give these
+        # members.
         name, store_id = self.newcomers[-1] if self.newcomers else ("", "")
         leavers = self.former[len(earlier.former) :]
         lost = leavers[0] if leavers else ""
@@ -114,7 +117,7 @@ class Membership(Struct, frozen=True, gc=False):
     def joined(self, name: str, store_id: str, number: int, *, lost: str = "") -> "Membership":
         """Return the members after `name` replaced `lost`, or joined if none is lost.
 
-        Raise ConfigurationError if it may not.
+        Raise ConfigurationError if that change is not allowed.
         """
         if name in self.members and name != lost:
             raise ConfigurationError(
@@ -166,7 +169,7 @@ def decode_members(text: bytes | str) -> Membership | None:
 def successor(earlier: Membership, number: int, decided: bytes | str) -> Membership | None:
     """Return the members that the decree of this number has made.
 
-    Any other value uses up the number, and changes no members.
+    Return None unless the decided value is one valid change of `earlier`. Such a decree only uses up its number.
     """
     found = decode_members(decided)
     if found is None or found.number != number:

@@ -37,6 +37,7 @@ class Quorum(Struct, frozen=True):
         first store of a node, and a second store is never admitted. docs/design.md#lost-disks has the count.
         """
         size = len(self.members)
+        # So many members may be lost while the others still form a quorum.
         spare = size - max(self.prepare_count, self.accept_count)
         return min((size + max(spare, 1)) // 2, size - 1)
 

@@ -7,6 +7,7 @@ docs/protocol.md.
 Other nodes may have truncated the missing slots, so that only a snapshot has their effect. The learner then stops
 there, and reports the gap. They may also have trimmed the log, which removes the ids of old commands. Then a page says
 which revision each command got, its *numbering*, because a node without those ids could not tell the repeated commands.
+A page's *horizon* says how far its sender's log is trimmed. A *tally* has one slot's votes and values (learner.py).
 """
 
 from typing import assert_never, get_args
@@ -63,6 +64,7 @@ class CatchingUpLearner(Learner):
         self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
         # Nodes that know more than this one, the latest first. They are asked one by one, so a dead one costs one wait.
         self._nodes_ahead: list[str] = []
+        # How many questions were asked so far. It decides who is asked next.
         self._asked_count = 0
         # The value of `next_slot` when the running catch-up timer was started; -1 while none runs.
         self._waiting_at = -1
@@ -70,8 +72,9 @@ class CatchingUpLearner(Learner):
         self._is_fetching = False
         # This learner's next slot and that of the pages' sender, after the first page of this catch-up.
         self._fetched_from = (0, 0)
-        # The node to ask for the next page after a pause, and that node's next slot when the pause began.
+        # The node to ask for the next page after a pause.
         self._page_source = ""
+        # That node's next slot when the pause began.
         self._end_at_pause = 0
 
     def handle(self, source: str, message: LearnerMessage) -> Effects:
@@ -93,6 +96,7 @@ class CatchingUpLearner(Learner):
             case Expired():
                 return self._expired(message)
             case Forget():
+                # A forgotten decree's only slot, 0, is never learned.
                 self._skip_to(1)
                 return NOTHING
             case _:
@@ -110,10 +114,12 @@ class CatchingUpLearner(Learner):
     # ---- noticing a gap ----------------------------------------------------------------------------------------------
 
     def _count_votes(self, acceptor: str, vote: Accepted) -> Effects:
+        """Count the votes, and start the catch-up timer if they show a chosen slot that cannot be delivered yet."""
         chosen = super()._count_votes(acceptor, vote)
         return chosen if self.next_slot >= self.known_end else chosen + self._wait_if_behind()
 
     def _decided(self, source: str, decision: Decided) -> Effects:
+        """Take a decision. If slots up to the decided one are still missing, note its sender as a node to ask."""
         if decision.slot == self.next_slot and self.is_up_to_date():
             # Nearly every decision is that of the next slot, and needs no tally.
             self.next_slot += 1
@@ -141,7 +147,7 @@ class CatchingUpLearner(Learner):
             return NOTHING
         self._waiting_at = self.next_slot
         patience_seconds = self._settings.retry_seconds if self._is_fetching else self._settings.ask_seconds
-        return Effects(timers=(StartTimer(CATCH_UP, patience_seconds, self._settings.ask_seconds),))
+        return Effects(timers=(StartTimer(CATCH_UP, patience_seconds, jitter_seconds=self._settings.ask_seconds),))
 
     # ---- asking ------------------------------------------------------------------------------------------------------
 
@@ -194,6 +200,7 @@ class CatchingUpLearner(Learner):
 
     def _take_votes(self, acceptor: str, page: VotesPage) -> Effects:
         """Count the votes that an acceptor was asked for, and ask for more if they have helped but not sufficed."""
+        # Only the votes of members count towards a quorum.
         if acceptor not in self._quorum.members:
             return NOTHING
         former_next_slot = self.next_slot
@@ -217,9 +224,11 @@ class CatchingUpLearner(Learner):
             # The page has no numberings, so it answers an earlier request.
             return NOTHING
         effects = NOTHING
+        # A learner that skips slots misses their ids, so it needs numberings up to the slot at which ids last expired.
         if page.horizon is not None and self._skips_truncated:
             self._numbered_end = max(self._numbered_end, page.horizon.end_slot)
             effects = sending_local(Trimmed(page.horizon))
+        # A page that begins later would leave a gap.
         if page.first_slot <= self.next_slot:
             effects += self._learn_from(page)
         effects += self._deliver_chosen()
@@ -238,6 +247,7 @@ class CatchingUpLearner(Learner):
             if slot > self.next_slot:
                 reports.append(SlotsSkipped(slot, page.horizon))
                 if not self._skips_truncated:
+                    # The replica has state, and needs a snapshot before this learner may pass the gap.
                     break
                 records = (Truncated(self.group, slot),)
                 self._skip_to(slot)

@@ -55,8 +55,9 @@ class DecisionBroadcaster:
         # Decisions below this slot are sent at once, because a fresh read on another node waits for them.
         self._awaited_end = 0
         self._time = context.time
-        # When decisions were last sent, and until when other nodes want them promptly.
+        # When decisions were last sent, in milliseconds.
         self._sent_at = -inf
+        # Until when other nodes want decisions promptly, in milliseconds.
         self._demanded_until = 0
 
     def handle(self, source: str, message: DecisionBroadcasterMessage) -> Effects:
@@ -88,6 +89,7 @@ class DecisionBroadcaster:
 
     def note_chosen(self, chosen: Chosen) -> None:
         """Keep a decision for the other learners, if it was made at this node's ballot."""
+        # A trimmed slot may have digests in place of its commands, so it must not be sent as the chosen value.
         if chosen.ballot == self._ballot and not (chosen.numbering and chosen.numbering.is_trimmed):
             self._unsent.append(Decided(chosen.ballot, chosen.slot, chosen.value))
             self._unsent_bytes += len(chosen.value)
@@ -102,12 +104,14 @@ class DecisionBroadcaster:
         is_needed = not self._may_wait or self._unsent[0].slot < self._awaited_end
         if is_full or is_needed or now >= self._sent_at + 1000 * pause_seconds:
             return self._broadcast()
+        # A timer with this pause or a shorter one runs already.
         if self._timer_seconds <= pause_seconds:
             return NOTHING
         self._timer_seconds = pause_seconds
         return Effects(timers=(StartTimer(BROADCAST, pause_seconds),))
 
     def _expired(self, message: Expired) -> Effects:
+        """Send the waiting decisions when their pause ends, or when a heartbeat is due."""
         if message.timer == BROADCAST:
             self._timer_seconds = inf
         elif message.timer != HEARTBEAT:
@@ -117,6 +121,7 @@ class DecisionBroadcaster:
         return self._broadcast()
 
     def _broadcast(self) -> Effects:
+        """Send all waiting decisions to the learners, and stop the timer that would have sent them."""
         if not self._unsent:
             return NOTHING
         sends = tuple(map(partial(Send, LEARNERS), self._unsent))

@@ -3,6 +3,9 @@
 A decree has no leader. So its proposer campaigns whenever a client asks, and waits for a random time when it is
 refused, until one of the duelling proposers wins. Lamport, "Paxos Made Simple", section 2.4; ladder 5 in
 docs/protocol.md.
+
+The *first ballot* is the lowest of all, so its owner may skip phase 1 (first_ballots.py). A *forgotten* decree has lost
+its value on purpose: its acceptors promise the ballot FORGOTTEN, and so refuse every proposer.
 """
 
 from typing import get_args
@@ -58,8 +61,9 @@ class DecreeProposer(Proposer):
         super().__init__(group, context, store_reader, DecreeProposals(context.settings.batch_bytes), first_ballots)
         # A client has asked what was decided. Only a campaign that begins after the question can tell.
         self._is_finding_decision = False
-        # Whether the proposer waits after a refusal. The refusals in a row determine for how long.
+        # Whether the proposer waits after a refusal.
         self._is_backing_off = False
+        # The refusals in a row. Each doubles the limit of that wait.
         self._refusal_count = 0
         # How often the retry timer was started in this campaign.
         self._resend_count = 0
@@ -99,6 +103,7 @@ class DecreeProposer(Proposer):
             return NOTHING
         first_ballot = self._first_ballots.of(self.group)
         is_untouched = self.round_used == 0 and self.refused_by == ZERO and self.next_slot == 0
+        # The first ballot is used only once, and only phase 1 can find out what was decided.
         if first_ballot is None or not is_untouched or self._is_finding_decision:
             return self._campaign()
         return self._lead_without_phase_1(first_ballot)
@@ -107,7 +112,7 @@ class DecreeProposer(Proposer):
         """Lead at the first ballot. No ballot is lower, so no value can have been chosen before."""
         # A store without any round says 0 as well. So the next round is stored, to show that the ballot was used.
         self.round_used = first_ballot.round + 1
-        self.phase = Leading(first_ballot, self.next_slot, {}, 0)
+        self.phase = Leading(first_ballot, self.next_slot, in_flight={}, in_flight_bytes=0)
         used = RoundUsed(self.group, self.round_used)
         return Effects(persist=(used,), send_local=(Elected(first_ballot, self.next_slot),))
 
@@ -139,6 +144,7 @@ class DecreeProposer(Proposer):
         return effects + sending_local(Undecided())
 
     def _has_free_slot(self, phase: Leading) -> bool:
+        """Return whether nothing was proposed in the decree's only slot at this ballot."""
         return phase.next_slot == 0
 
     def _next_value(self, ballot: Ballot) -> bytes:
@@ -185,6 +191,7 @@ class DecreeProposer(Proposer):
         return effects + Effects(timers=(StartTimer(BACK_OFF, 0.0, jitter_seconds=limit_seconds),))
 
     def _end_back_off(self) -> Effects:
+        """End the wait after a refusal, and campaign again if a client still waits."""
         self._is_backing_off = False
         if self.queue or self._is_finding_decision:
             return self._campaign()

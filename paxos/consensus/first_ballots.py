@@ -54,6 +54,7 @@ class FirstBallots:
 
     def won_phase_1(self) -> None:
         """Note that a quorum has promised this store a ballot, and so remembers the store."""
+        # Where phase 1 may never be skipped, this stays false, so of() returns no ballot.
         self._is_known = self._may_skip_phase_1
 
     def of(self, group: str) -> Ballot | None:

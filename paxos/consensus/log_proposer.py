@@ -2,6 +2,9 @@
 
 It campaigns when the candidate tells it to (paxos/election/). It reads the promises of a long log page by page, keeps
 a window of slots in flight, and stamps each batch with the log's clock. Lamport, "Paxos Made Simple", section 3.
+
+The *log's clock* counts the milliseconds for which any node has led. A *term* is one node's time as leader. The
+*partners* are the quorum that gets a proposal while no other is in flight (partners.py).
 """
 
 from typing import cast, get_args
@@ -55,7 +58,7 @@ class LogProposer(Proposer):
         super().__init__(group, context, store_reader, ProposalQueue(context.settings.batch_bytes), first_ballots)
         self._context = context
         self._time = context.time
-        # The role group has to include them, since they need the votes.
+        # The role group has to include the partners as a role, because they count the votes.
         self.partners = Partners(context)
         # The log's clock in milliseconds, for the next batch.
         self.clock = clock
@@ -137,6 +140,7 @@ class LogProposer(Proposer):
         return Effects(send=sends) + proposing(proposed, self.next_slot, ())
 
     def _elected(self, won: Preparing) -> Effects:
+        """Lead, and let the log's clock go on from the last executed slot."""
         # An earlier term's clock counts only as far as it reached the log, since other leaders have renewed sessions.
         self.clock = self._executed_clock
         self._advanced_at = -1
@@ -155,6 +159,7 @@ class LogProposer(Proposer):
         return not phase.is_paused and phase.next_slot < END_SLOT and phase.has_room(self._settings)
 
     def _next_value(self, ballot: Ballot) -> bytes:
+        """Return the next batch, with the log's clock. An `Upgrade` comes first if the log is behind the cluster."""
         actions = upgrade_for_next_batch(self._context) + self.queue.next_batch()
         return encode_batch(ballot, actions, self.advance_clock())
 
@@ -183,8 +188,11 @@ class LogProposer(Proposer):
         # A slot that another node has trimmed comes without its commands, so its value cannot be compared.
         is_trimmed = chosen.numbering is not None and chosen.numbering.is_trimmed
         is_other_value = not is_trimmed and proposed_value not in (None, chosen.value)
+        # Phase 1 found every value that a lower ballot can choose. So any other value shows a bug, or an old copy of a
+        # store.
         if is_other_value or chosen.slot >= phase.next_slot:
             raise other_value_error(self.group, chosen, phase.ballot)
+        # A transfer of leadership waits for this report.
         return sending_local(NothingInFlight()) if phase.is_paused and not phase.in_flight else NOTHING
 
     def _pause(self, *, is_paused: bool) -> Effects:

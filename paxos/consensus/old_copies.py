@@ -47,6 +47,7 @@ class OldCopyGuard:
         conflict = _first_conflict(phase, votes)
         if conflict is None:
             return None
+        # This node is at fault only if the ballot is its own, and not that of a former member with its name.
         if conflict.ballot.node == self._node and _stored_round(conflict.ballot) > self._former_round:
             raise reused_ballot_error(self._group, conflict.slot, conflict.ballot)
         return conflict.ballot
@@ -73,6 +74,7 @@ def ignore_conflicting_minority(phase: Preparing) -> None:
         believed |= max(voters_by_value.values(), key=len)
     have_voted = {acceptor for acceptor, votes in phase.votes_by_acceptor.items() if votes}
     phase.ignored = frozenset(have_voted - believed)
+    # The highest vote is found again, among the believed acceptors alone.
     phase.votes = {}
     phase.vote_bytes = 0
     for acceptor in sorted(believed):

@@ -54,10 +54,11 @@ class Partners:
         self._context = context
         self._quorum = context.quorum
         self._time = context.time
-        # The last lone proposal until a quorum has voted for it, and its voters in the order of their votes.
+        # The last lone proposal, until a quorum has voted for it.
         self._accept: Accept | None = None
+        # The members that have voted for that proposal, in the order of their votes.
         self._voters: list[str] = []
-        # The target of each partner. It is empty while the last lone proposal has gone to all, and has no quorum yet.
+        # The address of each partner. It is empty while the last lone proposal has gone to all, and has no quorum.
         self._targets: tuple[str, ...] = ()
         # When the partners have to be chosen again, in milliseconds.
         self._chosen_until = 0
@@ -96,6 +97,7 @@ class Partners:
     def note_quorum(self, voters: list[str]) -> tuple[Timer, ...]:
         """Note that these first voters are a quorum for the lone proposal. Return the timer to cancel, if any."""
         self._accept = None
+        # Only a proposal to the partners has a timer. The first voters for a proposal to all become the next partners.
         if self._targets:
             return _CANCEL_TIMER
         if self._to_all_count:
@@ -105,6 +107,7 @@ class Partners:
         return ()
 
     def _count(self, acceptor: str, vote: Accepted) -> Effects:
+        """Count each member's vote for the lone proposal once, and note a quorum. Other votes concern the learner."""
         accept = self._accept
         if accept is None or vote.ballot != accept.ballot or not vote.first_slot <= accept.slot <= vote.last_slot:
             return NOTHING
@@ -125,6 +128,7 @@ class Partners:
         # The own acceptor gets every proposal, because only its vote shows that the leader's machine was reverted
         # (paxos/joining/lineage.py). It comes last, so that the others sync while it does.
         partners = [*(voter for voter in voters if voter != context.node), context.node]
+        # With every member a partner, no acceptor would be spared a sync.
         if len(partners) == len(self._quorum.members):
             return ()
         return tuple(partner + PARTNER_SUFFIX for partner in partners)
@@ -132,6 +136,7 @@ class Partners:
     def _ask_all(self) -> Effects:
         """Send the proposal to all acceptors, because the partners have not all voted in time."""
         accept = self._accept
+        # The timer is stale if the proposal has its quorum, or has gone to all already.
         if accept is None or not self._targets:
             return NOTHING
         self._accept = None

@@ -45,6 +45,7 @@ class ProposalQueue:
         Commands share a slot with no other actions, because the log keeps the slots of commands for ever.
         """
         actions = self.actions
+        # One waiting action is the usual case, and needs no sizes.
         if len(actions) == 1 and not self.piggybacked:
             self.size_bytes = 0
             return (actions.popleft(),)

@@ -34,6 +34,7 @@ class Leading(Struct):
     next_slot: int
     # Values proposed at this ballot and not learned yet. A slot's value never changes.
     in_flight: dict[int, bytes]
+    # The size of those values.
     in_flight_bytes: int
     # The slots below were proposed before the retry timer was started, so they are late when it expires.
     resend_below: int = 0
@@ -41,6 +42,7 @@ class Leading(Struct):
     next_slot_at_retry: int = 0
     # Slots to send again once every slot below `resent_end` is learned; in order, none twice.
     lost: list[int] = []
+    # The slot after the last one that was sent again.
     resent_end: int = 0
     # True during a transfer of leadership: nothing more is proposed.
     is_paused: bool = False
@@ -113,12 +115,14 @@ class Preparing(Struct):
     votes_known_to: dict[str, int] = {}
     # The vote with the highest ballot for each slot, among the acceptors that are not ignored.
     votes: dict[int, Vote] = {}
+    # The size of the values in `votes`.
     vote_bytes: int = 0
     # Acceptors that have more votes, and are asked for them when there is room.
     paused: set[str] = set()
-    # Only for a decree (old_copies.py): the votes of each acceptor, and the acceptors whose promises do not count,
-    # because more of the others have voted for another value at the same ballot.
+    # Only for a decree (old_copies.py): the votes of each acceptor.
     votes_by_acceptor: dict[str, tuple[Vote, ...]] = {}
+    # Only for a decree: the acceptors whose promises do not count, because more of the others have voted for another
+    # value at the same ballot.
     ignored: frozenset[str] = frozenset()
 
     @property
@@ -134,6 +138,7 @@ class Preparing(Struct):
                 continue
             known = self.votes.get(vote.slot)
             if known is None or known.ballot < vote.ballot:
+                # This takes the size of the replaced vote out of `vote_bytes`.
                 self._take_value(vote.slot)
                 self.votes[vote.slot] = vote
                 self.vote_bytes += len(vote.value)

@@ -1,4 +1,8 @@
-"""What the cluster's release and id mean for a leader. paxos/replica/upgrade.py decides when the cluster turns."""
+"""What the cluster's release and id mean for a leader.
+
+A cluster *turns* when all its nodes begin to run as a later release; paxos/replica/upgrade.py decides when. A leader's
+*partners* are the quorum that gets a proposal while no other is in flight (partners.py).
+"""
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.storage.cluster_id import ID_RELEASE

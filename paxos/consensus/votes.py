@@ -50,6 +50,7 @@ class Votes:
         stored = []
         if first_slot < self.chosen_through:
             stored = self._store_reader.votes(self._group, first_slot, self.chosen_through - 1, limit_bytes)
+        # The limit may have cut the stored votes short, so the page vouches for no slot behind the last of them.
         end_slot = stored[-1].slot + 1 if stored else END_SLOT
         by_slot = {vote.slot: Vote(vote.slot, vote.ballot, vote.value) for vote in stored}
         by_slot |= {slot: vote for slot, vote in self.latest.items() if first_slot <= slot < end_slot}

@@ -57,6 +57,7 @@ CandidateMessage = (
 
 ELECTION = "election"
 _MAX_SKIPPED_ELECTIONS = 1
+# After a leader has resigned, candidates wait only for the usual jitter divided by this.
 _EARLY_DIVISOR = 4
 
 
@@ -105,6 +106,7 @@ class Candidate:
     """The candidate's side of an election, beside the log's proposer."""
 
     handles = get_args(CandidateMessage)
+    # Of many chosen slots the candidate needs only the last one, and it never waits for a slot (paxos/role_group.py).
     observes = Chosen
     is_idle = True
 
@@ -125,11 +127,13 @@ class Candidate:
         self._next_leader = ZERO
         # Whether this node never campaigns: it is about to stop, or has priority 0.
         self._never_campaigns = context.priority == 0
-        # Slots below the first are learned here, and slots below the second are known to be chosen.
+        # Every slot below is learned here.
         self._next_slot = next_slot
+        # Every slot below is known to be chosen.
         self._chosen_end = next_slot
-        # The numbers of the last pre-vote and of the first one whose answers still count.
+        # The number of the last pre-vote.
         self._probe_number = context.first_number
+        # The number of the first pre-vote whose answers still count.
         self._first_probe = context.first_number
         # The priority of each acceptor's node, as it said; 0 if no proposer runs there.
         self._priorities: dict[str, int] = {}
@@ -151,7 +155,7 @@ class Candidate:
                 return self._hear_decision(source, message)
             case Begin():
                 jitter = self._settings.election_jitter_seconds
-                return Effects(timers=(StartTimer(ELECTION, 0.0, jitter),))
+                return Effects(timers=(StartTimer(ELECTION, after_seconds=0.0, jitter_seconds=jitter),))
             case Heartbeat():
                 return self._heartbeat(source, message)
             case ProbeReply():
@@ -195,6 +199,7 @@ class Candidate:
             return NOTHING
         self._highest_leader = message.ballot
         self.highest = max(self.highest, message.ballot)
+        # This node's campaign is about to depose the sender.
         if isinstance(self.phase, Campaigning) and message.ballot < self.phase.ballot:
             return NOTHING
         if isinstance(self.phase, Campaigning | InOffice):
@@ -257,7 +262,7 @@ class Candidate:
         self._first_probe = self._probe_number
         self._patience.begin_attempt()
         # A node that never campaigns asks as well, because the answers say which slots are chosen.
-        self.phase = Waiting(ZERO) if self._never_campaigns else PreVoting(set())
+        self.phase = Waiting(ZERO) if self._never_campaigns else PreVoting(leaderless=set())
         return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
 
     def _keep_waiting(self) -> Effects:
@@ -276,11 +281,13 @@ class Candidate:
         self._chosen_end = max(self._chosen_end, message.chosen_through - UNSENT_COUNT)
         if source not in self._quorum.members:
             return NOTHING
+        # Only an answer to this incarnation is known to be recent.
         if self._context.asked(message.number):
             self._acceptors_heard.add(source)
             self._priorities[source] = message.priority
         if self._never_campaigns or not isinstance(phase, PreVoting):
             return NOTHING
+        # An answer to an earlier pre-vote does not say whether the acceptor hears a leader now.
         if not self._first_probe <= message.number <= self._probe_number:
             return NOTHING
         if message.hears_leader:
@@ -314,12 +321,16 @@ class Candidate:
         """Take office, and send the first heartbeat."""
         self.highest = max(self.highest, message.ballot)
         self._highest_leader = message.ballot
-        self.phase = InOffice(message.ballot, set(), 0, allowed_timeouts=self._patience.after_election())
+        self.phase = InOffice(
+            message.ballot, echoed=set(), heartbeat_count=0, allowed_timeouts=self._patience.after_election()
+        )
         in_office = Effects(timers=(CancelTimer(ELECTION),), send_local=(Following(self._node),))
         return in_office + self._send_heartbeat(self.phase)
 
     def _deposed(self, message: Deposed) -> Effects:
+        """Wait for the next election, or follow the next leader, because this node's proposer has stepped down."""
         self.highest = max(self.highest, message.by)
+        # The candidate has given up that campaign itself, and may be in its next pre-vote.
         if not isinstance(self.phase, Campaigning | InOffice):
             return NOTHING
         self.phase = Waiting(self._next_leader)
@@ -333,6 +344,7 @@ class Candidate:
         The transferee begins at once, and the others a moment later.
         """
         is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
+        # Only the leader that this node follows can end its own term.
         if not is_followed or message.ballot.node != source:
             return NOTHING
         self.phase = Waiting(ZERO)
@@ -353,6 +365,7 @@ class Candidate:
         self.highest = max(self.highest, message.ballot)
         if self._never_campaigns or isinstance(self.phase, Campaigning | InOffice):
             return NOTHING
+        # The request is late: another node has led since.
         if message.ballot < self._highest_leader:
             return NOTHING
         if not self._quorum.prepared(self._acceptors_heard):
@@ -387,6 +400,7 @@ class Candidate:
         phase = self.phase
         if not isinstance(phase, InOffice):
             return NOTHING
+        # Only members that answer this very ballot show that a quorum still hears this leader.
         if message.ballot != phase.ballot or source not in self._quorum.members:
             return NOTHING
         phase.echoed.add(source)

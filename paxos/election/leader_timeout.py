@@ -26,8 +26,9 @@ class LeaderTimeout:
         # No extension is longer than this.
         # If the last message seems to be later, the clock jumped or the node stood still.
         self._timeout_seconds = timeout_seconds
-        # The time from which the timer counts, and the time of the last message.
+        # The time from which the timer counts.
         self._started_at = 0
+        # The time of the leader's last message that started no timer.
         self._heard_at = 0
         self._time = time
         # Whether the leader was heard since the timer started, apart from the heartbeat that started it.
@@ -77,11 +78,12 @@ class Follower:
                 assert_never(message)
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
+        """Follow the sender and restart the time-out, unless its ballot is outdated or not its own."""
         if message.ballot < self._leader or message.ballot.node != source:
             return NOTHING
-        known = message.ballot == self._leader
+        is_followed = message.ballot == self._leader
         self._leader = message.ballot
-        return Effects(timers=(self._leader_timer,), send_local=() if known else (Following(source),))
+        return Effects(timers=(self._leader_timer,), send_local=() if is_followed else (Following(source),))
 
     def _expired(self) -> Effects:
         """Ask the acceptors which slots are chosen, so that the learner can go on.

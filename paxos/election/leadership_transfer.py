@@ -1,6 +1,6 @@
 """Leadership transfer, the leader's side: makes another node lead.
 
-A client asks for it, or the leader begins it before it stops.
+A client asks for it, or the leader begins it before it stops. The *transferee* is the node that is to lead next.
 1. The leader asks whether the transferee is ready: it has learned what is chosen, and a quorum answers it. The leader
    still proposes.
 2. The leader pauses proposing until all that is in flight is chosen. Then it tells the transferee to campaign.
@@ -51,6 +51,7 @@ LeadershipTransferMessage = (
 
 LEADERSHIP_TRANSFER = "hand over"
 _TICKS_PER_HEARTBEAT = 2
+# At most so many requests are open, and so many answers are kept.
 _ANSWER_COUNT = 100
 
 
@@ -85,13 +86,15 @@ class LeadershipTransfer:
         self._node = context.node
         self._members = context.quorum.members
         self._priority = context.priority
+        # Names this run of the node. A client's request names the run that it is meant for.
         self._incarnation = context.incarnation
         self._proposer = proposer
         settings = context.settings
         tick_seconds = settings.heartbeat_seconds / _TICKS_PER_HEARTBEAT
         self._timer = StartTimer(LEADERSHIP_TRANSFER, tick_seconds)
-        # How long a transferee may take to get ready, and how long proposing may be paused.
+        # How long a transferee may take to get ready.
         self._ready_ticks = max(1, round(settings.patience_seconds / tick_seconds))
+        # How long proposing may be paused.
         self._take_over_ticks = max(1, round(settings.election_timeout_seconds / tick_seconds))
         # The leader that this node knows, or empty.
         self._leader = ""
@@ -140,6 +143,7 @@ class LeadershipTransfer:
         request = (source, message.attempt)
         if request in self._answered:
             return sending(source, self._answered[request])
+        # A repeated request gets its answer when the transfer ends.
         if request in self._open_requests:
             return NOTHING
         if message.transferee == self._leader:
@@ -154,6 +158,7 @@ class LeadershipTransfer:
         if len(self._open_requests) >= _ANSWER_COUNT:
             return self._answer(request, OutcomeKind.NOT_DONE, OVERLOADED)
         self._open_requests[request] = message.transferee
+        # If a transfer to the same transferee is under way already, the request only waits for its end.
         if isinstance(self.phase, NotTransferring):
             return self._ask_ready(message.transferee, self._ready_ticks)
         return NOTHING
@@ -166,6 +171,7 @@ class LeadershipTransfer:
         self._is_stopping = True
         if self._ballot == ZERO:
             return sending_local(ReadyToStop())
+        # A transfer that has got so far goes on, and its end lets this node stop.
         return NOTHING if isinstance(self.phase, ProposingPaused) else self._ask_ready("", self._take_over_ticks)
 
     def _ask_ready(self, transferee: str, ticks: int) -> Effects:
@@ -173,6 +179,7 @@ class LeadershipTransfer:
         return self._ask_again(self.phase)
 
     def _ask_again(self, phase: AwaitingReady) -> Effects:
+        """Ask the transferee, or all proposers, whether it is ready. Have the decisions sent that it needs for that."""
         question = Send(phase.transferee or PROPOSERS, AskReady(self._ballot, self._proposer.next_slot))
         return Effects(send=(question,), timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot),))
 
@@ -180,6 +187,7 @@ class LeadershipTransfer:
 
     def _ready(self, source: str, message: Ready) -> Effects:
         """Pause proposing, because a suitable node is ready to take over."""
+        # An answer to another ballot is late.
         if message.ballot != self._ballot or not self._is_acceptable(source, message.priority):
             return NOTHING
         if message.priority == 0:
@@ -204,6 +212,7 @@ class LeadershipTransfer:
                 assert_never(self.phase)
 
     def _nothing_in_flight(self) -> Effects:
+        """Tell the transferee to take over, once, because all that the paused leader had proposed is chosen."""
         phase = self.phase
         if not isinstance(phase, ProposingPaused) or phase.is_told:
             return NOTHING
@@ -215,6 +224,7 @@ class LeadershipTransfer:
         return Effects(send=(Send(phase.transferee, TakeOver(self._ballot)),), timers=(self._timer,))
 
     def _following(self, leader: str) -> Effects:
+        """Note who leads. If another node does, end the transfer; it has succeeded if that node is the transferee."""
         self._leader = leader
         if leader in ("", self._node) or isinstance(self.phase, NotTransferring):
             return NOTHING
@@ -231,11 +241,13 @@ class LeadershipTransfer:
         if phase.ticks_left <= 0:
             return self._end(self._failure_kind(), self._failure_reason(phase))
         awaits_votes = isinstance(phase, ProposingPaused) and not phase.is_told
+        # There is nothing to repeat if this node no longer leads, or has not told the transferee yet.
         if self._ballot == ZERO or awaits_votes:
             return Effects(timers=(self._timer,))
         return self._ask_again(phase) if isinstance(phase, AwaitingReady) else self._send_take_over(phase)
 
     def _failure_reason(self, phase: AwaitingReady | ProposingPaused) -> str:
+        """Return the text that tells clients in which step the transfer ran out of time."""
         match phase:
             case AwaitingReady():
                 if not phase.transferee:
@@ -278,6 +290,7 @@ class LeadershipTransfer:
         return effects + sending_local(ResumeProposing()) if goes_on else effects
 
     def _resign(self) -> Effects:
+        """Let this node stop. If it still leads, tell all nodes first, so that they need not wait for a time-out."""
         if self._ballot == ZERO:
             return sending_local(ReadyToStop())
         return Effects(send=(Send(EVERYONE, Resigned(self._ballot)),), send_local=(StepDown(), ReadyToStop()))

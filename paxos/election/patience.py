@@ -13,8 +13,9 @@ class Patience:
     """The waits of one candidate. An *attempt* is a pre-vote or a campaign."""
 
     def __init__(self, settings: Settings) -> None:
-        # How many time-outs an attempt waits for answers, and how many of those the present attempt has left.
+        # How many time-outs an attempt waits for answers.
         self._allowed_timeouts = 1
+        # How many of those the present attempt has left.
         self.timeouts_left = 1
         # How many time-outs passed until a quorum had answered the last pre-vote.
         self.probe_timeouts = 0
@@ -42,4 +43,5 @@ class Patience:
 
     def after_quorum(self, heartbeat_count: int) -> int:
         """Return how many time-outs a leader waits for echoes, if the last quorum took so many heartbeats to answer."""
+        # The wait is one time-out, and one more for each half of a time-out that the quorum took.
         return 1 + 2 * heartbeat_count // (self.heartbeats_per_timeout + 1)

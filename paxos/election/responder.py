@@ -36,6 +36,7 @@ class ElectionResponder:
         self._hears_leader = False
         # Whether the leader is alive, by its heartbeats and proposals.
         self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
+        # Every slot below is chosen, as heartbeats have said.
         self._chosen_through = 0
         # The highest ballot whose owner has resigned.
         self._resigned = ZERO
@@ -83,6 +84,7 @@ class ElectionResponder:
 
     def _resign(self, source: str, message: Resigned) -> Effects:
         """Consider the leader gone, unless another one leads with a higher ballot. Its late heartbeats are ignored."""
+        # Only a ballot's owner can resign it.
         if message.ballot.node != source:
             return NOTHING
         self._resigned = max(self._resigned, message.ballot)
@@ -90,6 +92,7 @@ class ElectionResponder:
         return NOTHING
 
     def _reply(self, probe: Probe) -> ProbeReply:
+        """Return the answer to a pre-vote: whether a leader is heard, the highest ballot, and the chosen slots."""
         # A quorum has promised each ballot that ever led. So a node with an old copy of its store hears of its own
         # former ballots before it campaigns. It does not use them again.
         highest = max(self.highest, self._acceptor.promised)

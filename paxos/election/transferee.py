@@ -18,10 +18,11 @@ from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
 TransfereeMessage = AskReady | TakeOver | ProbeReply | Chosen | Heartbeat | PrepareToStop
 
 _FIRST_PROBE = 1 << (NUMBER_BITS - 1)
-"""Its pre-votes use the upper half of an incarnation's numbers. So no candidate takes their answers for its own."""
+"""The transferee's probes use the upper half of a run's numbers, so the candidate takes no answer for its own."""
 _MIN_HEARTBEATS = 10
+"""The shortest wait before an offer to take over, in heartbeats."""
 _INITIAL_HEARTBEATS = 100
-"""A node that has just started may be about to stop again."""
+"""The wait before the first offer is long, because a node that has just started may be about to stop again."""
 _MAX_HEARTBEATS = 700
 """The longest wait between two offers to take over, in heartbeats."""
 
@@ -30,6 +31,7 @@ class Transferee:
     """The log's transferee on one node."""
 
     handles = get_args(TransfereeMessage)
+    # While it is idle, the transferee needs only the last of many chosen slots (paxos/role_group.py).
     observes = Chosen
 
     def __init__(self, context: NodeContext, next_slot: int) -> None:
@@ -47,11 +49,11 @@ class Transferee:
         self._is_stopping = False
         self._priority = context.priority
         self._window_slots = context.settings.window_slots
-        # The leader that this node outranks, and how many of its heartbeats in a row came while this node kept up.
+        # The ballot of the leader whose priority is lower than this node's.
         self._outranked_leader: Ballot = ZERO
+        # How many heartbeats of that leader came in a row while this node kept up with the log.
         self._heartbeat_count = 0
-        # How many are needed for an offer: twice as many after each offer, half as many after this node has led for so
-        # long.
+        # How many such heartbeats an offer needs. Each offer doubles the number, and leading for so long halves it.
         self._needed_heartbeats = _INITIAL_HEARTBEATS
         # Heartbeats of this node as leader, since they last shortened the wait.
         self._own_heartbeat_count = 0

@@ -13,6 +13,9 @@ does not shut out the admitted store.
 A cluster is *founded* once it has decided its id. A new store joins a founded cluster if an admitted member of that
 cluster has registered the store. Otherwise the store helps to found a cluster, but listens first. The store founds none
 while it hears a *rival*, which is a founded cluster of the same name, and none if the store has an id or was given one.
+
+After a member was removed, each store *refreshes*: it copies the votes of a quorum (state_transfer.py). A store
+*abstains* from a decree for which it has copied two values at one ballot.
 """
 
 from collections.abc import Iterable
@@ -47,6 +50,7 @@ AdmissionMessage = Begin | Expired | RegisterStore | StoreRegistered
 REGISTER_STORE = "introduce"
 LISTEN = "listen"
 ACCEPTOR_STORE = "acceptor"
+# A new store listens for a rival a little longer than a leader pauses between two heartbeats.
 _LISTEN_HEARTBEATS = 1.2
 _LONGEST_LISTEN_SECONDS = 1.0
 _MAX_PROBES = 100
@@ -119,6 +123,7 @@ class Admission:
         # Whether this store has listened long enough to hear a rival.
         self._has_listened = False
         self.needed_count = context.quorum.admit_count
+        # The pause before the store asks again. It doubles each time.
         self._pause_seconds = context.settings.ask_seconds
         # After a member was removed, the store has to copy the votes of a quorum (state_transfer.py).
         # `refresh` is None once it has.
@@ -135,7 +140,7 @@ class Admission:
         return self.refresh is not None and members_number(group) > self._quorum.number
 
     def reload(self, store_reader: StoreReader) -> None:
-        """Take note of what the refresh has written."""
+        """Read the abstentions that the refresh may have written, and drop the refresh if it is over."""
         self.abstains = StoreFacts(store_reader).abstentions
         if self.refresh is not None:
             self.refresh.has_written = False
@@ -151,6 +156,7 @@ class Admission:
                 # A member that knows another store of this node refuses.
                 # Then this may be the directory of another cluster.
                 return Effects(send=(Send(ACCEPTORS, RegisterStore(self._store_id)),))
+            # The other messages only serve the admission.
             case _ if self.is_admitted:
                 return NOTHING
             case StoreRegistered():
@@ -185,11 +191,13 @@ class Admission:
 
     def _register(self, source: str, message: RegisterStore) -> Effects:
         """Register another member's store before telling it so. Refuse a second store of that member."""
+        # A store cannot vouch for itself, and only members are admitted.
         if source == self._node or source not in self._quorum.members:
             return NOTHING
         known = self._known.setdefault(f"{source}/introduced", message.store_id)
         if known != message.store_id:
             return sending(source, StoreMismatch(ACCEPTOR_STORE, known, message.store_id))
+        # The record is kept by seat, because a name that returns on a new disk gets a new seat (paxos/membership.py).
         name = f"{self._membership.seat_of(source)}/introduced"
         is_founded = self.is_admitted and bool(self._context.cluster_id.known)
         effects = Effects(persist=(PeerStore(name, known),), send=(Send(source, StoreRegistered(known, is_founded)),))
@@ -201,6 +209,7 @@ class Admission:
     def _registered(self, source: str, message: StoreRegistered) -> Effects:
         """Count a member that has registered this store, and admit the store if that was the last one needed."""
         is_other_member = source != self._node and source in self._quorum.members
+        # The answer may be for another store of this node, and only other members count.
         if message.store_id != self._store_id or not is_other_member:
             return NOTHING
         self._is_invited |= message.is_founded
@@ -210,6 +219,7 @@ class Admission:
         return effects + self._admit() if self._is_admissible() else effects
 
     def _admit(self) -> Effects:
+        """Let the store vote from now on, write that down, and stop asking."""
         self.is_admitted = True
         admitted = Effects(persist=(self._facts.note_admitted(),), timers=(CancelTimer(REGISTER_STORE),))
         return admitted + sending_local(Admitted(tuple(sorted(self.answered_by))))
@@ -220,7 +230,7 @@ def admission_of(
 ) -> Admission | StateTransfer:
     """Return what has to happen before the store may vote.
 
-    A member that came later first learns the state of the others.
+    One of the cluster's first members needs the admission. A member that came later copies the others' votes instead.
     """
     admission = Admission(context, store_reader, store_id, has_replica=has_replica)
     has_first_members = context.quorum.number == 0

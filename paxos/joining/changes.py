@@ -21,7 +21,7 @@ from redpaxos.paxos.values import Command
 
 
 class DecisionWatch:
-    """Tells the node when it has learned a decree of the members."""
+    """Tells the node when it has learned a decree that decides the next members."""
 
     handles = (Executed,)
 
@@ -33,7 +33,7 @@ class DecisionWatch:
 class FoundingWatch:
     """Takes the cluster's id when the node has learned its decree.
 
-    The acceptors that voted for it take it from this node's frames.
+    The acceptors that voted for the id take it from this node's frames.
     """
 
     handles = (Executed,)
@@ -43,6 +43,7 @@ class FoundingWatch:
 
     def handle(self, source: str, message: Executed) -> Effects:
         """Keep the id, and the release that was decided with it."""
+        # The decree's one entry has the cluster's id as its id, and the release as its value.
         entry = message.entries[0]
         context = self._context
         release = founded_release(entry.value)
@@ -88,9 +89,10 @@ def objection(group: str, command: Command, context: NodeContext, store_reader: 
 def _follow(members: Membership, store_reader: StoreReader) -> tuple[Membership, int]:
     """Return the latest members whose decrees the store has, and the first number that it lacks."""
     number = members.number + 1
-    while learned := store_reader.learned(members_group(number), 0, 1):
+    while learned := store_reader.learned(members_group(number), first_slot=0, limit_bytes=1):
         values = [action.value for action in decode_batch(learned[0].value).actions if isinstance(action, Command)]
         decided = values[0] if values else b""
+        # A decided value that is no valid change uses up its number, and leaves the members as they are.
         members = successor(members, number, decided) or members
         number += 1
     return members, number

@@ -44,13 +44,16 @@ class StoreFacts:
     def __init__(self, store_reader: StoreReader, store_id: str = "") -> None:
         self.store_id = store_id or store_reader.identity.store_id
         self._known = store_reader.peer_stores()
+        # How often the operator has corrected the names of the first members.
         self._correction_count = len(self._under(CORRECTED))
-        # An answer counts only among the members for which it was given.
-        # So each correction of them begins other records.
+        # The prefix of the records that name the members which have registered this store. A registration counts only
+        # among the members for which it was given, so each correction of the first members has its own prefix.
         self._registered_by = f"{_REGISTERED_BY}{self._correction_count}/" if self._correction_count else _REGISTERED_BY
         # Whether the store may vote, or once was allowed to.
         self.is_admitted = self._known.get(ADMITTED) == self.store_id
+        # Whether the store was found to be an old copy, and so may never take part again.
         self.is_copied = _COPIED in self._known
+        # The groups in which the acceptor takes no part.
         self.abstentions = frozenset(self._under(ABSTAINS))
 
     def _under(self, prefix: str) -> dict[str, str]:

@@ -59,6 +59,7 @@ class IdProof:
             return True
         messages = [letter.message for letter in envelope.letters]
         cannot_found = not self._acceptor_store_id or self._is_newcomer()
+        # Such an actor takes the id from any store that has shown that it takes part in the cluster.
         if cannot_found:
             return is_remembered or should_remember_store(envelope.store, messages, self._store)
         is_invited = StoreRegistered(self._store_id, is_founded=True) in messages
@@ -76,9 +77,9 @@ class IdProof:
         return Send(self._context.node, AskReport())
 
     def _is_newcomer(self) -> bool:
-        """Return whether this is an acceptor that cannot found a cluster.
+        """Return whether this is an acceptor that is no first member and is not admitted, and so can found no cluster.
 
-        It will vote only with the votes of the cluster's members.
+        Such an acceptor votes only after it has copied the votes of the cluster's members.
         """
         quorum = self._context.quorum
         may_found = quorum.number == 0 and self._context.node in quorum.members
@@ -88,6 +89,6 @@ class IdProof:
 
     def _has_voted_for(self, cluster_id: str) -> bool:
         """Return whether this store has a vote for that id in the decree that founds the cluster."""
-        votes = self._store_reader.votes(FOUNDING, 0, 0, 1)
+        votes = self._store_reader.votes(FOUNDING, first_slot=0, last_slot=0, limit_bytes=1)
         actions = (action for vote in votes for action in decode_batch(vote.value).actions)
         return any(isinstance(action, Command) and action.id == cluster_id for action in actions)

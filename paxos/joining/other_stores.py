@@ -33,9 +33,11 @@ class OtherStores:
         self._known = known
         # By the store's full name.
         self.witnesses: dict[str, Witness] = {}
+        # The marks of other stores that are on this actor's disk, by the store's full name.
         self._recorded = {name: marks for name, marks in store_reader.marks().items() if name != OWN}
         self._question_number = context.first_number
         # After a start, each store has to confirm again what the actor had recorded of that store.
+        # The teller's name is empty, because these marks come from the own disk.
         self.take_marks("", (Marked(name, marks) for name, marks in self._recorded.items()))
 
     def witness(self, name: str) -> Witness:
@@ -128,6 +130,7 @@ class CheckAnswers:
     def answer(self, asker: Witness, check: CheckMarks) -> Effects:
         """Confirm a check whose marks the own store has reached: now, or when this node's acceptor has confirmed."""
         acceptor = self._others.own_acceptor() if self._has_acceptor else None
+        # There is no acceptor to wait for, or the asking store is that very acceptor.
         if acceptor is None or asker.node == self._node:
             return self._confirm(asker.node, check.number)
         doubted = self._others.take_marks(asker.node, (row for row in check.recorded if row.store == acceptor.name))

@@ -65,6 +65,7 @@ class OwnStore:
 
     def note_twin(self, incarnation: int) -> bool:
         """Note a frame that another incarnation sent with this store's id. Return whether the sender is a new twin."""
+        # A twin is noted once, and a frame of one of the store's own lives is only late.
         if incarnation == self._last_twin or self.lineage.has_lived(incarnation):
             return False
         self._last_twin = incarnation

@@ -10,7 +10,8 @@ The new acceptor inherits these votes: it reports them to proposers, but never t
 truncated have no votes. So this node's replica needs a snapshot of those slots before the acceptor may vote.
 
 A member is *doubted* while its store may be an old copy (lineage.py). After a removal, the remaining members copy each
-other's votes in the same way, which is a *refresh*.
+other's votes in the same way, which is a *refresh*. An acceptor *abstains* from a group if it cannot know what may be
+chosen there. A *group* is the log or one decree.
 """
 
 from collections.abc import Iterable
@@ -34,7 +35,7 @@ NEXT_STATE = "next-state"
 STATE_LOST = "state-lost"
 REPLICA = "replica"
 # The first request to a member. Its last page names this as the next request.
-_START = AskState("", 0)
+_START = AskState(group="", slot=0)
 _PAGE_BYTES = 256 * 1024
 _RECORD_BYTES = 64
 # A page has at most so many groups, because each takes a look-up, and votes wait meanwhile.
@@ -87,7 +88,7 @@ class StateSource:
         return StatePage(asked, AskState(group, slot), tuple(groups), tuple(votes), self._stores(known))
 
     def _has_votes_after(self, group: str, slot: int) -> bool:
-        return not is_decree(group) and bool(self._store_reader.votes(group, slot + 1, END_SLOT, 1))
+        return not is_decree(group) and bool(self._store_reader.votes(group, slot + 1, END_SLOT, limit_bytes=1))
 
     def _stores(self, known: dict[str, str]) -> tuple[tuple[str, str], ...]:
         """Return each member's name with the id of its acceptor store, as far as this acceptor knows the ids."""
@@ -117,6 +118,7 @@ class StateTransfer:
         self._membership = context.membership
         self._store_reader = store_reader
         self._facts = StoreFacts(store_reader, store_id)
+        # How many members have to send their whole state.
         self.needed_count = context.membership.transfer_count
         self.is_over = False
         # Members whose whole state is here.
@@ -125,8 +127,9 @@ class StateTransfer:
         self._doubted: set[str] = set()
         # Members that have ever sent their last page, even if they have to be asked again.
         self._has_ended: set[str] = set()
-        # The members to ask, the current one first, and the next request to each.
+        # The members to ask, the current one first.
         self._sources = sorted(context.quorum.members - {context.node})
+        # The request for each member's next page.
         self._next_requests = dict.fromkeys(self._sources, _START)
         # The number of pages from the current member.
         self._page_count = 0
@@ -148,6 +151,7 @@ class StateTransfer:
             case StatePage():
                 return self._take(source, message)
             case Doubted():
+                # This node is never asked for a page, so a doubt about it changes nothing.
                 self._doubted |= {message.member} - {self._node}
                 return NOTHING
             case Expired():
@@ -158,7 +162,7 @@ class StateTransfer:
     def _ask(self) -> Effects:
         """Ask one member for a page, and tell all nodes the membership.
 
-        Those that do not know it would ignore this node.
+        A node that does not know the new membership would ignore this node.
         """
         source = self._sources[0]
         self._is_asking = True
@@ -170,6 +174,7 @@ class StateTransfer:
         )
 
     def _expired(self, message: Expired) -> Effects:
+        """Ask for the next page after a pause, ask the next member if one is silent, or ask the replica again."""
         if message.timer == STATE_LOST:
             # The member may be away, so the next member is asked.
             self._sources = [*self._sources[1:], self._sources[0]]
@@ -181,6 +186,7 @@ class StateTransfer:
     def _take(self, source: str, page: StatePage) -> Effects:
         """Keep what the awaited page brings, and go on with the next page or the next member."""
         is_from_asked_member = self._is_asking and source == self._sources[0]
+        # Any other page is late or repeated.
         if not is_from_asked_member or page.asked != self._next_requests[source]:
             return NOTHING
         self._is_asking = False
@@ -226,13 +232,14 @@ class StateTransfer:
         return self._finish()
 
     def _finish(self) -> Effects:
+        """Write down that the store may vote, and tell the node."""
         admitted = Effects(persist=(self._facts.note_admitted(),))
         return admitted + sending_local(StateTransferred(tuple(sorted(self.answered_by))))
 
     def _await_replica(self) -> Effects:
         """Ask this node's replica for a snapshot of the truncated slots, until it has one.
 
-        Only the answer matters, not its content.
+        The answer only has to show that the snapshot exists, so its content is not used.
         """
         self._awaits_replica = True
         timer = StartTimer(REPLICA, self._settings.retry_seconds)
@@ -252,7 +259,7 @@ class StateTransfer:
     def _check_stores(self, source: str, page: StatePage) -> None:
         """Raise ConflictingStoresError if members know different stores of one of them.
 
-        One may belong to another cluster.
+        One of those stores may belong to another cluster.
         """
         for name, store_id in page.stores:
             known = self._stores.setdefault(name, store_id)
@@ -270,7 +277,7 @@ class StateTransfer:
             votes.setdefault(vote.group, []).append(vote)
         for group, received in votes.items():
             known = self._store_reader.acceptor_state(group)
-            state = states.get(group, GroupState(group, known.promised, 0))
+            state = states.get(group, GroupState(group, known.promised, chosen_through=0))
             promised = max([known.promised, state.promised, *(vote.ballot for vote in received)])
             if promised > known.promised:
                 yield Promised(group, promised)
@@ -287,7 +294,7 @@ class StateTransfer:
         """Yield a record for each received vote that has a higher ballot than this store's vote in that slot."""
         if not received:
             return
-        own_votes = self._store_reader.votes(group, received[0].slot, received[-1].slot, END_SLOT)
+        own_votes = self._store_reader.votes(group, received[0].slot, received[-1].slot, limit_bytes=END_SLOT)
         known = {vote.slot: vote for vote in own_votes}
         for vote in received:
             own = known.get(vote.slot)
@@ -299,7 +306,8 @@ class StateTransfer:
     def _conflicting_vote(self, vote: GroupVote) -> Record:
         """Abstain from a decree with votes for two values at one ballot.
 
-        No node can tell for which of them the lost member voted.
+        No node can tell for which value the lost member voted. An acceptor cannot abstain from the log, so there
+        InvariantViolation stops the node.
         """
         if not is_decree(vote.group):
             raise InvariantViolation(f"{vote.group}: votes for two values in slot {vote.slot} at {vote.ballot.shown}")
@@ -340,7 +348,7 @@ class Refresh(StateTransfer):
         return self._note_writes(super().handle(source, message))
 
     def work(self) -> Effects:
-        """Keep what a page brings."""
+        """Keep what the oldest waiting page brings. The actor calls this once the cycle's records are on disk."""
         return self._note_writes(super().handle(*self.backlog.pop(0)))
 
     def _note_writes(self, effects: Effects) -> Effects:
@@ -353,6 +361,7 @@ class Refresh(StateTransfer):
         return [record for record in records if not (isinstance(record, Truncated) and record.group == LOG)]
 
     def _finish(self) -> Effects:
+        """Write the log's truncation, which was put off, and that the store has refreshed. Tell the node."""
         truncated = (Truncated(LOG, self._truncated_slot),) if self._truncated_slot else ()
         refreshed = self._facts.note_refreshed(self._membership)
         return Effects(persist=(*truncated, refreshed)) + sending_local(Refreshed(tuple(sorted(self.answered_by))))

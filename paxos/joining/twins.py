@@ -25,8 +25,9 @@ class TwinSearch:
         self._incarnation = incarnation
         self._pause_seconds = context.settings.heartbeat_seconds
         self._needed_count = math.ceil(context.settings.election_timeout_seconds / self._pause_seconds)
-        # The number of the next question to hear, and the one at which the search is over.
+        # The number of the own question that Redis has to deliver next.
         self._number = 0
+        # The search is over when `_number` has reached this.
         self._end_number = self._needed_count
 
     @property

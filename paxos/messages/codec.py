@@ -84,6 +84,7 @@ class Codec:
         self._cluster = cluster
         keys = secret if isinstance(secret, tuple) else (secret, b"")
         # The line end that editors add to a file is no part of its secret, whoever reads the file.
+        # A secret of nothing but line ends stays as it is, because an empty one would turn signing off.
         self._secret, self._second_secret = (key.rstrip(b"\r\n") or key for key in keys)
         self._headers = {
             release: _MAGIC + bytes((wire_version(release), 1 if self._secret else 0)) for release in KNOWN_RELEASES
@@ -113,6 +114,7 @@ class Codec:
             raise MalformedError("undecodable", str(error)) from error
         if envelope.cluster != self._cluster:
             raise MalformedError("other cluster", f"{envelope.cluster!r}, expected {self._cluster!r}")
+        # A signature does not cover the header, so the header has to agree with the envelope.
         if envelope.release != release:
             raise MalformedError(
                 "undecodable", f"an envelope of release {envelope.release} in a frame of wire version {frame[2]}"
@@ -123,6 +125,7 @@ class Codec:
         """Return why a frame is refused that is too large or has the wrong header."""
         if len(frame) > FRAME_BYTES:
             return MalformedError("too large", f"{len(frame)} bytes, at most {FRAME_BYTES} are allowed")
+        # The header has the two magic bytes, the wire version at index 2, and then whether the frame is signed.
         if frame[:2] != _MAGIC or len(frame) < _HEADER_BYTES:
             return MalformedError("not a frame", f"{len(frame)} bytes without a frame's header")
         if not WIRE_VERSION <= frame[2] <= LATEST_WIRE_VERSION:

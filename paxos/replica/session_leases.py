@@ -7,6 +7,8 @@ end it (`ExpireSession`).
 A new leader counts all sessions as renewed when its term begins. So a session lasts its whole time from the client's
 last confirmed keep-alive, even if the leader changes (docs/design.md#sessions). Gray and Cheriton, "Leases: an
 efficient fault-tolerant mechanism for distributed file cache consistency" (1989).
+
+A session's `ends_at` is its end by the log's clock, which only the log changes (sessions.py).
 """
 
 import heapq
@@ -25,15 +27,16 @@ class SessionLeases:
         self._sessions = sessions
         # The time of the first check; -1 before it.
         self._started_at = -1
-        # When each session was last renewed without a write, and the sessions that were renewed since the last check.
+        # When each session was last renewed without a write.
         self._renewed_at: dict[int, int] = {}
+        # The sessions that were renewed since the last check.
         self._just_renewed: set[int] = set()
         # Sessions that were proposed to end, each with its `ends_at` at that time. An operation that is executed first
         # voids the proposal.
         self._expired: dict[int, int] = {}
-        # When to check each session next, the earliest first. Sessions above `_known_count` were opened since the last
-        # check.
+        # A heap of the time of each session's next check, with the session's number. At first all are due.
         self._next_checks = [(0, number) for number in sessions]
+        # Sessions with a higher number were opened since the last check.
         self._known_count = sessions.opened_count
 
     def renew(self, number: int) -> bool:
@@ -71,10 +74,12 @@ class SessionLeases:
                 self._expired.pop(number, None)
                 continue
             renewed_at = self._renewed_at.get(number, self._started_at)
+            # A session lasts until both its lease and its time by the log's clock are over.
             left = max(renewed_at + session.expiry_milliseconds - now, session.ends_at - clock)
             if left <= 0:
                 expired.append(ExpireSession(number, session.ends_at))
                 self._expired[number] = session.ends_at
+                # The session is checked again, because an operation may still void the proposal.
                 left = session.expiry_milliseconds
             heapq.heappush(self._next_checks, (now + left, number))
         return expired

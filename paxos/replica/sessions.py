@@ -5,8 +5,8 @@ or when the leader has not heard of it for as long as it lasts (paxos/replica/se
 is no leader. The log's clock is the highest timestamp of any batch so far; a leader advances it by the time that it has
 led.
 
-The client numbers its operations. A session keeps the results that its client has not settled, and answers a repeated
-operation with the same result. Unsettled results are limited:
+The client numbers its operations, and *settles* a result by telling the session that it has it. A session keeps the
+unsettled results, and answers a repeated operation with the same result. Unsettled results are limited:
 - Beyond KEPT_RESULT_BYTES the session's operations are refused; beyond KEPT_RESULT_COUNT it ends.
 - Beyond ALL_KEPT_RESULT_BYTES in all sessions, the one with the most ends.
 Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
@@ -98,8 +98,9 @@ class Sessions:
         self._sessions: dict[int, Session] = {}
         # Sessions are numbered 1, 2, 3 … in the order in which they are opened.
         self.opened_count = 0
-        # The size of all results that sessions keep, and of all that they ever kept since the start.
+        # The size of all results that sessions keep now.
         self.result_bytes = 0
+        # The size of all results that sessions have kept since this replica started.
         self.remembered_bytes = 0
 
     def __len__(self) -> int:
@@ -135,7 +136,8 @@ class Sessions:
         """Open a session and return its number."""
         self.opened_count += 1
         expiry = max(1, action.expiry_milliseconds)
-        self._sessions[self.opened_count] = Session(action.client, expiry, self.clock + expiry, 0, {})
+        session = Session(action.client, expiry, ends_at=self.clock + expiry, first_unanswered=0, results={})
+        self._sessions[self.opened_count] = session
         return self.opened_count
 
     def close(self, number: int) -> None:

@@ -3,6 +3,8 @@
 A replica is without state if the others have truncated slots that it missed, or if it lost its snapshot. It learns,
 votes and serves the log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part
 by part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
+
+A snapshot consists of numbered *parts*, of which only the last has a digest. A *page* carries a piece of one part.
 """
 
 from collections import OrderedDict
@@ -65,6 +67,7 @@ class SnapshotSource:
         if isinstance(message, Heartbeat):
             self._close_idle()
             return NOTHING
+        # The saved snapshot is too old. A new one helps if this replica has got far enough; the asker asks again.
         if self._replica.snapshots.durable_slot < message.from_slot:
             return self._replica.begin_saving() if self._replica.next_slot >= message.from_slot else NOTHING
         pages = tuple(Send(source, page) for page in self._pages(source, message))
@@ -117,6 +120,7 @@ class SnapshotSource:
         while snapshot.part.slot == message.slot and snapshot.part.number < message.number:
             part = next(snapshot.rest, None)
             if part is None:
+                # The file has ended, which is right only behind the part with the digest.
                 self._is_damaged = not snapshot.part.digest
                 return None
             snapshot.part = part
@@ -148,23 +152,26 @@ class SnapshotTransfer:
         self._replica = replica
         # The log has every slot from here on, so an older snapshot is of no use.
         self._from_slot = store_reader.truncated(replica.group)
-        # The replica whose snapshot is copied, and the bytes of the next part so far.
+        # The replica whose snapshot is copied.
         self._source = ""
         self._copier: SnapshotCopier | None = None
+        # The bytes of the next part so far.
         self._content = b""
         # The last part, which makes the snapshot complete; it is kept back until the log has reached the snapshot's
         # slot.
         self._last: SnapshotPart | None = None
-        # How many bytes of the current answer arrived, and whether that was all; an answer comes in several pages.
+        # How many bytes of the current answer have arrived. An answer comes in several pages.
         self._received_bytes = 0
+        # Whether the last request was answered in full.
         self._is_answered = True
         # The factor on the usual delay before asking again; it doubles when an answer comes twice, since the source is
         # only slow.
         self._retry_factor = 1
+        # Whether the last request was sent before the one before it was answered in full.
         self._asked_twice = False
-        # Requests since the last answer, and sources that fell silent or have a damaged snapshot. These are asked again
-        # if all others fail.
+        # The requests since the last answer.
         self._unanswered_count = 0
+        # Sources that fell silent or have a damaged snapshot. They are asked again if all others fail.
         self._bad_sources: set[str] = set()
 
     def handle(self, source: str, message: SnapshotTransferMessage) -> Effects:
@@ -178,6 +185,7 @@ class SnapshotTransfer:
                 self._from_slot = message.end_slot
                 if self._copier is None or self._copier.slot >= self._from_slot:
                     return self._complete()
+                # The snapshot that is being copied no longer reaches the log.
                 was_complete = self._last is not None
                 self._give_up()
                 # No further request was planned, since the snapshot was complete.
@@ -187,7 +195,8 @@ class SnapshotTransfer:
             case SnapshotPage():
                 return self._take(source, message)
             case Read():
-                return sending(source, Answer(message.number, False, b""))
+                # This replica has no state, so the client has to ask another node.
+                return sending(source, Answer(message.number, known=False, body=b""))
             case _:
                 assert_never(message)
 
@@ -198,6 +207,7 @@ class SnapshotTransfer:
         self._received_bytes = 0
         self._is_answered = False
         if self._unanswered_count > _MAX_UNANSWERED:
+            # A silent source is avoided. If no source has answered at all, the avoided ones get another chance.
             self._bad_sources = {*self._bad_sources, self._source} if self._source else set()
             self._give_up()
         copier = self._copier
@@ -215,6 +225,7 @@ class SnapshotTransfer:
         return Effects(timers=(StartTimer(ASK, seconds),))
 
     def _give_up(self) -> None:
+        """Drop the snapshot that is being copied, so that the next request goes to all replicas."""
         self._source = ""
         self._copier = None
         self._content = b""
@@ -258,6 +269,7 @@ class SnapshotTransfer:
         part = copier.take(SnapshotPart(page.slot, page.number, self._content, page.digest))
         self._content = b""
         if part is None:
+            # The copier has found the snapshot damaged.
             self._bad_sources.add(source)
             self._give_up()
             self._is_answered = True

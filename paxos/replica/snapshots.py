@@ -42,14 +42,15 @@ class Snapshots:
         self._group = group
         self._store_reader = store_reader
         self._settings = settings
-        # The last snapshot has everything below `saved_slot`, in `saved_bytes`. About `_unsaved_bytes` were executed
-        # since.
+        # The last snapshot has the effects of every slot below.
         self.saved_slot = 0
+        # The size of that snapshot.
         self.saved_bytes = 0
+        # About how many bytes of the log were executed since that snapshot.
         self._unsaved_bytes = 0
-        # About how many bytes of the log are in the state, executed here or restored, and positions in the log at
-        # regular distances.
+        # About how many bytes of the log are in the state, executed here or restored.
         self.executed_bytes = 0
+        # The slots at which the log may be truncated, about `_position_bytes` apart.
         self.log_positions = [LogPosition()]
         self._position_bytes = self._settings.kept_log_bytes // _POSITION_COUNT
         # Whether the snapshot that this replica started from was copied from another replica.
@@ -141,6 +142,7 @@ class Snapshots:
             verdict = Verdict(problem=restore_error)
         else:
             verdict = check_snapshot(parts, end_slot, self._origin(executor))
+        # The slots between the snapshot and the rest of the log are gone.
         has_gap = verdict.slot < truncated
         # A horizon ahead of the log came from another node. This node lacks ids that count in the slots up to it.
         lacks_ids = end_slot < horizon.end_slot
@@ -157,6 +159,7 @@ class Snapshots:
             self.log_positions = list(verdict.origin.log_positions)
             self.executed_bytes = verdict.origin.executed_bytes
             self._was_copied = verdict.origin.is_unconfirmed
+            # The part with the digest only ends the snapshot.
             executor.restore(part.content for part in parts if not part.digest)
         self._replay(executor, end_slot)
         return Restart(has_state=True, problem=verdict.problem)
@@ -184,4 +187,5 @@ class Snapshots:
             self._unsaved_bytes = max(self._settings.snapshot_bytes, self.saved_bytes)
 
     def _origin(self, executor: Executor) -> Origin:
+        """Return what a snapshot has to match: this store's id, and the executor's machines."""
         return origin_of(self._store_reader.identity.store_id, executor.machines)

@@ -6,6 +6,8 @@ kept behind the snapshot, for nodes that were away for a moment; a node that was
 (paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots. Chandra,
 Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5. docs/design.md#snapshots-and-truncation says why nothing is
 lost.
+
+A *position* is a slot at which the log may be cut. The replica notes one at regular distances in bytes (snapshots.py).
 """
 
 from typing import get_args
@@ -47,8 +49,8 @@ class Truncation:
         self._last_sent = SnapshotSaved(0, 0)
         # The slot of the snapshot that each other node has on disk.
         self._saved_slots: dict[str, int] = {}
-        # False after a step of the greatest length, which may have left more. One step for many slots would not keep up
-        # with them.
+        # Whether this role may miss slots (paxos/role_group.py). It may not after a step that truncated _MAX_POSITIONS,
+        # because more may be left, and one step for many slots would not keep up.
         self.is_idle = True
 
     def handle(self, source: str, message: TruncationMessage) -> Effects:
@@ -66,6 +68,7 @@ class Truncation:
     def _truncate(self) -> Effects:
         """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
         saved = sorted(self._saved_slots.values(), reverse=True)
+        # Enough other nodes have a snapshot of every slot below this one.
         shared = saved[self._needed_snapshots - 1] if len(saved) >= self._needed_snapshots else 0
         limit_slot = min(self._snapshots.durable_slot, shared)
         # A node that missed less than a snapshot's size catches up faster from the log.

@@ -60,11 +60,13 @@ class ClusterUpgrade:
         self._is_new_store = self._identity.boot_count == 1 and context.settings.highest_release >= ID_RELEASE
         self._may_found = self._is_new_store or FOUNDER in store_reader.peer_stores()
         self._pause_seconds = _FIRST_PAUSE_SECONDS
+        # Whether this node has drawn an id for the cluster.
         self._has_drawn = False
         self._quorum = context.quorum
-        # How long a founder waits for silent members, and when that ends, in milliseconds.
+        # How long a founder waits for silent members.
         silence_seconds = min(context.settings.election_timeout_seconds, _LONGEST_SILENCE_SECONDS)
         self._silence_milliseconds = round(1000 * silence_seconds)
+        # When that wait ends, in milliseconds.
         self._silence_end = 0
         self._releases = context.releases
         self._members = context.quorum.members
@@ -106,6 +108,7 @@ class ClusterUpgrade:
                 assert_never(message)
 
     def _expired(self, timer: str) -> Effects:
+        """Go on founding the cluster. With each heartbeat, draw a missing id and work towards a later release."""
         if timer == FOUND and self._cluster_id.is_awaited:
             return self._found()
         if timer != HEARTBEAT:
@@ -166,6 +169,7 @@ class ClusterUpgrade:
         heard = self._members.intersection(self._releases.offered)
         if heard == self._members:
             return True
+        # A cluster begins with one member and the `admit_count` others that admit its store.
         return self._is_silence_over() and len(heard) > self._quorum.admit_count
 
     def _is_silence_over(self) -> bool:
@@ -173,6 +177,7 @@ class ClusterUpgrade:
 
     def _draw(self, release: int) -> Effects:
         """Draw an id, once: the proposer of its decree goes on until one is decided."""
+        # A node that the operator has given an id belongs to a cluster that has this id already.
         if self._has_drawn or self._cluster_id.given:
             return NOTHING
         self._has_drawn = True

@@ -44,23 +44,24 @@ class Answers:
                 raise ValueError(f"an answer of at most {_BODY_BYTES} bytes was expected")
         except BaseException as error:
             return failed(number, error)
-        return Answer(number, True, body, self._executor.end_slot)
+        return Answer(number, known=True, body=body, end_slot=self._executor.end_slot)
 
 
 def failed(number: int, error: BaseException) -> Answer:
     """Return the answer for a query that no replica's machine can answer."""
+    # An interrupt comes from the operator, and is no failure of the machine.
     if isinstance(error, KeyboardInterrupt):
         raise error
-    return Answer(number, False, f"the state machine cannot answer: {Raised.of(error)}".encode())
+    return Answer(number, known=False, body=f"the state machine cannot answer: {Raised.of(error)}".encode())
 
 
 def cannot_answer(askers: list[Asker]) -> Effects:
     """Tell the clients that this node cannot answer, but another one may."""
     if not askers:
         return NOTHING
-    return Effects(send=tuple(Send(source, Answer(number, False, b"")) for source, number in askers))
+    return Effects(send=tuple(Send(source, Answer(number, known=False, body=b"")) for source, number in askers))
 
 
 def no_such_machine(read: Read) -> Answer:
     """Return the answer for a query to an unknown machine: no other node has it either."""
-    return Answer(read.number, False, f"no state machine is called {read.machine!r}".encode())
+    return Answer(read.number, known=False, body=f"no state machine is called {read.machine!r}".encode())

@@ -3,6 +3,9 @@
 Each request has one of three outcomes: done (with its entry), not done (this request did not and will not put it into
 the log), or unknown. A node that does not lead redirects clients to the leader. Every node receives the proposals of
 the JSON channel, and keeps each until it is executed, so that few are lost when the leader changes.
+
+An executed command is an *entry* of the log. A *trimmed* entry has only a digest in place of its value, and later its
+id *expires* and may be used again. The store's *horizon* says how far both have got (retention.py).
 """
 
 from collections import OrderedDict
@@ -48,6 +51,7 @@ class CommandHandler:
     """Handles the commands for the log on one node."""
 
     handles = get_args(CommandMessage)
+    # While it is idle, the handler needs only the last of many slots without entries (paxos/role_group.py).
     observes = Executed
 
     def __init__(self, group: str, context: NodeContext, store_reader: StoreReader) -> None:
@@ -68,13 +72,15 @@ class CommandHandler:
         # How often each of the latest values without id was executed before its proposal arrived here, by its checksum.
         # A proposal and its decision may come over different servers.
         self._overtaken: OrderedDict[int, int] = OrderedDict()
+        # Counts the proposals of the JSON channel, to give each one without an id a key of its own.
         self._anonymous_count = 0
         # Clients that asked for the leader while there was none, in order.
         self._waiting_for_leader: dict[str, None] = {}
         self._is_sweep_planned = False
-        # The next slot at the last sweep, and why a request that waits too long fails: no quorum, or overload if slots
-        # were executed since.
+        # The next slot at the last sweep.
         self._swept_slot = self._next_slot
+        # Why a request that waits too long fails: no quorum, or overload if slots were executed between the last two
+        # sweeps.
         self._give_up_reason = NO_QUORUM
 
     @property
@@ -146,12 +152,13 @@ class CommandHandler:
             return self._outcome(command.id, OutcomeKind.REDIRECT, "another node leads", attempts)
         if not self._waiting.has_room(command):
             return self._outcome(command.id, OutcomeKind.NOT_DONE, OVERLOADED, attempts)
-        self._waiting.add(WaitingCommand(command.id, command, [asker]))
+        self._waiting.add(WaitingCommand(command.id, command, clients=[asker]))
         return None
 
     def _json_request(self, message: JsonRequest) -> Effects:
         """Take a proposal from the JSON channel: every node receives it, and the leader proposes it."""
         command = message.command
+        # The log takes no questions, and a repeated proposal waits already.
         if command is None or command.id in self._waiting.by_key:
             return NOTHING
         entry = self._entry(command)
@@ -170,7 +177,7 @@ class CommandHandler:
             # Another node may have room for it and become the leader, so the outcome is unknown.
             return self._reject(command, f"unknown: {OVERLOADED}")
         self._anonymous_count += 1
-        self._waiting.add(WaitingCommand(command.id or (self._anonymous_count,), command, []))
+        self._waiting.add(WaitingCommand(command.id or (self._anonymous_count,), command, clients=[]))
         return self._propose_queued() + self._start_sweep_timer()
 
     def _answers_json_channels(self) -> bool:

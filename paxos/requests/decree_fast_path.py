@@ -4,6 +4,9 @@ Almost every decree is proposed once, at its first ballot (paxos/consensus/first
 seven roles. This class returns the same effects as they would. If any other message arrives, it makes the roles, and
 replays to them what has happened. It ignores their effects, which were carried out before.
 tests/properties/test_decree_fast_path.py compares both paths.
+
+A decree has only slot 0, and its entry has revision 1. The *budget* limits the bytes of all requests that wait for
+decrees on this node.
 """
 
 from typing import Protocol
@@ -53,8 +56,9 @@ class DecreeFastPath(RoleGroup):
         self._submit: Submit | None = None
         # The value that was sent to the acceptors, at the end of the cycle in which the proposal came.
         self._value = b""
+        # The digest of that value, by which a vote names it.
         self._digest = 0
-        # How often it was sent again.
+        # How often the value was sent again.
         self._retry_count = 0
         # The vote of each acceptor.
         self._votes: dict[str, Accepted] = {}
@@ -73,6 +77,7 @@ class DecreeFastPath(RoleGroup):
             if isinstance(message, Accepted) and self._is_for_ours(source, message):
                 return self._accepted(source, message)
             if isinstance(message, Doubted) and not self._is_decided:
+                # The member's store may be an old copy, so its vote no longer counts.
                 self._votes.pop(message.member, None)
                 return NOTHING
             if isinstance(message, Submit) and self._is_plain(message):
@@ -103,10 +108,12 @@ class DecreeFastPath(RoleGroup):
         return not rejection_reason(command, self._context.settings)
 
     def _take(self, source: str, message: Submit) -> Effects:
+        """Keep the proposal for the end of the cycle, and write down that the first ballot is used."""
         self._client = source
         self._submit = message
         self._budget.left_bytes -= request_bytes(message.commands[0])
         patience = StartTimer(PATIENCE, self._context.settings.patience_seconds)
+        # A store without any round says 0, the first ballot's round. So the next round is stored.
         return Effects(persist=(RoundUsed(self._group, self._ballot.round + 1),), timers=(patience,))
 
     def _propose(self, message: Submit) -> Effects:
@@ -121,10 +128,10 @@ class DecreeFastPath(RoleGroup):
 
     def _send_accept(self) -> Effects:
         seconds = retry_seconds(self._context.settings, self._retry_count)
-        return Effects(send=(self._accept(),), timers=(StartTimer(RETRY, seconds, seconds),))
+        return Effects(send=(self._accept(),), timers=(StartTimer(RETRY, seconds, jitter_seconds=seconds),))
 
     def _accept(self) -> Send:
-        return Send(ACCEPTORS, Accept(self._ballot, 0, self._value, 0))
+        return Send(ACCEPTORS, Accept(self._ballot, slot=0, value=self._value, chosen_through=0))
 
     def _is_for_ours(self, source: str, message: Accepted) -> bool:
         """Whether an acceptor voted for the value that was proposed here; the roles handle any other vote."""
@@ -136,6 +143,7 @@ class DecreeFastPath(RoleGroup):
 
     def _accepted(self, source: str, message: Accepted) -> Effects:
         """Count distinct acceptors; a quorum decides."""
+        # The vote is late: a quorum has decided already.
         if self._is_decided or self._submit is None:
             return NOTHING
         self._votes[source] = message
@@ -144,10 +152,12 @@ class DecreeFastPath(RoleGroup):
         self._is_decided = True
         (command,) = self._submit.commands
         self._budget.left_bytes += request_bytes(command)
-        entry = Entry(1, 0, self._ballot, command.id, command.value)
-        outcome = Outcome(command.id, OutcomeKind.DONE, (entry,), "", "", (self._submit.attempt,))
+        entry = Entry(revision=1, slot=0, ballot=self._ballot, id=command.id, value=command.value)
+        outcome = Outcome(
+            command.id, OutcomeKind.DONE, (entry,), reason="", leader="", attempts=(self._submit.attempt,)
+        )
         return Effects(
-            persist=(Learned(self._group, 0, self._ballot, self._value, entry.revision, 1, ()),),
+            persist=(Learned(self._group, 0, self._ballot, self._value, entry.revision, command_count=1, new_ids=()),),
             send=(Send(self._client, outcome),),
             timers=(CancelTimer(RETRY), CancelTimer(BACK_OFF), CancelTimer(PATIENCE)),
             announce=(chosen(self._group, entry),),
@@ -188,4 +198,5 @@ class DecreeFastPath(RoleGroup):
         for acceptor, vote in self._votes.items():
             role_group.handle(acceptor, vote)
         if self._is_decided:
+            # The decision has given the bytes back twice: once on the fast path, and once in the roles.
             self._budget.left_bytes -= size

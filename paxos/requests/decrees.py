@@ -4,6 +4,9 @@ Every client that proposes a value gets the one that was chosen, its own or anot
 slot 0 is used. It has no leader: any node may propose.
 
 Acceptors list the decrees: any quorum of them has a vote for every decided decree, which no single learner need know.
+
+The decision is the group's only entry, with revision 1. A *forgotten* decree has lost that entry on purpose, and is
+never decided again. The *patience* is the time after which waiting requests fail.
 """
 
 from typing import assert_never, get_args
@@ -40,10 +43,11 @@ DecreeMessage = Expired | Submit | Query | JsonRequest | Executed | Undecided | 
 
 PATIENCE = "patience"
 DEFERRED = "held"
+# Stands for the client of a request that came on the JSON channel. Such a request has the attempt 0.
 JSON_CHANNEL = ""
 _MAX_TIMEOUTS = 6
 _DEFERRED_COUNT = 8
-"""Only one of them can be chosen, so it is enough to keep a few."""
+"""Only one of the deferred proposals can be chosen, so it is enough to keep a few."""
 _WAITING_BYTES = 1024 * 1024
 """The size of the requests that may wait for one decree; the first may be larger."""
 _REQUEST_BYTES = 200
@@ -89,8 +93,9 @@ class DecreeHandler:
         # The decision, as soon as it is executed; the store has it only after the current cycle.
         self._decided: Entry | None = None
         self._is_forgotten = store_reader.truncated(group) > 0
-        # Whether the patience timer runs, and how often it expired without a decision.
+        # Whether the patience timer runs.
         self._is_timer_running = False
+        # How often that timer has expired without a decision.
         self._timeout_count = 0
         # Proposals from the JSON channel that another node should propose; this one does if the decision takes too
         # long.
@@ -105,7 +110,7 @@ class DecreeHandler:
             case Submit():
                 return self._submit(source, message.attempt, message.commands)
             case Query():
-                return self._query(WaitingRequest(source, message.attempt, message.id, None))
+                return self._query(WaitingRequest(source, message.attempt, message.id, command=None))
             case JsonRequest():
                 return self._json_request(message)
             case Executed():
@@ -142,12 +147,12 @@ class DecreeHandler:
             reason = objection(self.group, command, self._context, self._store_reader)
             if reason:
                 return self._refuse([request], OutcomeKind.NOT_DONE, reason)
-        known = any(waiting.command == command for waiting in self.requests)
+        is_repeated = any(waiting.command == command for waiting in self.requests)
         if not self._has_room(request):
-            # The first attempt is answered.
-            return NOTHING if known else self._refuse([request], OutcomeKind.NOT_DONE, OVERLOADED)
+            # An earlier attempt with this command waits, so "not done" could be wrong. That attempt gets the answer.
+            return NOTHING if is_repeated else self._refuse([request], OutcomeKind.NOT_DONE, OVERLOADED)
         self._wait(request)
-        return (NOTHING if known else sending_local(Propose((command,)))) + self._start_timer()
+        return (NOTHING if is_repeated else sending_local(Propose((command,)))) + self._start_timer()
 
     def _query(self, request: WaitingRequest) -> Effects:
         """Answer a query with the decision, or let it wait until the proposer has asked a quorum."""
@@ -161,6 +166,7 @@ class DecreeHandler:
         return self._find_decision() + self._start_timer()
 
     def _has_room(self, request: WaitingRequest) -> bool:
+        """Return whether the request fits the node's budget and, unless it is the first, this decree's limit."""
         size = _size_bytes(request)
         return size <= self._budget.left_bytes and (not self.requests or self._waiting_bytes + size <= _WAITING_BYTES)
 
@@ -190,10 +196,11 @@ class DecreeHandler:
             is_open = self._winner() is None and not self._is_forgotten
             if is_open:
                 return self._defer(message.command)
+        # Another node answers on the JSON channel.
         if not (message.eager or message.answers):
             return NOTHING
         if message.command is None:
-            return self._query(WaitingRequest(JSON_CHANNEL, 0, "", None))
+            return self._query(WaitingRequest(JSON_CHANNEL, attempt=0, id="", command=None))
         return self._propose(WaitingRequest(JSON_CHANNEL, 0, message.command.id, message.command), message.command)
 
     def _defer(self, command: Command) -> Effects:
@@ -201,6 +208,7 @@ class DecreeHandler:
         request = WaitingRequest(JSON_CHANNEL, 0, command.id, command)
         if command in self._deferred or len(self._deferred) >= _DEFERRED_COUNT:
             return NOTHING
+        # The node that acts at once has this proposal too, and announces a rejection.
         if rejection_reason(command, self._settings) or not self._has_room(request):
             return NOTHING
         self._deferred.append(command)
@@ -208,7 +216,7 @@ class DecreeHandler:
         if len(self._deferred) > 1:
             return NOTHING
         seconds = self._settings.retry_seconds * 4
-        return Effects(timers=(StartTimer(DEFERRED, seconds, seconds),))
+        return Effects(timers=(StartTimer(DEFERRED, seconds, jitter_seconds=seconds),))
 
     def _winner(self) -> Entry | None:
         """Return the decided entry, or None if this node knows no decision."""
@@ -234,9 +242,10 @@ class DecreeHandler:
         return effects
 
     def _answer(self, request: WaitingRequest, entry: Entry) -> Effects:
+        """Tell the sender of a request the decision."""
         if request.client == JSON_CHANNEL:
             return Effects(announce=(repetition(self.group, entry),))
-        outcome = Outcome(request.id, OutcomeKind.DONE, (entry,), "", "", (request.attempt,))
+        outcome = Outcome(request.id, OutcomeKind.DONE, (entry,), reason="", leader="", attempts=(request.attempt,))
         return Effects(send=(Send(request.client, outcome),))
 
     def _undecided(self) -> Effects:
@@ -286,7 +295,7 @@ class DecreeHandler:
                 text = f"unknown: {reason}" if request.command is not None and kind is OutcomeKind.NOT_DONE else reason
                 effects += Effects(announce=(rejection(self.group, request.command or Command("", b""), text),))
             else:
-                outcome = Outcome(request.id, kind, (), reason, "", (request.attempt,))
+                outcome = Outcome(request.id, kind, entries=(), reason=reason, leader="", attempts=(request.attempt,))
                 effects += Effects(send=(Send(request.client, outcome),))
         return effects
 
@@ -305,12 +314,13 @@ def answered_at_once(
     if store_reader.learned_end(group)[0] == 0:
         return None
     entry = entry_at(group, 1, store_reader)
+    # The decree is forgotten, and its roles say so.
     if entry is None:
         return None
     if isinstance(message, JsonRequest):
         return Effects(announce=(repetition(group, entry),)) if message.eager or message.answers else NOTHING
     outcomes = (
-        Outcome(request_id, OutcomeKind.DONE, (entry,), "", "", (message.attempt,))
+        Outcome(request_id, OutcomeKind.DONE, (entry,), reason="", leader="", attempts=(message.attempt,))
         for request_id in request_ids(message)
     )
     return Effects(send=tuple(Send(source, outcome) for outcome in outcomes))
@@ -332,7 +342,8 @@ def learned_at_once(group: str, source: str, message: Decided, store_reader: Sto
     actions = decode_batch(message.value).actions
     if len(actions) != 1 or not isinstance(actions[0], Command):
         return None
-    return Effects(persist=(Learned(group, 0, message.ballot, message.value, 1, 1, ()),))
+    learned = Learned(group, message.slot, message.ballot, message.value, first_revision=1, command_count=1, new_ids=())
+    return Effects(persist=(learned,))
 
 
 def request_bytes(command: Command | None) -> int:
@@ -365,6 +376,7 @@ class DecreeLister:
         return sending(source, DecreesPage(message.number, tuple(decrees), count, self._quorum.fingerprint))
 
     def _listed(self, group: str) -> ListedDecree:
+        """Return this acceptor's vote for a decree. A vote that it copied from other members gets the digest 0."""
         state = self._store_reader.acceptor_state(group)
         if state.promised == FORGOTTEN or not state.votes:
             return ListedDecree(decree_name(group), FORGOTTEN if state.promised == FORGOTTEN else ZERO, 0)

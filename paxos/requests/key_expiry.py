@@ -33,6 +33,7 @@ class KeyExpiry:
 
     def __init__(self, executor: Executor, proposer: LogProposer) -> None:
         self._executor = executor
+        # Without a key-value store, an empty one stands in, which never needs a tick.
         self._store = executor.key_value or KeyValue()
         self._proposer = proposer
         # The leader acts when every slot below is executed; END_SLOT while this node does not lead.
@@ -43,6 +44,7 @@ class KeyExpiry:
     def handle(self, source: str, message: ExpiryMessage) -> Effects:
         """Look at the keys with each heartbeat, and sooner while one tick is not enough for them."""
         if not isinstance(message, Expired):
+            # This node was elected or deposed. A new leader first executes what former leaders have proposed.
             self._ready_slot = message.free_slot if isinstance(message, Elected) else END_SLOT
             self._awaited_count = 0
             return NOTHING
@@ -51,6 +53,7 @@ class KeyExpiry:
         if self._executor.end_slot < self._ready_slot or not self._is_due():
             return NOTHING
         again = _SOON if self._store.lifetimes.is_behind else NOTHING
+        # The last tick is not executed yet.
         if self._executor.tick_count < self._awaited_count:
             return again
         self._awaited_count = self._executor.tick_count + 1

@@ -27,6 +27,7 @@ class LogPageHandler:
     """Handles the requests to read one group's log on one node."""
 
     handles = (ReadLog, ReadSlots, Executed, Expired, Trimmed, Forget)
+    # The role need not be told of each slot without entries, and never waits for one (paxos/role_group.py).
     observes = Executed
     is_idle = True
 
@@ -43,9 +44,9 @@ class LogPageHandler:
         self._end_revision = max(self._first_revision, store_reader.learned_end(group)[1])
         # Requests that wait for the next revision, by client and number. A client whose request is removed asks again.
         self._waiting_reads: dict[tuple[str, int], ReadLog] = {}
-        # The number of pages that this cycle has read, and the requests for the next ones. A client whose request is
-        # dropped asks again.
+        # The number of pages that this cycle has read.
         self._page_count = 0
+        # The requests that wait for a later cycle. A client whose request finds no room asks again.
         self._deferred: deque[tuple[str, ReadLog | ReadSlots]] = deque()
         # Whether the timer runs that continues the reading.
         self._is_timer_running = False
@@ -62,6 +63,7 @@ class LogPageHandler:
                     self._deferred.append((source, message))
                 return NOTHING if self._is_timer_running else self._read_some()
             case Trimmed() | Forget():
+                # A forgotten decree has lost its only revision, 1.
                 first_revision = message.horizon.first_revision if isinstance(message, Trimmed) else 2
                 self._first_revision = max(self._first_revision, first_revision)
                 self._end_revision = max(self._end_revision, self._first_revision)
@@ -116,9 +118,10 @@ class LogPageHandler:
             del self._waiting_reads[next(iter(self._waiting_reads))]
         self._waiting_reads[source, message.number] = message
         # A learner that missed a decree's decision is not told again, so it asks the acceptors.
-        return sending(ACCEPTORS, AskVotes(0, 0)) if is_decree(self.group) else NOTHING
+        return sending(ACCEPTORS, AskVotes(first_slot=0, last_slot=0)) if is_decree(self.group) else NOTHING
 
     def _send_executed(self, message: Executed) -> Effects:
+        """Send a slot's new entries to every client that waits for the next revision."""
         self._end_revision = max(self._end_revision, message.entries[-1].revision + 1)
         if not self._waiting_reads:
             return NOTHING

@@ -20,7 +20,7 @@ class WaitingCommand(Struct):
     command: Command
     # Clients to answer, each with the number of its attempt; empty for a proposal from the JSON channel.
     clients: list[tuple[str, int]]
-    # The number of sweeps since it arrived.
+    # How many of the handler's regular looks at all waiting commands (commands.py) this command has waited for.
     age: int = 0
     # The proposer has it, so it may be in an Accept.
     is_proposed: bool = False
@@ -57,6 +57,7 @@ class WaitingCommands:
         """Let a client's attempt wait for a command that waits already. Return False if there is no room."""
         if self._waiting_bytes + _ATTEMPT_BYTES > self._limit_bytes:
             return False
+        # The first client's attempt is part of the command's own size.
         if request.clients:
             self._waiting_bytes += _ATTEMPT_BYTES
         request.clients.append(asker)

@@ -47,8 +47,9 @@ class Watchers:
         self._limit_bytes = limit_bytes
         # The oldest first.
         self._watchers: OrderedDict[Asker, Watcher] = OrderedDict()
+        # The client and the number of the query that each waiter belongs to.
         self._askers: dict[Waiter, Asker] = {}
-        # 0 only if there are no watches.
+        # The size of all watches. It is 0 only if there are none.
         self.size_bytes = 0
         # The clients whose watches a change may concern.
         self._affected: dict[Asker, None] = {}
@@ -150,6 +151,7 @@ class WatchHandler:
                 break
             (source, number), waiter = affected
             answer = self._answers.ask_machine(number, waiter)
+            # An empty answer means that nothing has changed for this watch, so the watch goes on waiting.
             if answer.body:
                 self.watchers.remove((source, number))
                 sends.append(self._answers.send(source, answer))
@@ -166,5 +168,8 @@ class WatchHandler:
         if not has_leader:
             return cannot_answer([asker for asker, _ in late])
         end_slot = self._executor.end_slot
-        sends = [self._answers.send(source, Answer(number, True, body, end_slot)) for (source, number), body in late]
+        sends = [
+            self._answers.send(source, Answer(number, known=True, body=body, end_slot=end_slot))
+            for (source, number), body in late
+        ]
         return Effects(send=tuple(sends)) if sends else NOTHING

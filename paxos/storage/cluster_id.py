@@ -1,7 +1,9 @@
 """The cluster's id, which tells it apart from any other cluster that has or had the same name.
 
 A leader draws the id, and a quorum decides it like a decree (paxos/replica/upgrade.py). Every store keeps it for good,
-and every frame carries it. paxos/joining/peers.py and redpaxos/rpc/connection.py refuse the frames of other histories.
+and every frame carries it. paxos/joining/peers.py and redpaxos/rpc/connection.py refuse the frames of other clusters.
+
+A cluster is *founded* once it has decided its id. A *rival* is a founded cluster of this name, but maybe another one.
 """
 
 import re
@@ -99,15 +101,17 @@ class ClusterId:
         if self.known:
             return ()
         self.known = cluster_id
+        # Nodes that were heard with this very id have turned out to be no rivals.
         self._rivals = {node: heard for node, heard in self._rivals.items() if heard[0] != cluster_id}
         return (PeerStore(_NAME, cluster_id),)
 
     def note_rival(self, node: str, cluster_id: str, now: int) -> None:
         """Note a frame of a founded cluster that is not known to be this one."""
+        # This bounds the memory. A rival that still runs is heard again.
         if len(self._rivals) >= _RIVAL_COUNT:
             self._rivals.clear()
         self._rivals[node] = cluster_id, now
 
     def rivals(self, since: int) -> dict[str, str]:
-        """Return the nodes of such clusters that were heard since then, each with its id."""
+        """Return the nodes of rivals that were heard since this time in milliseconds, each with its cluster's id."""
         return {node: cluster_id for node, (cluster_id, heard_at) in self._rivals.items() if heard_at >= since}

@@ -36,6 +36,7 @@ def assign_slots(
     first_slot: int, contents: Iterable[T], truncated_slots: Iterable[SlotRange]
 ) -> tuple[list[tuple[int, T]], int]:
     """Return each item of a page with its slot, and the slot after the page."""
+    # A slot that begins a gap maps to the slot behind the gap.
     ends = dict(truncated_slots)
     slot = ends.get(first_slot, first_slot)
     found: list[tuple[int, T]] = []

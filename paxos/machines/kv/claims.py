@@ -115,13 +115,16 @@ class FreeKeys:
         revision = self._history.revision
         if former is None or former.last is None:
             return _Search(revision, [], None)
+        # The history has dropped some changes since, or a new search costs less than reading them.
         if former.revision + 1 < max(self._history.start, revision - _REVISION_COUNT):
             return _Search(revision, [], None)
         freed = {key for key in self.changed(free, former.revision + 1) if key <= former.last}
         found = sorted(freed.union(filter(self._is_free, former.found)))[:_FOUND_COUNT]
+        # If the list was cut, the search has to go on behind its last key.
         return _Search(revision, found, found[-1] if len(found) == _FOUND_COUNT else former.last)
 
     def _is_free(self, key: str) -> bool:
+        """Return whether the key exists, is no claim itself, is short enough for a claim, and has none."""
         keys = self._items.keys
         can_have_claims = len(key) <= CLAIMABLE_LENGTH and claimed_key(key) == key and key in keys
         return can_have_claims and key not in map(claimed_key, keys.between(key + CLAIM_MARK, None))
@@ -133,10 +136,10 @@ class FreeWatch(Watch):
     def __init__(self, history: History, free: Free, free_keys: Callable[[], FreeKeys]) -> None:
         # Keys are no paths, so their common prefix may end anywhere.
         prefix = free.first if free.end is None else commonprefix([free.first, free.end])  # noqa: RUF071
-        super().__init__(history, Changes(prefix, 0))
+        super().__init__(history, Changes(prefix, first_revision=0))
         self.free = free
         self._free_keys = free_keys
-        # Whether it will be called anyway, so that it cannot stand for one more key.
+        # Whether this watch is going to be called anyway. Then another watch has to be woken for the next free key.
         self.is_roused = True
 
     def __call__(self) -> bytes:
@@ -145,11 +148,11 @@ class FreeWatch(Watch):
         return encode(found) if found.items else b""
 
     def notify(self, revision: int) -> bool:
-        """Return whether it may be woken for a change."""
+        """Return whether this watch may be woken for a change."""
         return not self.is_roused
 
     def so_far(self) -> bytes:
-        """Return the keys that are free now. There are some if the client that was woken for them has not come."""
+        """Return the keys that are free now. There are some if a client was woken for a key, and has not claimed it."""
         return encode(self._free_keys().read(self.free))
 
     def freed_count(self, first_revision: int) -> int:

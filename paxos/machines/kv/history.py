@@ -32,6 +32,7 @@ class History:
         self.most_bytes = most_bytes * 5 // 4
         # The size of all changes.
         self.kept_bytes = 0
+        # The given limits, down to which changes are dropped.
         self._count = most_count
         self._bytes = most_bytes
 
@@ -56,7 +57,7 @@ class History:
     def note_deletions(self, revision: int, removed: Runs) -> None:
         """Add the deletions of these keys, with the same outcome as note() for each.
 
-        Only those that stay in the history are made.
+        Millions of keys may be removed at once, so a Change is made only for the deletions that stay in the history.
         """
         keys = removed.without(self.most_count, self.most_count + self._traceless_count(removed))
         lengths = list(accumulate(map(len, keys), initial=0))
@@ -79,6 +80,7 @@ class History:
             self._forget_beyond(self._count - end, self._bytes - bytes_before(end), least_count=0)
             first_by_bytes = bisect_left(places, bytes_before(end) - self._bytes, key=bytes_before)
             first = max(first, end - self._count, min(first_by_bytes, end - 1))
+        # Some of these deletions were dropped, so the history no longer has all changes of their revision.
         if first:
             self.start = revision + 1
         self.changes += map(Change, repeat(revision), keys[first:], repeat(None))
@@ -155,7 +157,7 @@ class Watch:
         self._history = history
         self.question = question
         self.prefix = question.prefix
-        # Whether no change so far is one that it waits for and has not seen.
+        # Whether this watch has seen every change so far that concerns it.
         self._is_caught_up = False
 
     def __call__(self) -> bytes:
@@ -177,7 +179,7 @@ class Watch:
         return not self._is_caught_up
 
     def so_far(self) -> bytes:
-        """Return the answer that there were no changes so far, or b"" if it must be called first."""
+        """Return the answer that there were no changes so far, or b"" if the watch has changes to read first."""
         if not self._is_caught_up:
             return b""
         self._skip_to(max(self.question.first_revision, self._history.revision + 1))
@@ -204,11 +206,12 @@ class Watches:
     def waiter(self, question: bytes) -> Waiter:
         """Return a new waiter for this question.
 
-        If it asks for changes, roused() returns it after a change until it is dismissed.
+        If the question is for changes, roused() returns the waiter after each change, until the waiter is dismissed.
         """
         watch = self._make(question)
         if isinstance(watch, Watch):
             if not self._by_prefix:
+                # No watch has waited for the changes so far, so roused() need not look at them.
                 self._revision = self._history.revision
             if watch.prefix not in self._by_prefix:
                 self._by_prefix[watch.prefix] = {}
@@ -218,6 +221,7 @@ class Watches:
 
     def dismiss(self, waiter: Waiter) -> None:
         """Remove this waiter."""
+        # Only watches were registered. Any other waiter answers at once.
         if not isinstance(waiter, Watch):
             return
         prefix = waiter.prefix

@@ -25,7 +25,7 @@ class Items:
         # The items in the order in which their keys were created, and the leftovers.
         self.by_key = {item.key: item for item in items}
         self.keys = SortedKeys(self.by_key)
-        # The keys of the leftovers, in lists that are not empty, and their number. Some may have been written again.
+        # The keys of the leftovers, in lists that are not empty. Some of these keys may have been written again.
         self._leftovers: deque[list[str]] = deque()
         self.leftover_count = 0
         # How many keys of the first list are freed.
@@ -33,6 +33,7 @@ class Items:
 
     def find(self, key: str) -> Item | None:
         """Return the key's item, or None if the key does not exist."""
+        # `by_key` also has the leftovers, so with any of those only `keys` tells whether a key exists.
         return None if self._leftovers and key not in self.keys else self.by_key.get(key)
 
     def read(self, question: Get | Range, revision: int) -> Found:
@@ -78,6 +79,7 @@ class Items:
             key = self._leftovers[0][self._freed_count]
             self._freed_count += 1
             self.leftover_count -= 1
+            # A key that was written again since its removal keeps its new item.
             if key not in self.keys:
                 self.by_key.pop(key, None)
             if self._freed_count == len(self._leftovers[0]):
@@ -119,7 +121,7 @@ class SessionKeys:
                 del self._keys[item.session]
 
     def remove_prefix(self, prefix: str, keys: Runs, items: Mapping[str, Item]) -> None:
-        """Note that `keys`, which are all with this prefix, are removed.
+        """Note that `keys`, which are all the keys with this prefix, are removed.
 
         It visits the keys or the sessions, whichever are fewer.
         """

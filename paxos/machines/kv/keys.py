@@ -19,7 +19,7 @@ _INSERT_COUNT = 16
 class Runs:
     """Removed keys, in lists that are each in order.
 
-    Joining a million keys that lie scattered in memory takes a tenth of a second.
+    The lists are not joined, because for a million keys that lie scattered in memory that takes a tenth of a second.
     """
 
     def __init__(self, lists: Iterable[list[str]] = (), longest: int = 0) -> None:
@@ -97,6 +97,7 @@ class SortedKeys:
         while begin < len(keys):
             place = bisect_right(self._bounds, keys[begin])
             part = self._parts[place]
+            # keys[begin:end] are in this part. If they are neighbours there, one slice removes them all.
             end = bisect_right(keys, part[-1], begin)
             first = bisect_left(part, keys[begin])
             if part[first + end - begin - 1] == keys[end - 1]:
@@ -119,6 +120,7 @@ class SortedKeys:
         first = bisect_right(self._bounds, prefix)
         last = len(self._bounds) if end is None else bisect_left(self._bounds, end)
         removed = [_cut(self._parts[first], prefix, end)]
+        # The parts between the first and the last have only keys with the prefix, and leave whole.
         if first < last:
             removed += [*self._parts[first + 1 : last], _cut(self._parts[last], prefix, end)]
             del self._parts[first + 1 : last], self._bounds[first : last - 1]
@@ -162,6 +164,7 @@ class SortedKeys:
             yield key
 
     def _drop_if_empty(self, place: int) -> None:
+        """Remove the part at this index with one of its bounds, if the part is empty and not the only one."""
         if not self._parts[place] and self._bounds:
             del self._parts[place], self._bounds[max(0, place - 1)]
 

@@ -1,6 +1,7 @@
 """The times to live of keys.
 
-A time waits for a tick of the log to start it, and a later tick ends it (paxos/requests/key_expiry.py).
+A *tick* is an action in the log, which the leader proposes (paxos/requests/key_expiry.py). A key's time waits for a
+tick to start it, and a later tick ends it. A *place* is a key behind a number, so that keys sort by that number.
 """
 
 from collections.abc import Iterable
@@ -28,13 +29,14 @@ class Lifetime(Struct, frozen=True, array_like=True, gc=False):
 class Lifetimes:
     """The lifetimes of a store.
 
-    If keys are removed by prefix or session, theirs stay until they end or the key is written again.
+    If keys are removed by prefix or session, their lifetimes stay until they end or the key is written again.
     """
 
     def __init__(self, lifetimes: Iterable[Lifetime] = (), write_count: int = 0) -> None:
         self.by_key: dict[str, Lifetime] = {}
-        # The keys whose time has not started, each behind its revision, and the others, each behind its end.
+        # The places of the keys whose time has not started, by the revision of their write.
         self._waiting = SortedKeys()
+        # The places of the other keys, by the end of their time.
         self._running = SortedKeys()
         # Writes with a time to live since the last tick.
         self.write_count = write_count
@@ -58,6 +60,7 @@ class Lifetimes:
 
     def due_at(self) -> int:
         """Return when the next tick has something to do, by the log's clock. There has to be a lifetime."""
+        # A time that has not started needs a tick at once. Otherwise the first place begins with the earliest end.
         return 0 if self._waiting else int(next(self._running.between("", None))[:_NUMBER_LENGTH], 16)
 
     def tick(self, revision: int, clock: int) -> list[str]:

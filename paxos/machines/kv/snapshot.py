@@ -29,8 +29,9 @@ class StoreState(Struct):
     # A write is kept as the item that it wrote.
     changes: Sequence[Item | Change]
     lifetimes: Sequence[Lifetime] = ()
-    # As in Lifetimes.
+    # The writes with a time to live since the last tick (lifetimes.py).
     write_count: int = 0
+    # How far a backup was loaded into this store, if one was.
     restoration: Restoration | None = None
 
 
@@ -54,6 +55,7 @@ def to_parts(state: StoreState) -> Iterator[bytes]:
     """Return the snapshot in parts, each made when it is asked for."""
     head = (state.revision, state.history_start, len(state.items))
     more = (len(state.lifetimes), state.write_count, state.restoration)
+    # Without the later fields, the head is the one that nodes of release 1 can read.
     yield encode(_Head(*head, *more) if any(more) else head)
     yield from split_into_parts(state.items, (len(item.key) + len(item.value) + _ITEM_BYTES for item in state.items))
     yield from split_into_parts(state.lifetimes, (len(lifetime.key) + _ITEM_BYTES for lifetime in state.lifetimes))
@@ -105,15 +107,17 @@ class FrozenKeys(Struct, frozen=True):
         return tuple(keys), position
 
     def _milliseconds_left(self, key: str) -> int:
+        """Return the time that the key has left: at least 1, or 0 if the key has no time to live."""
         if (lifetime := self.lifetimes.get(key)) is None:
             return 0
+        # `ends_at` is 0 until the time has started, and then includes one extra millisecond (lifetimes.py).
         return max(1, lifetime.ends_at - 1 - self.clock) if lifetime.ends_at else lifetime.milliseconds
 
 
 def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> None:
-    """Add keys with their revisions to a store without leftovers.
+    """Add the keys of a backup, with their revisions, to a store in which no removed key still has an item.
 
-    For a key that is there, the value is its next piece.
+    A large value comes in pieces. So for a key that is there already, the value is appended.
     """
     for key in keys:
         if (item := items.by_key.get(key.key)) is not None:
@@ -122,4 +126,4 @@ def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> N
         items.keys.add(key.key)
         items.by_key[key.key] = Item(key.key, key.value, key.revision, key.created, max(1, key.version))
         if key.ttl_milliseconds:
-            lifetimes.add(Lifetime(key.key, 0, key.ttl_milliseconds))
+            lifetimes.add(Lifetime(key.key, revision=0, milliseconds=key.ttl_milliseconds))

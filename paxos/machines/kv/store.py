@@ -6,6 +6,8 @@
   that time.
 - A transaction checks its conditions, and then carries out one of two lists of operations as a whole.
 - Results are bounded. A result that would be larger is cut, and says so.
+- A *claim* is an ephemeral key that holds another key for one session (claims.py).
+- *Leftovers* are the items of removed keys whose memory is not freed yet (items.py).
 """
 
 import operator
@@ -114,14 +116,16 @@ class KeyValue:
         # Keys that the present command has removed, and the history lacks.
         # They go to the history together, so that it can skip those that it would not keep.
         self._unnoted = Runs()
-        # The revision of the last command that changed anything, without and with the command that is executed now.
+        # The revision of the last finished command that changed anything.
         self._revision = 0
+        # The same revision, or the next one once the present command has changed something.
         self._latest_revision = 0
         # The kinds of command that the cluster's release lacks.
         self._later_kinds = set(_RELEASES)
         self.lifetimes = Lifetimes()
-        # The backup that was loaded into this store, and whether steps of it are missing.
+        # The backup that was loaded into this store.
         self.restoration: Restoration | None = None
+        # Whether steps of that backup are still missing.
         self.is_restoring = False
 
     @property
@@ -140,7 +144,8 @@ class KeyValue:
     def execute_some(self, commands: Sequence[bytes]) -> list[bytes]:
         """Execute commands in order and return their results.
 
-        Plain puts, which are the most frequent, are executed together.
+        Plain puts, which are the most frequent, are executed together. Once the results are large, the remaining
+        commands are left to the caller's next call.
         """
         if len(commands) == 1:
             return [self._carry_out(_decoded(commands[0]))]
@@ -217,7 +222,7 @@ class KeyValue:
     def waiter(self, question: bytes) -> Waiter:
         """Return a function that answers the question.
 
-        One for changes or free keys returns b"" while there are none.
+        For a question about changes or free keys, the function returns b"" while there are none.
         """
         try:
             asked = question_decoder.decode(question)
@@ -350,6 +355,7 @@ class KeyValue:
             self._history.restore(self._latest_revision + 1, ())
         if self.restoration is None or self.restoration.backup != command.backup:
             return Malformed(_OTHER_DATA)
+        # An earlier step is missing.
         if command.step > self.restoration.step_count:
             return Malformed(_OTHER_DATA)
         if command.step == self.restoration.step_count and not self.restoration.is_done:
@@ -379,6 +385,7 @@ class KeyValue:
         return Branch(succeeded, self._latest_revision, tuple(results))
 
     def _compare_and_set(self, command: CompareAndSet) -> KeyValueResult:
+        """Write the key, or delete it for a value of None, if it has the expected revision. A missing key has 0."""
         current = self._items.find(command.key)
         if (current.revision if current else 0) != command.revision:
             return Refused(current)
@@ -387,6 +394,7 @@ class KeyValue:
         return self._put(Put(command.key, command.value, ephemeral=command.ephemeral))
 
     def _add(self, command: Add) -> Found | Refused:
+        """Add the amount to the number in a key, and return the new item. Refuse a value that is no number."""
         current = self._items.find(command.key)
         if current is not None and not _NUMBER.fullmatch(current.value):
             return Refused(current)
@@ -412,6 +420,7 @@ class KeyValue:
 
         Every replica runs this for every put, so the loop calls as little as possible.
         """
+        # The loop below would take a leftover for an existing key, and would not refuse puts during a restore.
         if self._items.leftover_count or self.is_restoring:
             return list(map(self._carry_out, puts))
         items = self._items.by_key
@@ -486,9 +495,9 @@ class KeyValue:
         return Deleted(revision, removed.count)
 
     def _discard(self, removed: Runs) -> None:
-        """Complete the removal of keys that have left the sorted keys.
+        """Finish removing keys that have left the sorted keys: take a revision, and make leftovers of their items.
 
-        There may be millions, so nothing here looks at each.
+        There may be millions, so nothing here looks at each key.
         """
         if removed.count:
             self._latest_revision = self._revision + 1
@@ -498,6 +507,7 @@ class KeyValue:
     def _note(self, change: Item | Change) -> None:
         """Add a change of the present command to the history."""
         self._latest_revision = change.revision
+        # The command's earlier deletions come before this change in the history.
         if self._unnoted.count:
             self._note_removed()
         self._history.note(change)
