@@ -109,7 +109,9 @@ class LocalCluster:
     def connect(self, *, timeout: float = TIMEOUT_SECONDS) -> Client:
         """Return a new client, as redpaxos.connect() does. It is closed with the cluster."""
         link = _Link(self._open)
-        client = self._held.enter_context(connect_over(link.open, self.name, b"", timeout, ""))
+        client = self._held.enter_context(
+            connect_over(link.open, self.name, secret=b"", timeout=timeout, cluster_id="")
+        )
         self._links[client] = link
         return client
 
@@ -151,7 +153,7 @@ class LocalCluster:
         if running is not None:
             running.stop()
             running.release_stores()
-            running.wait(0)
+            running.wait(0)  # Raises if the node has failed.
 
     def start(self, node: str) -> None:
         """Start a stopped node on its stores, and wait until it receives messages."""
@@ -197,6 +199,7 @@ class LocalCluster:
         self._answers[kind].put(payload)
 
     def _next(self, kind: str, timeout: float) -> Any:
+        """Return the next message of the JSON channel `kind`, decoded. Raises TimeoutError if none comes."""
         try:
             return json.loads(self._answers[kind].get(timeout=timeout))
         except Empty:
@@ -217,7 +220,7 @@ class LocalCluster:
     def _health(self) -> Health:
         """Return the verdict on the nodes that run and are not cut off. Raises NodeFailedError if a node has failed."""
         for node in self._nodes.values():
-            node.wait(0)
+            node.wait(0)  # Raises if the node has failed.
         reached = [node for name, node in self._nodes.items() if not self._links[name].is_cut]
         return Health([report for node in reached for report in node.reports(_DEADLINE_SECONDS)])
 
@@ -254,7 +257,7 @@ class _Link:
 
 
 class _Cuttable:
-    """A transport that silently drops everything while its link is cut; see the port."""
+    """A transport that silently drops everything while its link is cut; see `Transport` for its methods."""
 
     def __init__(self, transport: Transport, link: _Link) -> None:
         self._transport = transport

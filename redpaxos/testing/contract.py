@@ -13,6 +13,7 @@ from redpaxos.transport.custom import OwnTransport, open_own
 
 MakeTransport = Callable[[], Transport]
 
+# Payloads that a careless transport alters: empty, binary, shaped like the Redis protocol, and large.
 _PAYLOADS = [b"", b"\x00", b"\r\n", b"*3\r\n$7\r\nmessage\r\n", bytes(range(256)), b"\xff" * 1_000_000]
 
 
@@ -167,6 +168,7 @@ class TransportContract:
             list(pool.map(lambda name: receiver.subscribe(name, inboxes[name].deliver), inboxes))
         for name in inboxes:
             sender.publish(name.removesuffix("*"), b"x")
+        # Each topic is published twice: for its own name, and for its name with the star.
         for inbox in inboxes.values():
             inbox.wait_for(2)
 
@@ -192,7 +194,7 @@ class TransportContract:
         receiver.subscribe("single*", deliver)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(publish_often, senders))
-        done.wait_for(800)
+        done.wait_for(800)  # Four senders, 100 payloads each, and two subscriptions.
         assert not overlaps
 
     def test_a_deliver_may_publish(self, make: MakeTransport) -> None:

@@ -63,6 +63,7 @@ class EventDecoder:
             raise MalformedError("other cluster", f"its id is {envelope.cluster_id}, expected {self._cluster_id}")
         if not (envelope.store and envelope.sequence):
             return []  # Clients have no store, and no message of Paxos is without a number.
+        # The same frame may be heard again, for example over another server.
         if not self._duplicates.is_fresh(f"{channel} {envelope.store_id}", envelope.incarnation, envelope.sequence):
             return []
         has_acceptor = envelope.store == "acceptor" or _is_handed_over(target)
@@ -76,6 +77,7 @@ class EventDecoder:
         return events
 
     def _note_node(self, node: str, audience: str) -> None:
+        """Count a node as part of this audience and of everyone, unless too many nodes are known."""
         if len(self.audiences[EVERYONE]) < _NODE_COUNT:
             self.audiences[audience].add(node)
             self.audiences[EVERYONE].add(node)
@@ -118,7 +120,7 @@ class EventDecoder:
                     _remember(self._unheard, (event.group, event.ballot, None), promise)
             case "accept" | "heartbeat":
                 # The sender leads with this ballot, which shows the promise of its own acceptor.
-                yield from self._take_unheard(event, None)
+                yield from self._take_unheard(event, slot=None)
                 if _is_handed_over(target):
                     vote = replace(_own_answer(event, "accepted"), last_slot=event.slot)
                     _remember(self._unheard, (event.group, event.ballot, event.slot), vote)
@@ -132,6 +134,7 @@ class EventDecoder:
         known = self._promised.get((group, node), ZERO)
         _remember(self._promised, (group, node), max(event.promised or event.ballot, known))
         for vote in event.votes:
+            # A vote for another node's proposal went through the transport, and need not be inferred.
             if vote.ballot.node != node:
                 continue
             own_vote = self._unheard.pop((group, vote.ballot, vote.slot), None)

@@ -100,6 +100,7 @@ class _Ladder:
         self._width = max([_LEAST_WIDTH, *needed, *(len(actor) + 2 for actor in actors)])
 
     def header(self) -> str:
+        """Return the line with each actor's name centred above its column."""
         line = [" "] * (self._width * len(self._actors) + _MARGIN)
         for actor in self._actors:
             _write(line, self._column(actor) - len(actor) // 2, actor)
@@ -109,6 +110,7 @@ class _Ladder:
         return "".join(self._rails())
 
     def line(self, row: Row) -> str:
+        """Return the text of one row: an arrow, a `*` with its text at one actor, or a remark."""
         match row:
             case Arrow():
                 return self._arrow(row)
@@ -234,6 +236,7 @@ def describe_value(value: bytes, operation: DescribeOperation | None = None) -> 
 
 
 def _action(action: Action, operation: DescribeOperation | None = None) -> str:
+    """Describe one action of a slot in a few words. `operation` gives the text for a state machine's operation."""
     match action:
         case Command():
             return action.value.decode(errors="backslashreplace") or "''"

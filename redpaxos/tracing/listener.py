@@ -16,6 +16,7 @@ from redpaxos.tracing.events import ProtocolEvent
 from redpaxos.transport.base import Transport, TransportError
 
 WAITING_BYTES = 32 * 1024 * 1024
+# The memory that a waiting frame takes besides its channel and content, so that empty frames count too.
 _FRAME_OVERHEAD_BYTES = 200
 
 
@@ -79,6 +80,7 @@ class Listener:
 
     def _deliver(self, channel: str, frame: bytes) -> None:
         """Queue a frame between nodes for the reader, or count it as dropped if too much waits."""
+        # A channel is named `redpaxos:{CLUSTER.0}:TARGET:from:SENDER`.
         is_to_or_from_client = f"}}:{CLIENT_PREFIX}" in channel or f":from:{CLIENT_PREFIX}" in channel
         if is_to_or_from_client:
             return

@@ -2,6 +2,8 @@
 
 They come from all writes to disks and from all messages. They share no code with the roles that they check, except the
 encoding of batches.
+
+A *group* is one sequence of slots: the log, or a decree.
 """
 
 from collections.abc import Callable
@@ -56,6 +58,7 @@ class Group:
         self.slots: dict[int, Slot] = {}
         self.executions: list[Execution] = []
         self.entries: list[Entry] = []
+        # The revision of each command's id.
         self.revisions: dict[str, int] = {}
         # Entries below this revision are trimmed.
         self.first_revision = 1
@@ -143,8 +146,9 @@ class AcceptorFacts:
         self.promised = ZERO
         # The latest vote in each slot.
         self.votes: dict[int, Voted] = {}
-        # All votes of this acceptor, and the votes of others that it took over as a new member.
+        # The slot and ballot of all votes of this acceptor.
         self.all_votes: set[tuple[int, Ballot]] = set()
+        # The same for the votes of others that it took over as a new member.
         self.inherited: set[tuple[int, Ballot]] = set()
 
 

@@ -3,6 +3,9 @@
 An entry is named by its id, or by its value if it has no id. All requests with the same id count as one proposal. It
 took effect between the first request and the first answer; each further answer reads the revision of the entry. A read
 of the log covers only the entries on its page, because a replica may be behind.
+
+`told` is the requests of clients with their results. The verbs with "door" publish on the JSON channel, and get no
+answer. A *token* is the name of an entry.
 """
 
 from collections.abc import Iterator
@@ -102,6 +105,7 @@ def _merge_proposal(proposals: dict[str, Operation], operations: list[Operation]
         known = replace(known, client=base.client, invoked=base.invoked) if known is not None else base
     if one.outcome is OutcomeKind.DONE:
         revision = one.entries[0].revision
+        # Each answer counts as a read of the one entry at that revision.
         operations.append(_operation(one, ("read", revision, 1), RecordedOutcome.DONE, (token,)))
         if known.responded is None or one.responded < known.responded:
             known = replace(known, outcome=RecordedOutcome.DONE, responded=one.responded, output=revision)
@@ -109,6 +113,7 @@ def _merge_proposal(proposals: dict[str, Operation], operations: list[Operation]
 
 
 def _page_read(one: RecordedRequest) -> list[Operation]:
+    """Return a page of the log as one read of exactly its entries. An empty page proves nothing, and gives none."""
     if not one.entries:
         return []
     tokens = tuple(_token(entry) for entry in one.entries)
@@ -121,6 +126,7 @@ def _operation(
     outcome: RecordedOutcome,
     output: str | int | tuple[str, ...] | None = None,
 ) -> Operation:
+    """Return a request as an operation with this input and outcome. Only a done one has a time of response."""
     responded = one.responded if outcome is RecordedOutcome.DONE else None
     return Operation(one.client, one.request.key or LOG, asked, output, one.invoked, responded, outcome)
 

@@ -30,6 +30,9 @@
 A copy of a store is behind if another copy has promised, voted or proposed more. The votes of such a copy count for
 nothing, and its own proposals are not judged. But if the copy meets a quorum in which no member is a witness of the
 other copy (lives.py), its votes count, and no violation after that is held against the nodes.
+
+A *group* is the log or one decree. A disk's *key* is its store's id, with a suffix for each copy. A node is *on an old
+log* if its log's store was replaced by an old copy that it could not detect.
 """
 
 import copy
@@ -105,8 +108,9 @@ class Invariants:
         self._numbers: dict[str, int] = {}
         # The number of the membership that counts at each ballot of a group.
         self._membership_at_ballot: dict[tuple[str, Ballot], int] = {}
-        # The acceptor's facts, and the proposer's highest round, by disk and group.
+        # The acceptor's facts, by disk and group.
         self._acceptors: dict[tuple[str, str], AcceptorFacts] = {}
+        # The proposer's highest round, by disk and group.
         self._rounds: dict[tuple[str, str], int] = {}
         # Pairs of a store and another store that it has registered on disk.
         self._remembered: set[tuple[str, str]] = set()
@@ -162,7 +166,7 @@ class Invariants:
     # ---- writes ------------------------------------------------------------------------------------------------------
 
     def written(self, disk: Disk, records: Sequence[Record]) -> None:
-        """Check what a replica has executed, before it is synced."""
+        """Check what a replica has executed, and note what a store records of others, before that is synced."""
         for record in records:
             if isinstance(record, Learned):
                 self._learned(disk, record)
@@ -184,6 +188,7 @@ class Invariants:
                 case RoundUsed():
                     self._round_used(disk, record)
                 case Truncated():
+                    # The acceptor's store records the same truncation, which is counted only once.
                     if disk.store == "log":
                         self.truncation_count += 1
                 case PeerStore():
@@ -231,10 +236,14 @@ class Invariants:
         self._numbers[other.key] = self._numbers.get(disk.key, 0)
 
     def answered(self, key: str, group: str, ballot: Ballot, question: object) -> None:
-        """Note that the acceptor on this disk takes part in a quorum at this ballot."""
+        """Note that the acceptor on this disk takes part in a quorum at this ballot.
+
+        Only answers with an equal `question` count together, such as the votes for one slot and value.
+        """
         self.lives.answered(key, (group, ballot), question, self._quorums[self._numbers.get(key, 0)])
 
     def _promised(self, disk: Disk, record: Promised) -> None:
+        """Check that a promise on disk is not below the one before, and record it."""
         facts = self.acceptor(disk.key, record.group)
         if record.ballot < facts.promised:
             self.fail(
@@ -314,6 +323,7 @@ class Invariants:
         self.requests.check_executed(group, entries, operations)
 
     def _round_used(self, disk: Disk, record: RoundUsed) -> None:
+        """Check that a round on disk is above all that this proposer has used, and record it."""
         key = (disk.key, record.group)
         if record.round <= self._rounds.get(key, 0):
             self.fail("ballots", f"{disk.node} uses round {record.round} again in {record.group}")
@@ -340,7 +350,10 @@ class Invariants:
     # ---- proposals ---------------------------------------------------------------------------------------------------
 
     def proposed(self, key: str, group: Group, number: int, ballot: Ballot, value: bytes) -> None:
-        """Check a proposal or vote: one value a ballot, and only the chosen value above the ballot that chose it."""
+        """Check a proposal or vote: one value a ballot, and only the chosen value above the ballot that chose it.
+
+        `key` names the sender's disk, and `number` the slot. A copy that is behind is not judged.
+        """
         if self.lives.is_behind(key):
             return
         slot = group.slot(number)

@@ -27,8 +27,9 @@ class LeaseChecker:
         self._sent_at: dict[tuple[int, int], float] = {}
         # When each command was first sent.
         self._command_sent_at: dict[bytes, float] = {}
-        # Until when each session must last, and when sessions expired.
+        # Until when each session must last.
         self._valid_until: dict[int, float] = {}
+        # When each session that is gone has expired.
         self._expired_at: dict[int, float] = {}
 
     def note_call(self, call: Call) -> None:
@@ -44,6 +45,7 @@ class LeaseChecker:
         session = result.session
         numbers = range(result.number, result.number + len(result.bodies))
         sent_at = max((self._sent_at.get((session, number), -1.0) for number in numbers), default=-1.0)
+        # -1.0 stands for an operation that was never sent.
         if sent_at < 0:
             return f"session {session} is reported alive, but its client sent no such operation"
         valid_until = sent_at + (self._reference.expiry_seconds[session] - _TICK_SECONDS) * self._shortest_second

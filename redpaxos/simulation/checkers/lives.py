@@ -3,6 +3,9 @@
 A copy is behind if another copy of its store has promised, voted or proposed something that it lacks. A witness is a
 member whose disk has recorded a write of that store which the copy has not made. Safety is promised unless a copy that
 is behind meets a quorum without a witness (docs/guarantees.md). What the nodes themselves conclude plays no part here.
+
+A store's *life* is its writes from one start on. A *mark* names the latest write of a life; a store keeps its own marks
+and those of other stores. A disk's *key* is its store's id, with a suffix for each copy.
 """
 
 from collections import Counter
@@ -28,9 +31,9 @@ class DiskHistory(Struct):
     name: str
     # How often it has promised, voted or proposed.
     act_count: int = 0
-    # Its synced writes.
+    # The disk's synced writes.
     writes: set[Hashable] = set()
-    # It is replaced, not changed, so that an answer keeps what was known then.
+    # The marks on the disk. The mapping is replaced, not changed, so that an answer keeps what was known then.
     recorded: Recorded = {}
 
     def is_outlived_by(self, recorded: Recorded) -> bool:
@@ -137,4 +140,5 @@ class Lives:
 
 def _last_write(mark: Mark) -> Hashable:
     """Return what names the last write of a mark: its life, its number and its stamp."""
+    # The trail ends with the two bytes of that write's stamp, which tell apart copies that have counted alike.
     return mark.incarnation, mark.write_count, mark.trail[-2:]

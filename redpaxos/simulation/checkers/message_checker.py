@@ -1,4 +1,7 @@
-"""Compare every payload that is published in a simulated run with the facts."""
+"""Compare every payload that is published in a simulated run with the facts.
+
+The *facts* are what invariants.py has seen written to the disks. A *group* is the log or one decree.
+"""
 
 from collections import defaultdict
 from typing import assert_never
@@ -67,9 +70,10 @@ class MessageChecker:
         self._codec = codec
         # The highest ballot of any heartbeat so far; its node leads the log.
         self.leader = ZERO
-        # How often each incarnation of a learner has asked for a slot of the log, since it last asked the acceptors.
+        # The frames in which each incarnation of a learner has asked for a slot, since it last asked the acceptors.
         self._asking_frames: defaultdict[tuple[str, int, int], set[int]] = defaultdict(set)
         self._chosen_channel = channels.json_channel(CHOSEN)
+        # The prefix of all channels that carry frames, and not JSON.
         self._internal = channels.outgoing(ACCEPTORS, "").partition(ACCEPTORS)[0]
 
     def inspect(self, endpoint: Endpoint, channel: str, payload: bytes) -> object:
@@ -82,6 +86,7 @@ class MessageChecker:
             envelope = self._codec.decode(payload, channel)
         except MalformedError as error:
             return f"{error.kind}: {render(payload)}"
+        # Only a node's own frames are judged: a client has no store, and garbage may forge a sender.
         if envelope.store_id and envelope.source == endpoint.name.removesuffix(CLONE):
             self._check_release(envelope, channel)
             # Each copy of a store has facts of its own.
@@ -134,6 +139,8 @@ class MessageChecker:
             self._invariants.fail(
                 "releases", f"{envelope.source} speaks as release {envelope.release}, the log names {release}"
             )
+        # `offer` is the highest release that the sender has. Only frames to another node's proposer or learner are
+        # judged by it.
         lacks_release = envelope.offer < release and LEARNER_SUFFIX in channel
         if lacks_release and self._invariants.is_member(envelope.source):
             self._invariants.fail(
@@ -141,11 +148,13 @@ class MessageChecker:
             )
 
     def _check_chosen_text(self, who: str, payload: bytes) -> None:
+        """Check that an entry which is published on the JSON channel `chosen` is in its log or decree."""
         text = _chosen_decoder.decode(payload)
         entry = Entry(text.revision, text.slot, text.ballot, text.id or "", bytes(text.value))
         self._invariants.requests.check_entry(f"{who} on the JSON channel", text.group, entry, answers_id=True)
 
     def _check_message(self, envelope: Envelope, group: str, message: WireMessage) -> None:
+        """Compare one message of a node with the facts. Kinds that state nothing about the facts pass unchecked."""
         match message:
             case Accepted() | Promise() | Nack() | StoreRegistered() | VotesPage():
                 self._check_durable(envelope, group, message)
@@ -206,7 +215,8 @@ class MessageChecker:
     def _check_catch_up(self, envelope: Envelope, message: AskChosen | AskVotes) -> None:
         """Check that a learner asks the acceptors in the end, if other nodes do not send a missing slot."""
         asked = envelope.store_id, envelope.incarnation, message.first_slot
-        # Frames count, not messages: what waited for the end of a search for a twin leaves at once, sorted by receiver.
+        # Frames count, not messages: a starting node holds its messages while it looks for another process on its
+        # store, and then sends them at once, sorted by receiver.
         frames = self._asking_frames[asked] | {envelope.sequence} if isinstance(message, AskChosen) else set()
         self._asking_frames[asked] = frames
         if len(frames) > _MOST_ASKS:
@@ -215,6 +225,7 @@ class MessageChecker:
             )
 
     def _check_results(self, who: str, channel: str, message: Results) -> None:
+        """Check the results that a node sends to the client whose channel this is."""
         client = channel.removeprefix(self._internal).partition(":from:")[0]
         for result in message.results:
             self._invariants.requests.check_result(who, client, result)
@@ -225,6 +236,7 @@ class MessageChecker:
         )
 
     def _check_accepted(self, envelope: Envelope, group: str, message: Accepted) -> None:
+        """Check that the acceptor has a vote on disk for each slot that it names."""
         all_votes = self._invariants.acceptor(envelope.store_id, group).all_votes
         for slot in range(message.first_slot, message.last_slot + 1):
             if (slot, message.ballot) not in all_votes:
@@ -272,6 +284,7 @@ class MessageChecker:
                 )
 
     def _check_votes_page(self, envelope: Envelope, group: str, message: VotesPage) -> None:
+        """Check that the acceptor has each vote on disk that it reports."""
         all_votes = self._invariants.acceptor(envelope.store_id, group).all_votes
         for vote in message.votes:
             if (vote.slot, vote.ballot) not in all_votes:
@@ -280,12 +293,14 @@ class MessageChecker:
                 )
 
     def _check_chosen_through(self, envelope: Envelope, group: str, chosen_through: int) -> None:
+        """Check that the slots below `chosen_through` are chosen, as the sender says."""
         if chosen_through > self._invariants.group(group).chosen_through:
             self._invariants.fail(
                 "agreement", f"{envelope.source} says that all slots below {chosen_through} of {group} are chosen"
             )
 
     def _check_chosen_page(self, envelope: Envelope, group: str, message: ChosenPage) -> None:
+        """Check that a page for a learner has only chosen slots, each with its chosen value."""
         found, end = assign_slots(message.first_slot, message.values, message.truncated_slots)
         self._check_chosen_through(envelope, group, end)
         slots = self._invariants.group(group).slots
@@ -296,6 +311,7 @@ class MessageChecker:
                 )
 
     def _check_page(self, envelope: Envelope, group: str, message: LogPage) -> None:
+        """Check that a page for a reader has the log's entries, without a gap."""
         for offset, entry in enumerate(message.entries):
             self._invariants.requests.check_entry(envelope.source, group, entry)
             if entry.revision != message.entries[0].revision + offset:

@@ -17,8 +17,9 @@ class RecordedRequest(Struct):
     responded: int = 0
     outcome: OutcomeKind | None = None
     entries: tuple[Entry, ...] = ()
-    # The answer of a state machine, and how many slots of the log were chosen when the request ended.
+    # The answer of a state machine.
     body: bytes = b""
+    # How many slots of the log were chosen when the request ended.
     chosen_through: int = 0
 
 

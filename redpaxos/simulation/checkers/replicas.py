@@ -32,6 +32,7 @@ class ReplicaChecker:
 
     def executed(self, node: str, replica: Replica) -> None:
         """Compare the log's replica on a node with the reference replica and with other nodes."""
+        # Such a replica waits for another node's snapshot, and has nothing to compare.
         if replica.is_without_state:
             return None
         slot = replica.next_slot

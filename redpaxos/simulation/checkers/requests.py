@@ -73,6 +73,7 @@ class RequestChecker:
         result = result_decoder.decode(operation.body)
         if not isinstance(result, Written | Deleted):
             return
+        # A delete that found no key gets no new revision.
         has_changed_store = isinstance(result, Written) or result.count > 0
         if has_changed_store:
             if result.revision <= self._last_revision:
@@ -94,6 +95,7 @@ class RequestChecker:
     def check_result(self, who: str, client: str, result: Result) -> None:
         """Check the result of operations that a node sends to a client."""
         reference = self._group(LOG).reference
+        # A command that raised was executed, so it is checked as done, with the error's type as its result.
         if (raised := raised_in(result)) is not None:
             result = replace(result, kind=ResultKind.DONE, bodies=(raised_body(raised.type_name),))
         match result.kind:
@@ -124,7 +126,10 @@ class RequestChecker:
             self._check_not_done(self._group(group), command_id)
 
     def check_entry(self, who: str, group: str, entry: Entry, *, answers_id: bool = False) -> None:
-        """Check an entry that a node reports as part of the log. An answer to a command's id may be trimmed."""
+        """Check an entry that a node reports as part of the log.
+
+        With `answers_id` the entry answers a command's id. Then it may be trimmed, and have a digest for its value.
+        """
         known = self._group(group).entries
         right = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None
         is_trimmed = entry.revision < self._group(group).first_revision

@@ -9,6 +9,8 @@ requests and their results become the history that is checked at the end of the 
     call, ask, ask-stale, watch an operation on a state machine, or a query; `key` is the state machine
     door, door-decree, door-ask a message on the JSON channel, without waiting for the answer
     garbage                     a malformed payload
+
+A *pass* lets the engine do all that is due. A *group* is the log or one decree.
 """
 
 import math
@@ -48,7 +50,9 @@ from redpaxos.transport.base import TransportError
 JSON_CHANNEL_VERBS = ("door", "door-decree", "door-ask", "garbage")
 
 _PAUSE_SECONDS = 0.05
+# A client may send one request this often at once.
 _BURST_ASK_COUNT = 8
+# And this often in each second for which it waits.
 _ASKS_A_SECOND = 10
 # The first that fits counts. A request that finds its decree forgotten may be the one that was decided.
 _OUTCOMES = (
@@ -80,10 +84,12 @@ class SimulatedClient:
         self._callers: list[Reply[None]] = []
         self._due = math.inf  # When the next pass is planned.
         self._ask_counts: Counter[tuple[str, str]] = Counter()  # By group and id.
+        # All that the engine sends goes through `_count_and_send`.
         self._send = self.engine.connection.send
         self.engine.connection.send = self._count_and_send  # type: ignore[method-assign]
         if sum(plan.name.encode()) % 2:
-            # Half of the clients keep their session alive. The sessions of the others expire when they send nothing.
+            # Half of the clients, chosen by name, pretend to have an ephemeral key, and so keep their session alive.
+            # The sessions of the others expire when they send nothing.
             self.engine.sessions.use(plan.expiry_seconds).ephemerals.add("anything")
 
     @property
@@ -131,13 +137,14 @@ class SimulatedClient:
         return is_sent
 
     async def _run_caller(self, requests: tuple[Request, ...]) -> None:
+        """Send these requests one after the other, none before its time. Repeat those that are `until_done`."""
         for request in requests:
             await self.engine.loop.sleep(request.at)
             while await self._serve(request) is not OutcomeKind.DONE and request.until_done:
                 await self.engine.loop.sleep(self._world.now + _PAUSE_SECONDS)
 
     async def _serve(self, request: Request) -> OutcomeKind | None:
-        """Send a request once, and record its result."""
+        """Send a request once, and record its result. Return None on the JSON channel, where no answer is awaited."""
         record = RecordedRequest(self.name, request, self._world.moment())
         began = self._world.now
         self.told.append(record)
@@ -172,6 +179,7 @@ class SimulatedClient:
         timeout = request.timeout
         match request.verb:
             case "read":
+                # For a read, `value` is the first revision, and any `id` means that it waits for that entry.
                 question = ReadLog(next(engine.connection.numbers), int(request.value), waits=bool(request.id))
                 _, page = await engine.reads.read_page(group, question, LogPage, request.node, timeout)
                 record.entries = page.entries
@@ -190,6 +198,7 @@ class SimulatedClient:
                 )
             case "watch":
                 if (body := await engine.reads.watch(request.key, request.value, request.node, timeout)) is None:
+                    # Nothing has changed within the time.
                     raise NotDoneError
                 record.body = body
             case _:
@@ -199,7 +208,7 @@ class SimulatedClient:
                 record.entries = (await engine.carry_out(group, request.id, command, timeout),)
                 if request.verb == "forget":
                     # Once only, so that some actors miss it.
-                    engine.connection.send(EVERYONE, LOG, ForgetDecrees(0, (request.key,)))
+                    engine.connection.send(EVERYONE, LOG, ForgetDecrees(number=0, names=(request.key,)))
 
     def _publish_json(self, request: Request) -> None:
         """Publish a JSON message or a malformed payload."""

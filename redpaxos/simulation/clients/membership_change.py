@@ -36,7 +36,10 @@ class MembershipChanger:
     def add_member(
         self, node: SimulatedNode, lost: str, members: Membership, then: Callable[[], None] = lambda: None
     ) -> None:
-        """Let a node join the members, or replace a lost one. `members` may be an outdated membership."""
+        """Let a node join the members, or replace the member `lost`, and call `then` afterwards.
+
+        `members` may be outdated. So this calls itself with each decided membership, until one has the node's store.
+        """
         store_id = node.disk(ACCEPTOR_STORE).store_id
         if members.store_of(node.name) == store_id:
             self._world.note(node.name, f"becomes a member; the members are {members.shown}")
@@ -45,13 +48,16 @@ class MembershipChanger:
             return
         joined = members.joined(node.name, store_id, members.number + 1, lost=lost)
         voting = [name for name in joined.members if self._nodes[name].is_up and self._nodes[name].is_admitted]
+        # A new member has to copy the votes of so many others, so the change waits until they are there.
         if len(voting) < joined.transfer_count:
             self._world.after(_LOOK_SECONDS, lambda: self.add_member(node, lost, members, then))
         else:
-            self._propose(joined, lost, "", lambda decided: self.add_member(node, lost, decided, then))
+            self._propose(
+                joined, leaving=lost, proposer="", then=lambda decided: self.add_member(node, lost, decided, then)
+            )
 
     def remove_member(self, name: str, members: Membership, proposers: Sequence[str], then: Callable[[], None]) -> None:
-        """Remove a member, and ask these proposers for the decision until a node counts the new members."""
+        """Propose the members without `name` until any node has a later membership, and then call `then`."""
         if any(node.membership.number > members.number for node in self._nodes.values()):
             then()
             return
@@ -64,7 +70,10 @@ class MembershipChanger:
         )
 
     def _propose(self, wanted: Membership, leaving: str, proposer: str, then: Callable[[Membership], None]) -> None:
-        """Call `then` with the decided membership, which may be another one than was proposed."""
+        """Propose a membership through a new client, and call `then` with the decided one, which may be another.
+
+        `leaving` is the member that goes, if any. `proposer` is the node to ask, or empty for the leader.
+        """
         name = f"seat-{next(self._numbers)}"
         request = Request(
             self._world.now,
@@ -81,13 +90,14 @@ class MembershipChanger:
         client.start()
 
         def look() -> None:
+            """Call `then` if the membership is decided, and otherwise look again soon."""
             told = client.told[-1] if client.told else None
             if told is not None and told.outcome is OutcomeKind.DONE:
                 decided = decode_members(told.entries[0].value)
                 if decided:
                     then(decided)
                     return
-            # The change needs a later release, so ask the leader to turn the cluster without the leaving member.
+            # The change needs a later release, so ask the leader to switch to it without the leaving member.
             if wanted.needed_release > self._invariants.group(LOG).reference.release:
                 client.engine.connection.send(PROPOSERS, LOG, FindLeader(wanted.needed_release, (leaving,)))
             self._world.after(_LOOK_SECONDS, look)

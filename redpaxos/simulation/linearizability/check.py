@@ -8,6 +8,9 @@ for concurrent objects", 1990, section 3.1: locality).
     verdict = check(read_history(open("history.jsonl")), KeyValueModel())
 
 There are three verdicts. If a search takes too many steps, the verdict is Inconclusive.
+
+The *culprit* is the operation whose answer fits no order. An *unknown* operation got no answer, and may or may not have
+taken effect.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,7 +24,7 @@ from redpaxos.simulation.linearizability.shrinking import Broken, look_nearby, s
 
 # Steps of the model for one key. They take about 10 s on one core.
 STEP_BUDGET = 5_000_000
-# After this many steps without progress, the search looks for a contradiction nearby.
+# After this many steps without progress, the search looks for a contradiction around the culprit.
 _PATIENCE = 50_000
 
 
@@ -110,9 +113,10 @@ def check(operations: Iterable[Operation], model: Model[Any], step_budget: int =
 
 
 def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordered | Broken | OutOfSteps:
-    """Search for an order.
+    """Search for an order of one key's operations.
 
-    Whenever the search makes no progress, look for a contradiction nearby before it continues.
+    Whenever the search makes no progress, check only the operations around the culprit. A contradiction among those is
+    found much sooner than by trying all orders of what came before.
     """
     budget = Budget(step_budget)
     patience = _PATIENCE
@@ -141,6 +145,7 @@ def _by_key(operations: Iterable[Operation]) -> dict[str, list[Operation]]:
 
 
 def _explain(broken: Broken, key: str, operation_count: int, step_budget: int) -> NotLinearizable:
+    """Shrink a history without an order to its contradiction, and return that as a verdict."""
     contradiction = shrink(broken, step_budget)
     model = contradiction.model
     return NotLinearizable(
@@ -155,6 +160,7 @@ def _explain(broken: Broken, key: str, operation_count: int, step_budget: int) -
 
 
 def _with_states(model: Model[Any], order: list[Operation]) -> tuple[Step, ...]:
+    """Run the operations through the model, and return each with the state after it."""
     steps = []
     state = model.initial()
     for operation in order:

@@ -3,6 +3,8 @@
 Each client has a track, and each operation is a bar. Time runs to the right with one step for each event, so only
 overlaps matter. The dots show when operations take effect in the longest order that the model allows. The red bar is
 the operation that fits nowhere.
+
+That operation is the *culprit*.
 """
 
 import re
@@ -72,7 +74,8 @@ def run_page(
             else:
                 others.append(_key_section(model.name, key, part, verdict, culprit))
     for key, told in groupby(sorted(unordered, key=attrgetter("key")), key=attrgetter("key")):
-        others.append(_key_section(key, key, list(told), Inconclusive((key,), 0), culprit))
+        # Without a model no order is known, so these are drawn as if the search had not finished.
+        others.append(_key_section(key, key, list(told), Inconclusive(keys=(key,), step_budget=0), culprit))
     # The section with the culprit comes first.
     others.sort(key=itemgetter(0), reverse=True)
     rest = "".join(section for _, section in others) or "<p>There is nothing to draw.</p>"
@@ -160,6 +163,7 @@ def _contradiction_section(verdict: NotLinearizable) -> str:
 
 
 def _explanation(verdict: NotLinearizable) -> str:
+    """Return the HTML sentences that say why the culprit fits nowhere."""
     culprit = verdict.culprit
     state = f"<code>{escape(verdict.final_state)}</code>"
     if any(_is_same(step.operation, culprit) for step in verdict.longest_order):
@@ -176,6 +180,7 @@ def _explanation(verdict: NotLinearizable) -> str:
 
 
 def _table(verdict: NotLinearizable) -> str:
+    """Return the HTML table of the longest order: the first state, each operation with its state, and the culprit."""
     rows = [
         f'<tr class="first"><td></td><td></td><td>at first</td><td><code>{escape(verdict.initial)}</code></td></tr>'
     ]
@@ -215,6 +220,7 @@ class _Bar:
     is_culprit: bool
 
     def box(self) -> str:
+        """Return the bar's rectangle as SVG, with a tooltip."""
         outcome = "done" if self.operation.outcome is RecordedOutcome.DONE else "unknown"
         kind = "culprit" if self.is_culprit else outcome
         title = f"{self.operation.client}: {self.operation.text()}\n{_times(self.operation)}"
@@ -230,6 +236,7 @@ class _Bar:
         return f'<text class="label {kind}" x="{self.left + 10:.1f}" y="{self.top + 18:.1f}">{text}</text>'
 
     def cross(self) -> str:
+        """Return the cross on the culprit's bar as SVG."""
         x = (self.left + self.right) / 2
         y = self.top + _DOT
         return f'<path class="cross" d="M{x - 5:.1f} {y - 5:.1f}l10 10m0 -10l-10 10"/>'
@@ -251,6 +258,7 @@ class _Drawing:
             self._height += _ROW * self._lay_out(list(own), self._height) + _TRACK_GAP
 
     def svg(self) -> str:
+        """Return the whole drawing as an SVG element."""
         width = self._right_edge + 16
         height = self._height
         parts = [self._track(client) for client in self._track_tops] + [bar.box() for bar in self._bars] + self._order()
@@ -269,12 +277,14 @@ class _Drawing:
             left = self._columns[_begin(operation)]
             right = self._columns[_end(operation)]
             row = next((row for row, end in enumerate(row_ends) if end <= left), len(row_ends))
+            # The slice sets the row's end, or appends a new row.
             row_ends[row : row + 1] = [right]
             is_culprit = self._culprit is not None and _is_same(operation, self._culprit)
             self._bars.append(_Bar(operation, left, right, top + row * _ROW, is_culprit))
         return len(row_ends)
 
     def _track(self, client: str) -> str:
+        """Return a client's name as SVG, with a line above its track unless that is the first."""
         top = self._track_tops[client]
         line = top - _TRACK_GAP / 2 - 1
         rule = "" if line < _TOP else f'<path class="rule" d="M0 {line:.1f}H{self._right_edge + 16:.1f}"/>'
@@ -332,6 +342,7 @@ def _end(operation: Operation) -> _Event:
 
 def _instants(bars: Sequence[_Bar]) -> list[float]:
     """Return an instant within each bar. They rise in the order of the bars, as evenly spaced as possible."""
+    # An instant comes after the start of all earlier bars, and before the end of all later ones.
     earliest = [max(bar.left for bar in bars[: index + 1]) for index in range(len(bars))]
     latest = [min(bar.right for bar in bars[index:]) for index in range(len(bars))]
     instants: list[float] = []

@@ -12,6 +12,10 @@ Operations of unknown outcome have no response. These rules limit how often they
   only operations that show what the impossible one needs are tried.
 
 An operation that only observes is placed as soon as its answer fits, because that never prevents a later operation.
+
+A *call* is an operation as a `Placeable`, and a *moment* is the index of a response. The model says what a call *needs*
+the object to show, such as the value that a read returned, and what the object *shows* after a call, such as the value
+that it wrote. An *unknown* operation is one of unknown outcome.
 """
 
 import sys
@@ -51,9 +55,9 @@ class Placeable:
     shows: Hashable
     # The number in the answer, or None. Calls with a number take effect in rising order.
     number: int | None
-    # The indexes of the first response after the invocation, and of the own response or, for an unknown operation,
-    # after the last one.
+    # The index of the first response after the invocation.
     first_moment: int
+    # The index of the own response or, for an unknown operation, the one after the last response.
     last_moment: int
 
     def is_unplaced(self, moment: int, placed: int) -> bool:
@@ -92,7 +96,9 @@ class EquivalentCalls:
 
     def next_unused(self, used: int, unknown_count: int) -> Placeable | None:
         """Return the first call that has not taken effect, if it is among the `unknown_count` that have begun."""
+        # The calls are used in order, so the number of used ones is the index of the next.
         count = (used & self._mask).bit_count()
+        # The nth unknown operation has the nth bit, so the shift leaves 0 if the call has begun.
         if count < len(self.calls) and self.calls[count].bit >> unknown_count == 0:
             return self.calls[count]
         return None
@@ -158,11 +164,13 @@ class Timeline:
                 free_bits.append(call.bit)
                 self._calls_by_need.setdefault(call.needs, []).append(call)
             elif operation.outcome is RecordedOutcome.DONE:
+                # The bits of calls that have responded are used again, which keeps the masks small.
                 bit = free_bits.pop() if free_bits else 1 << len(under_way)
                 call = self._call(operation, operation.output, bit, last_moments[index])
                 under_way[index] = call
                 self._supplied_at.setdefault(call.shows, []).append(call.first_moment)
             elif not self.model.observes(operation.input, UNKNOWN):
+                # An unknown operation that only observes has neither an answer nor an effect, and is left out.
                 self._add_unknown(self._call(operation, UNKNOWN, 1 << self._unknown_count, len(responses)))
 
     def _call(self, operation: Operation, output: Any, bit: int, last_moment: int) -> Placeable:
@@ -199,6 +207,7 @@ class Timeline:
         )
 
     def _add_unknown(self, call: Placeable) -> None:
+        """Add an unknown operation to the group of those with the same canonical input."""
         self._unknown_count += 1
         group = self._groups_by_input.get(repr(call.input))
         if group is None:
@@ -210,7 +219,7 @@ class Timeline:
 
 
 def _events(operations: Sequence[Operation]) -> list[tuple[int, bool, int]]:
-    """Return the time, kind and operation of each event.
+    """Return the time of each event, whether it is a response, and the index of its operation.
 
     At equal times invocations come first, so that the operations overlap.
     """
@@ -283,7 +292,7 @@ class Search:
         self._budget = budget
         # For each response, placed calls and state: the sets of unknown operations that walks had used there.
         self._seen: dict[tuple[int, int, Any], list[int]] = {}
-        start = WalkPosition(0, 0, 0, self._model.initial(), None, ())
+        start = WalkPosition(moment=0, placed=0, used=0, state=self._model.initial(), before=None, trail=())
         # The node with the latest response and, among these, with the most placed calls.
         self._furthest = start
         self._untried: list[Iterator[WalkPosition]] = [iter((start,))]
@@ -341,7 +350,10 @@ class Search:
         return False
 
     def _successors(self, node: WalkPosition) -> Iterator[WalkPosition]:
-        """Yield all ways to place one more operation, the most likely first."""
+        """Yield all ways to place one more operation, the most likely first.
+
+        The *due* call is the one whose response is next. A call is *stuck* if the model forbids it in this state.
+        """
         moment = self._timeline.moments[node.moment]
         due = moment.call
         lowest = _lowest_number(node, moment)
@@ -352,6 +364,7 @@ class Search:
         self._budget.left -= 1 + len(moment.under_way)
         stuck = [] if after is not None else [due]
         possible: list[tuple[Placeable, Any]] = []
+        # Of calls that differ only in their times, it is enough to try the one that responds first.
         kinds = {due.kind}
         for call in moment.under_way:
             if node.placed & call.bit or call.kind in kinds:
@@ -376,7 +389,9 @@ class Search:
     def _place(self, node: WalkPosition, call: Placeable, after: Any) -> Iterator[WalkPosition]:
         """Yield the node in which this call takes effect next, unless that cannot help."""
         if self._is_justified(node, call, after):
-            placed = WalkPosition(node.moment, node.placed | call.bit, node.used, after, None, (node.trail, call))
+            placed = WalkPosition(
+                node.moment, node.placed | call.bit, node.used, after, before=None, trail=(node.trail, call)
+            )
             if not self._is_dead_end(node, placed):
                 yield placed
 
@@ -394,7 +409,11 @@ class Search:
         return not self._timeline.is_supplied(shown, after.moment, after.placed, after.used, deadline)
 
     def _is_justified(self, node: WalkPosition, call: Placeable, after: Any) -> bool:
-        """Return whether this call may be the one that needed the latest unknown operation."""
+        """Return whether this call may be the one that needed the latest unknown operation.
+
+        It may if it would be impossible, or end in another state, without that operation. Otherwise the walk that
+        leaves the unknown operation for later does as well.
+        """
         if node.before is None:
             return True
         without = self._model.step(node.before, call.input, call.output)
@@ -413,7 +432,7 @@ class Search:
             has_effect = after is not None and after != node.state
             if has_effect and self._is_justified(node, call, after):
                 placed = WalkPosition(
-                    node.moment, node.placed, node.used | call.bit, after, node.state, (node.trail, call)
+                    node.moment, node.placed, node.used | call.bit, after, before=node.state, trail=(node.trail, call)
                 )
                 if not self._is_dead_end(node, placed):
                     yield placed
@@ -435,6 +454,7 @@ class Search:
                 first = group.calls[0]
                 self._budget.left -= 1
                 if self._model.step(node.state, first.input, UNKNOWN) in (None, node.state):
+                    # This helper cannot change the state yet, so the loop goes on with what the helper needs.
                     wanted.append(first.needs)
         return list(helpers.values())
 
@@ -449,6 +469,7 @@ def _progress(node: WalkPosition) -> tuple[int, int]:
 
 
 def _order(trail: Trail) -> list[Operation]:
+    """Return the operations of a trail, the earliest first."""
     order: list[Operation] = []
     while trail:
         trail, call = trail

@@ -2,11 +2,14 @@
 
 Removing an operation can create a new contradiction, such as a read without its write. So only these are removed:
 - Operations after a moment. Operations that are running at that moment become unknown.
-- Operations before a moment, if the model has a state for an unknown past. Again, running operations become unknown.
+- Operations before a moment, if the model can start in an unknown state. Again, running operations become unknown.
 - Sets of operations that the model declares removable.
 
 So if the rest is not linearizable, the whole is not. The method is delta debugging, with ever smaller pieces: Zeller
 and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002).
+
+An *unknown* operation has no answer, and may or may not have taken effect. The *culprit* is the operation at which a
+search was stuck, and a *region* is a part of a history.
 """
 
 from bisect import bisect_left
@@ -20,8 +23,9 @@ from redpaxos.simulation.linearizability.history import Operation, RecordedOutco
 from redpaxos.simulation.linearizability.models.base import Model
 from redpaxos.simulation.linearizability.search import Budget, Ordered, Stuck, search
 
-# The model steps for one search nearby, and how many responses on each side it includes.
+# The model steps for one search around a culprit.
 _LOCAL_STEPS = 100_000
+# How many responses on each side of the culprit such searches include, one search after the other.
 _LOCAL_WIDTHS = (4, 8, 16, 32, 64, 128, 256, 512)
 
 
@@ -29,7 +33,7 @@ _LOCAL_WIDTHS = (4, 8, 16, 32, 64, 128, 256, 512)
 class Contradiction:
     """A part of a history without an order, its longest possible order, and the operation that does not fit."""
 
-    # The model of the history, or its variant with an unknown past.
+    # The model of the history, or its variant that starts in an unknown state.
     model: Model[Any]
     region: list[Operation]
     order: list[Operation]
@@ -54,6 +58,7 @@ def look_nearby(model: Model[Any], operations: Sequence[Operation], culprit: Ope
     ends = _ends(operations)
     at = bisect_left(ends, _end(culprit))
     for width in _LOCAL_WIDTHS:
+        # The search needs a model that can start in the middle of a history, and enough responses before the culprit.
         if midway is None or width > at:
             return None
         nearby = _since(ends[at - width], _until(ends[min(at + width, len(ends) - 1)], operations))
@@ -88,6 +93,7 @@ def _cut_end(broken: Broken, budget: Budget) -> list[Operation]:
             bad = probe
         else:
             fine = probe
+        # The response before the guess is tried next, since that ends the bisection if the guess was right.
         probe = guess - 1 if fine < guess - 1 < bad else (fine + bad) // 2
     return _until(ends[bad], broken.operations)
 
@@ -114,6 +120,7 @@ def _since(time: int, operations: Sequence[Operation]) -> list[Operation]:
 
 
 def _unended(operation: Operation) -> Operation:
+    """Return the operation as it was before its response: without an answer, and of unknown outcome."""
     return replace(operation, output=None, responded=None, outcome=RecordedOutcome.UNKNOWN)
 
 
@@ -130,6 +137,7 @@ def _leave_out(model: Model[Any], region: list[Operation], budget: Budget) -> Br
         for start in range(0, len(sets), size):
             without = left_out.union(*sets[start : start + size])
             rest = [operation for index, operation in enumerate(region) if index not in without]
+            # No search is needed if these sets are left out already.
             verdict = search(model, rest, budget) if without > left_out else None
             if isinstance(verdict, Stuck):
                 left_out = without
@@ -139,7 +147,10 @@ def _leave_out(model: Model[Any], region: list[Operation], budget: Budget) -> Br
 
 
 def _name_culprit(model: Model[Any], region: list[Operation], step_budget: int) -> Contradiction:
-    """Find the last response without which, or without whose answer, there is an order."""
+    """Return the contradiction with its culprit.
+
+    That is an operation that responds last, and without which, or without whose answer, there is an order.
+    """
     last = max(region, key=lambda operation: -1 if operation.responded is None else operation.responded)
     for culprit in [operation for operation in region if operation.responded == last.responded]:
         others = [operation for operation in region if operation is not culprit]

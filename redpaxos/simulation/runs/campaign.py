@@ -80,7 +80,7 @@ class Campaign(Struct):
             partial(run_seeds, seeds[at : at + SEEDS_PER_PART], self.scheduler)
             for at in range(0, len(seeds), SEEDS_PER_PART)
         )
-        # The summary has no gaps, so a part that ends early waits for those before it.
+        # The summary has no gaps, so a part that ends early waits here, under its first seed, for those before it.
         early: dict[int, Totals] = {}
         with closing(side_by_side(parts, jobs)) as results:
             for index, result in results:
@@ -142,12 +142,14 @@ def side_by_side(parts: Iterable[Callable[[], T]], jobs: int) -> Generator[tuple
     if jobs <= 1:
         yield from ((index, part()) for index, part in left)
         return
+    # The caller's own child processes must survive if the workers are terminated.
     others = active_children()
     with ProcessPoolExecutor(jobs, initializer=_start_worker) as pool:
         try:
             running = {pool.submit(part): index for index, part in islice(left, jobs)}
             while running:
                 ended = next(as_completed(running))
+                # The free worker gets the next part, if one is left.
                 running |= {pool.submit(part): index for index, part in islice(left, 1)}
                 yield running.pop(ended), ended.result()
         except BaseException:
@@ -179,10 +181,12 @@ def _start_worker() -> None:
     signal.signal(signal.SIGINT, lambda *_: None)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     threading.Thread(target=_end_with_parent, daemon=True).start()
+    # Later collections need not look at the objects that the worker has at its start.
     gc.freeze()
 
 
 def _end_with_parent() -> None:
+    """Wait until the parent process has ended, and then end this worker at once."""
     if (parent := parent_process()) is not None:
         parent.join()
         os._exit(1)

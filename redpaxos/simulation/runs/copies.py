@@ -2,6 +2,9 @@
 
 A copy is taken when its fault begins, and used after the fault's `seconds`. It waits until the cluster has turned to
 the release that knows old copies, and is dropped if the calm comes first.
+
+The *calm* is the last part of a run, in which no fault begins. The *nemesis* is the name under which the trace shows
+faults.
 """
 
 from collections.abc import Callable
@@ -38,6 +41,7 @@ class Copies:
         clients: list[SimulatedClient],
         begin_history: Callable[[], None],
     ) -> None:
+        """`begin_history` starts new checkers, for the cluster that is founded after all disks were emptied."""
         self._calm_at = plan.chaos_seconds
         self._cluster = cluster
         self._world = cluster.world
@@ -66,6 +70,7 @@ class Copies:
         }
         for store, copy in disks.items():
             self._cluster.on_disk_copied(node.disks[store], copy)
+        # Only a node that was stopped for the copy is down.
         node.start()
         if fault.kind == CLONED:
             return partial(self._clone, node, disks, fault.amount)
@@ -96,6 +101,7 @@ class Copies:
             self._world.after(down_seconds, lambda: node.start() if self._world.now < self._calm_at else None)
 
     def _clone(self, node: SimulatedNode, disks: dict[str, Disk], life_seconds: float) -> None:
+        """Start a second process of the node on the copied disks, and crash it after this time or at the calm."""
         clone = SimulatedNode(node.plan, self._cluster, is_clone=True)
         clone.disks = disks
         end = min(self._world.now + life_seconds, self._calm_at)
@@ -110,9 +116,10 @@ class Copies:
         self._world.at(min(self._world.now + fault.seconds, self._calm_at), founder.crash)
 
     def _prepare_emptying(self, fault: Fault) -> None:
-        """Lose what is on its way, since it may not have the cluster's id yet.
+        """Lose the frames that are on their way, and schedule the emptying of all disks.
 
-        What is sent from now on may reach the next cluster.
+        Those frames may not have the cluster's id yet, so the next cluster could not tell them from its own. What is
+        sent from now on may reach the next cluster.
         """
         self._cluster.network.killed_at = self._world.now
         for client in self._clients:
@@ -122,7 +129,7 @@ class Copies:
     def _empty(self, fault: Fault) -> None:
         """Let all nodes found another cluster on empty disks.
 
-        Only with an `amount`, frames of the former one may reach them.
+        Frames of the former cluster that are on their way are lost, unless the fault has an `amount`.
         """
         if not fault.amount:
             self._cluster.network.killed_at = self._world.now

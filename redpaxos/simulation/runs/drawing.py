@@ -2,6 +2,9 @@
 
 A message that reached several receivers is one arrow, unless something else happened to them in between. Heartbeats and
 elections are only counted. So are repetitions in the calm, which is long if there is no progress.
+
+The *calm* is the last part of a run, without faults. In the trace, `who` is "a -> b" for a delivery, "a -x b" for a
+lost message, "nemesis" for a fault, or a name for an event of that node or client.
 """
 
 from collections.abc import Iterator
@@ -71,6 +74,7 @@ class _LadderBuilder:
 
     def add(self, time: float, who: str, what: object) -> None:
         """Add the rows for one line of the trace."""
+        # Only delivered messages are drawn.
         if " -x " in who:
             return
         self._is_calm = self._is_calm or (who == "nemesis" and str(what).startswith("calm"))
@@ -96,6 +100,7 @@ class _LadderBuilder:
         """Add a target to the arrow of this message. Return False if the target has had another event since."""
         (target,) = arrow.targets
         place = self._arrow_rows.setdefault((envelope, arrow.label), len(self.rows))
+        # If `place` is past the last row, this is the message's first arrow, and there is none to extend.
         if place == len(self.rows) or any(target in _actors(row) for row in self.rows[place:]):
             return False
         first = self.rows[place]
@@ -119,6 +124,7 @@ def _rows(time: float, who: str, what: object, usual_group: str) -> Iterator[Row
     if who == "nemesis":
         yield Remark(f"{time:.3f} {render(what)}")
     elif not arrow:
+        # Every node has a first start, and whom it follows belongs to the elections, which are not drawn.
         if what != _FIRST_START and "follows " not in str(what):
             yield ActorEvent(who, render(what).removeprefix(f"{who} ")[:_NOTE_CHARACTERS])
     elif isinstance(what, Envelope):

@@ -1,6 +1,10 @@
 """Cause the faults of a plan, end them, and repair the core at the end of the chaos.
 
 `world.fired` counts how often each kind of fault took effect. A fault has no effect on a node that is already down.
+
+A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
+calm, and have to make progress there. An acceptor is *admitted* once it may vote. *Nemesis* is Jepsen's word for the
+part of a test that causes faults.
 """
 
 import contextlib
@@ -38,9 +42,13 @@ from redpaxos.simulation.world.servers import Outage
 from redpaxos.simulation.world.world import World
 from redpaxos.transport.base import TransportError
 
+# How long flapping links stay cut, and then restored.
 _FLAP_SECONDS = 0.15
+# How often the calm looks whether the core is admitted.
 _STOP_OTHERS_SECONDS = 0.02
+# The longest time until a participant has subscribed again at a restarted server.
 _RESUBSCRIBE_SECONDS = 0.1
+# How often a replacement that has to wait is tried again.
 _REPLACE_SECONDS = 0.05
 
 
@@ -61,7 +69,7 @@ class Nemesis:
         self._has_lost_disk = False
         # The nodes that have joined the members, or are about to.
         self._joined_names: set[str] = set()
-        # Returns the node that leads the log.
+        # Returns the node that leads the log, or an empty string if none has led yet.
         self.leader: Callable[[], str] = str
         # Lets a node join the members or replace one.
         self.add_member: Callable[[SimulatedNode, str, Membership], None] = lambda node, lost, members: None
@@ -136,6 +144,7 @@ class Nemesis:
         self._later(fault.seconds, node.start)
 
     def _crash(self, fault: Fault) -> None:
+        """Crash all running targets at once, and restart them later."""
         victims = self._running_targets(fault)
         if not victims:
             return
@@ -152,11 +161,13 @@ class Nemesis:
             self._restart_later(node, fault)
 
     def _cut_while_sending(self, fault: Fault) -> None:
+        """Cut each target's power after `amount` further publishes."""
         for node in self._strike(fault):
             node.endpoint.publishes_left = int(fault.amount)
             self._restart_later(node, fault)
 
     def _disk_fault(self, fault: Fault) -> None:
+        """Let the next write of each target's disks fail, and restart the target later if that has stopped it."""
         for node in self._running_targets(fault):
             for disk in node.disks.values():
                 disk.next_fault = fault.kind
@@ -165,6 +176,7 @@ class Nemesis:
             self._restart_later(node, fault)
 
     def _lose_disks(self, lose: Callable[[SimulatedNode], None], fault: Fault, store: str = "") -> None:
+        """Crash each target, damage its disks with `lose`, and restart it later."""
         for node in self._strike(fault, store):
             self._has_lost_disk = True
             node.crash()
@@ -172,9 +184,11 @@ class Nemesis:
             self._restart_later(node, fault)
 
     def _copy(self, fault: Fault) -> None:
+        """Call the present `copy`, which is set only after the handlers were listed."""
         self.copy(fault)
 
     def _show_wrong_disk(self, fault: Fault) -> None:
+        """Restart each target on empty disks, and later on its own disks again."""
         for node in self._strike(fault):
             self._has_lost_disk = True
             node.crash()
@@ -239,7 +253,8 @@ class Nemesis:
     def _replace(self, fault: Fault) -> None:
         """Replace a member by a new node, or add one.
 
-        A replacement waits until all other members are up and admitted.
+        The last target is the new node, and one before it is the member that leaves. With an `amount`, that member
+        starts again later, unaware of the change. A replacement waits until all other members are up and admitted.
         """
         *leaving, new_node = (self._nodes[name] for name in fault.targets)
         leaving_count = 1 if fault.kind == REPLACED else 0
@@ -266,6 +281,7 @@ class Nemesis:
         )
 
     def _flip_bit(self, fault: Fault) -> None:
+        """Crash each target with a flipped bit, and restart it later. Only disks with real files count the fault."""
         for node in self._running_targets(fault):
             if node.flip_bit():
                 self._record_fault(fault)
@@ -278,7 +294,7 @@ class Nemesis:
         """Cut the links of a partition, and plan how it changes and ends."""
         self._record_fault(fault)
         pairs = cut_links(fault)
-        self._change(pairs, 1)
+        self._change(pairs, by=1)
         if fault.kind == "constrained":
             self._later(fault.seconds / 2, partial(self._change_to_star, pairs, fault))
         elif fault.kind == "patchwork":
@@ -286,14 +302,14 @@ class Nemesis:
         elif fault.kind == "flapping":
             self._flap(pairs, self._world.now + fault.seconds)
         else:
-            self._later(fault.seconds, partial(self._change, pairs, -1))
+            self._later(fault.seconds, partial(self._change, pairs, by=-1))
 
     def _change_to_star(self, pairs: list[Pair], fault: Fault) -> None:
         """Let the node that was isolated reach all others, which do not reach each other."""
         star = cut_links(replace(fault, kind="star"))
-        self._change(pairs, -1)
-        self._change(star, 1)
-        self._later(fault.seconds / 2, partial(self._change, star, -1))
+        self._change(pairs, by=-1)
+        self._change(star, by=1)
+        self._later(fault.seconds / 2, partial(self._change, star, by=-1))
 
     def _flap(self, pairs: list[Pair], until: float, by: int = -1) -> None:
         """Restore (`by` is -1) and cut (1) the links alternately. In the end they are restored."""
@@ -309,10 +325,10 @@ class Nemesis:
         """Restore the cut links after a period, and cut other random ones."""
 
         def again() -> None:
-            self._change(cut, -1)
+            self._change(cut, by=-1)
             if self._world.now < until:
                 fresh = [(a, b) for a in self._nodes for b in self._nodes if a != b and self._chance.random() < 0.4]
-                self._change(fresh, 1)
+                self._change(fresh, by=1)
                 self._patch(fresh, period_seconds, until)
 
         self._later(period_seconds, again)
@@ -330,7 +346,7 @@ class Nemesis:
         self._later(fault.seconds, end_burst)
 
     def _garbage(self, fault: Fault) -> None:
-        """Publish malformed frames on the internal channels."""
+        """Publish malformed frames on the internal channels: random bytes, some after the start of a real header."""
         for target in (ACCEPTORS, PROPOSERS, LEARNERS, EVERYONE, *fault.targets):
             self._record_fault(fault)
             header = self._chance.choice((b"", b"rp", b"rp\x02\x00"))
@@ -339,6 +355,7 @@ class Nemesis:
                 self._foreign_endpoint.publish(CHANNELS.outgoing(target, "evil"), payload)
 
     def _lose_subscriptions(self, fault: Fault) -> None:
+        """Drop the subscriptions of the targets, or of all if there are none, each for a random time."""
         self._record_fault(fault)
         self._network.drop_subscriptions(
             fault.targets or self._network.names, lambda: self._chance.random() * fault.seconds
@@ -350,6 +367,7 @@ class Nemesis:
         network = self._network
         now = self._world.now
         if fault.kind in OUTAGES:
+            # The fault's amount is the number of the server.
             network.outages.append(
                 Outage(int(fault.amount), fault.targets, now, now + fault.seconds, **OUTAGES[fault.kind])
             )
@@ -386,6 +404,7 @@ class Nemesis:
         for node in self._nodes.values():
             node.runner.lag_seconds = node.plan.lag_seconds
             node.set_clock_rate(node.plan.clock_rate)
+            # No power cut is planned any longer.
             node.endpoint.publishes_left = -1
             for disk in node.disks.values():
                 disk.next_fault = ""

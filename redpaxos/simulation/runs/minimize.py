@@ -8,6 +8,9 @@ removing a part hardly changes the rest of a run.
 A plain cluster has one node or three, all with all roles, admitted acceptors and production settings. Its links have a
 little of each kind of trouble. It has one or two clients with one request each, or those of the failing plan. Most
 mistakes also show there, with another seed, and take far fewer messages.
+
+A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
+calm, and have to make progress there. A *delivery* is one message on one link: its sender, receiver, kind and number.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
@@ -29,11 +32,13 @@ from redpaxos.simulation.world.trace import is_chatter
 
 Item = TypeVar("Item")
 
-# This many failing runs are reduced once. The smallest ones of them are reduced as far as possible.
+# This many failing runs are reduced once.
 _CANDIDATE_COUNT = 4
+# This many of the smallest ones are then reduced as far as possible.
 _FINALIST_COUNT = 2
-# For each plain plan, stop after this many failing runs, or after a 75th of the budget.
+# For each plain plan, stop after this many failing runs.
 _FAILURE_COUNT = 2
+# Each plain plan may use the budget divided by this.
 _BUDGET_PART = 75
 
 _UNITS: tuple[Callable[[Delivery], Hashable], ...] = (lambda one: one[2], lambda one: one[:2], lambda one: one[:3])
@@ -45,6 +50,7 @@ _NOISE = LinkPlan(loss=0.2, duplication=0.05, spread_seconds=0.02, late_chance=0
 _CHAOS_SECONDS = 1.5
 # Any cluster with production settings makes progress much sooner.
 _CALM_SECONDS = 30.0
+# Each node crashes briefly four times, one node after the other.
 _CRASHES = tuple(
     Fault(0.2 * number + 0.05 * place, "crash", (name,), seconds=0.05)
     for number in range(1, 5)
@@ -132,7 +138,8 @@ class Minimizer:
             return None
         self.run_count += 1
         self._tried.add(plan)
-        # With fewer messages or requests, the members may not have heard what would make them witnesses.
+        # `has_witnesses` promises that members have heard enough to recognise old copies of disks. With fewer messages
+        # or requests, they may not have.
         result = run(plan=replace(plan, has_witnesses=False), actors=self._actors, machines=self._machines)
         return result if result.violation is not None and result.violation.invariant == self._invariant else None
 
@@ -147,6 +154,7 @@ class Minimizer:
             self._drop_units(unit)
 
     def _drop_units(self, unit: Callable[[Delivery], Hashable]) -> None:
+        """Group the deliveries by `unit`, and lose each group that the violation does not need."""
         plan = self.best.plan
         carried = self.best.carried
         units = list(dict.fromkeys(map(unit, carried)))
@@ -218,6 +226,7 @@ def _without(node: NodePlan, role: str) -> NodePlan:
 
 
 def _clients(asked: Iterable[tuple[str, Request]]) -> tuple[ClientPlan, ...]:
+    """Group requests, each given with its client's name, into one plan for each client."""
     plans: dict[str, list[Request]] = {}
     for name, request in asked:
         plans.setdefault(name, []).append(request)
@@ -229,7 +238,7 @@ def plain_plans(plan: Plan) -> Iterator[Plan]:
 
     The last ones have the clients of this plan.
     """
-    asking = (*_simple_clients("decide", "d"), *_simple_clients("propose", ""), *_readers(plan), plan.clients)
+    asking = (*_simple_clients("decide", key="d"), *_simple_clients("propose", key=""), *_readers(plan), plan.clients)
     for faults, clients, names in product(((), _CRASHES), asking, (_NAMES[:1], _NAMES)):
         yield Plan(
             seed=plan.seed,

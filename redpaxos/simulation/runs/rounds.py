@@ -4,6 +4,8 @@ What a node sends in one round arrives in the next, at a random subset of the no
 all of it in one cycle. Nodes crash and restart between rounds. So losses are correlated, as with a bad link or node,
 and many nodes act at the same time on different information. Charron-Bost and Schiper, "The Heard-Of model: computing
 in distributed systems with benign faults" (2009).
+
+The *calm* is the last part of a run, in which nothing is lost and the cluster has to make progress.
 """
 
 from collections.abc import Iterable
@@ -21,10 +23,12 @@ from redpaxos.simulation.world.world import World
 from redpaxos.transport.base import Deliver
 
 _ROUND_SECONDS = 0.02
+# A client waits at least this many rounds for an answer.
 _PATIENT_ROUNDS = 20
 # A pre-vote, its reply, a Prepare and its Promise take a round each. A candidate with a shorter timeout interrupts
 # itself repeatedly.
 _ELECTION_ROUNDS = 4
+# With such a timeout, the calm is this many times as long.
 _HASTY_CALM = 4
 # Messages arrive in this first part of a round. Actors process them in the middle of it.
 _ARRIVAL_SHARE = 0.4
@@ -48,6 +52,7 @@ class RoundNetwork(Network):
         link, delivery = self._next_delivery(source, target.name, packet.kind)
         place = link.chance()
         number = int(self.world.now / self._rounds.seconds)
+        # A shrunk plan lists the only deliveries that may arrive.
         is_left_out = self._heard is not None and delivery not in self._heard
         if not self._hears(target.name, source, number) or is_left_out:
             self.world.fired["unheard in a round"] += 1
@@ -77,8 +82,8 @@ def draw_rounds(seed: int) -> Plan:
     rounds = RoundPlan(
         _ROUND_SECONDS, heard=chance.choice((0.3, 0.5, 0.7, 0.9)), heard_clients=chance.choice((0.7, 1.0))
     )
-    crashes = chance.choice((0.0, 0.005, 0.02))
-    count = int(plan.chaos_seconds / _ROUND_SECONDS)
+    crash_chance = chance.choice((0.0, 0.005, 0.02))
+    round_count = int(plan.chaos_seconds / _ROUND_SECONDS)
     settings = _settings(plan.settings, chance)
     is_hasty = settings.election_timeout_seconds < _ELECTION_ROUNDS * _ROUND_SECONDS
     in_rounds = replace(
@@ -89,7 +94,10 @@ def draw_rounds(seed: int) -> Plan:
         links=LinkPlan(),
         clients=tuple(_patient(client) for client in plan.clients),
         faults=tuple(
-            _crash(chance, name, number) for number in range(1, count) for name in names if chance.random() < crashes
+            _crash(chance, name, number)
+            for number in range(1, round_count)
+            for name in names
+            if chance.random() < crash_chance
         ),
         rounds=rounds,
     )
@@ -105,7 +113,10 @@ def _patient(client: ClientPlan) -> ClientPlan:
 
 
 def _crash(chance: Random, name: str, number: int) -> Fault:
-    """Return a fault that keeps a node down for some rounds."""
+    """Return a fault that keeps a node down for some rounds, from the round of this number on.
+
+    For a power cut, `amount` is how many publishes still succeed.
+    """
     kind = chance.choice(("crash", "crash", "power cut while sending"))
     return Fault(
         number * _ROUND_SECONDS,

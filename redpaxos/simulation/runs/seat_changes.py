@@ -1,4 +1,7 @@
-"""Remove members, and let nodes take seats on empty disks, one change after the other, while other faults go on."""
+"""Remove members, and let nodes take seats on empty disks, one change after the other, while other faults go on.
+
+A *seat* is a node's place among the members. The *calm* is the last part of a run, in which no other fault happens.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -51,15 +54,17 @@ class SeatChanges:
         node = self._nodes[fault.targets[0]]
         others = [self._nodes[name] for name in members.members if name != node.name]
         proposers = [each.name for each in self._nodes.values() if each is not node and _may_lead(each, members)]
-        needs_all = fault.kind == RETURNED or fault.amount
+        # The node cannot vote on its own change if its disks are emptied, or if it is lost before (`amount`). Then the
+        # others must be a whole quorum.
+        needs_quorum_of_others = fault.kind == RETURNED or fault.amount
         is_possible = fault.kind == RETURNED or node.name in members.members
-        fewest_others = members.quorum.accept_count if needs_all else 1
+        fewest_others = members.quorum.accept_count if needs_quorum_of_others else 1
         has_enough_nodes = proposers and len(others) >= fewest_others
         if not is_possible or not has_enough_nodes:
             # The minimizer has removed something from the plan that this change needs, so skip the change.
             self._world.after(0.0, self._go_on)
             return True
-        needed_count = members.quorum.accept_count if needs_all else len(others) // 2 + 1
+        needed_count = members.quorum.accept_count if needs_quorum_of_others else len(others) // 2 + 1
         voting = [other for other in others if other.is_up and other.is_admitted and other.has_state]
         if len(voting) < needed_count:
             return False
@@ -91,6 +96,7 @@ class SeatChanges:
         if fault.amount:
             node.crash()
             node.is_absent = True
+            # It does not come back if a later change has given it other disks.
             disks = dict(node.disks)
             self._world.after(
                 fault.seconds, lambda: node.become_member(node.membership) if node.disks == disks else None

@@ -6,6 +6,8 @@
 A run has two parts. In the chaos all faults may happen, and every step checks every invariant. In the calm a quorum of
 acceptors and a proposer are up and well connected, and all other nodes are down. This core must make progress within a
 bound of virtual time.
+
+The *prober* is the client whose requests, the *probes*, show that progress.
 """
 
 from collections import Counter
@@ -54,7 +56,9 @@ LINEARIZABILITY = "linearizability"
 """The invariant that is checked at the end of a run, with the answers that clients got."""
 
 _PROBER = "prober"
+# A run with more events counts as one that never ends.
 _STEP_LIMIT = 200_000
+# How long a run goes on after progress, so that the checkers see the last messages too.
 _FINAL_SECONDS = 0.3
 
 
@@ -137,13 +141,14 @@ class Simulation:
         self.network.corrupt = self._observer.corrupt
 
     def _begin_history(self) -> None:
-        """Check the cluster on the emptied disks afresh.
+        """Start new checkers for the cluster that is founded after all disks were emptied.
 
-        The clients so far belong to the former one, and must leave no trace in it.
+        The clients so far belong to the former cluster, and must leave no trace in the new one.
         """
         former = self.invariants
         self._watch()
         self.invariants.former_ids = former.cluster_ids
+        # Those clients keep the former checkers, whose violations have to end this run too.
         former.fail = self.invariants.fail  # type: ignore[method-assign]
         self.prober.invariants = self.invariants
 
@@ -159,7 +164,7 @@ class Simulation:
     def _run(self) -> Result:
         with overridden(self.plan.limits):
             self._begin()
-            self._until(self.plan.chaos_seconds, lambda: False)
+            self._until(self.plan.chaos_seconds, is_over=lambda: False)
         with overridden(limits_in_calm(self.plan.limits)):
             recovery_seconds = self._recover() if self.plan.calm_seconds else 0.0
         self.judge()
@@ -169,6 +174,7 @@ class Simulation:
         """Run the calm until the core has made progress, and return how long that took."""
         self.prober.start()
         deadline = self.plan.chaos_seconds + self.plan.calm_seconds
+        # A node that has taken the id of the cluster before the emptied disks may block all progress.
         self._until(deadline, lambda: self._has_progressed() or self.invariants.has_heard_former)
         # After a violation no progress is required. The failed node may have closed its stores.
         must_progress = (
@@ -179,10 +185,11 @@ class Simulation:
             self.invariants.fail(
                 "progress", f"the core made no progress within {self.plan.calm_seconds} s: {self._missing_progress()}"
             )
-        self._until(self.world.now + _FINAL_SECONDS, lambda: False)
+        self._until(self.world.now + _FINAL_SECONDS, is_over=lambda: False)
         return recovery_seconds
 
     def _begin(self) -> None:
+        """Prepare the stores as the plan says, schedule the faults, and start all nodes and clients."""
         if self.plan.is_admitted:
             admit(self.nodes.values(), self.cluster)
         if self.plan.is_founded:
@@ -212,9 +219,9 @@ class Simulation:
         at = self.plan.chaos_seconds
         timeout = self.plan.calm_seconds
         requests = [
-            Request(at, "propose", "", "probe-log", b"1", timeout, until_done=True),
-            Request(at, "decide", "probe", "probe-decree", b"2", timeout, until_done=True),
-            Request(at, "call", "", "probe-session", b"", timeout, until_done=True),
+            Request(at, "propose", id="probe-log", value=b"1", timeout=timeout, until_done=True),
+            Request(at, "decide", key="probe", id="probe-decree", value=b"2", timeout=timeout, until_done=True),
+            Request(at, "call", id="probe-session", timeout=timeout, until_done=True),
         ]
         if KEY_VALUE in self._machines:
             # This comes last, because a later write could make a node answer a query that it had forgotten, and hide
@@ -223,7 +230,7 @@ class Simulation:
         return ClientPlan(_PROBER, tuple(requests))
 
     def _has_progressed(self) -> bool:
-        """Return whether all probes and changes of seats succeeded, and the core has learned the whole log."""
+        """Return whether all probes and changes of members succeeded, and the core has learned the whole log."""
         if not self._seat_changes.is_over or not self.prober.is_done:
             return False
         if self.prober.told[-1].outcome is not OutcomeKind.DONE:
@@ -257,12 +264,14 @@ class Simulation:
     def judge(self) -> None:
         """Check the answers of all clients for linearizability, unless another invariant is violated."""
         clients = (*self.clients, self.prober)
+        # If all disks were emptied, the run had several clusters. Each has its own checkers and clients.
         for history in dict.fromkeys(client.invariants for client in clients):
             told = [one for client in clients if client.invariants is history for one in client.told]
             if self.invariants.violation is not None:
                 break
             if inconsistency := judge(told, history.group(LOG), self._machines):
                 self.invariants.fail(LINEARIZABILITY, inconsistency.text)
+        # This plan promises that each quorum has a witness: a member that can recognise an old copy of a disk.
         if self.plan.has_witnesses and self.invariants.lives.is_unwitnessed:
             self.invariants.fail(
                 "witnesses", "a copy that is behind met a quorum in which no member had recorded its later life"
@@ -272,6 +281,11 @@ class Simulation:
         return [one for client in (*self.clients, self.prober) for one in client.told]
 
     def _result(self, recovery_seconds: float) -> Result:
+        """Collect the result of the run.
+
+        A violation is excused if an old copy of a disk had met a quorum without a witness, a member that could
+        recognise it. The guarantees do not cover that.
+        """
         told = self._requests()
         is_excused = self.invariants.is_excused and not self.plan.has_witnesses
         counts = {

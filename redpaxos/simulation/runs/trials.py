@@ -115,7 +115,8 @@ class Simulate:
         plan = plan_of(seed, scheduler)
         chance = Random(f"trial {seed}")
         clients = draw_machine_clients(chance, plan.chaos_seconds, plan.nodes, work)
-        # It was the former clients that gave the members something to witness.
+        # `has_witnesses` promises that the members can recognise old copies of disks. That rested on the writes of the
+        # plan's own clients, which are replaced here.
         return replace(upgraded(plan), clients=clients, has_witnesses=False, is_admitted=True, is_founded=True)
 
     def _failure_report(self, failing: Result, machines: Machines) -> str:

@@ -3,6 +3,9 @@
 The last partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (2023),
 section 2. In these, no node reaches all others, or the only node that does has an old log. Still at least one node has
 a quorum.
+
+A *guard* is the file beside a store that detects an old copy of it. The *calm* is the last part of a run, and the
+*core* the nodes that run in it.
 """
 
 from itertools import pairwise
@@ -48,7 +51,7 @@ COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 `amount` is how long a reverted node is down, or how long a clone runs.
 """
 
-# The short paths of the steady state.
+# The short paths that frames take under a stable leader; CONSEQUENCES describes each.
 IN_LANE = "frame in a lane"
 OWN_VOTE = "own vote in the lane"
 VISIT = "visit"
@@ -208,6 +211,7 @@ def cut_links(fault: Fault) -> list[Pair]:
     names = fault.targets
     size = len(names)
     both = [(a, b) for a in names for b in names if a != b]
+    # For a chain or a ring, the links between neighbours. All others are cut.
     kept: set[Pair] = set()
     match fault.kind:
         case "one way":
@@ -218,6 +222,7 @@ def cut_links(fault: Fault) -> list[Pair]:
             side = set(names[: int(fault.amount)])
             return [(a, b) for a, b in both if _crosses(side, a, b)]
         case "patchwork":
+            # Its random links are cut later, one period after the other.
             return []
         case "bridge":
             # Only the first node connects the two halves.

@@ -1,6 +1,9 @@
 """Describe a simulated run completely, before it begins.
 
 The same plan always gives the same run. A failing run is shrunk by removing parts of its plan.
+
+A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
+calm, and have to make progress there.
 """
 
 from msgspec import Struct
@@ -55,9 +58,9 @@ class LinkPlan(Struct, frozen=True):
     late_chance: float = 0.0
     late_seconds: float = 0.0
     reorders: bool = False
-    # The chances that publishing raises an error although the message is delivered, and that it does so because the
-    # message is lost.
+    # The chance that publishing raises an error although the message is delivered.
     error_delivered: float = 0.0
+    # The chance that publishing raises an error and the message is lost.
     error_lost: float = 0.0
     corruption: float = 0.0
     # How many Redis servers carry the messages.
@@ -68,8 +71,9 @@ class RoundPlan(Struct, frozen=True):
     """Synchronous rounds instead of links; see redpaxos/simulation/runs/rounds.py."""
 
     seconds: float
-    # The chances that a participant receives the messages of a node, or of a client, in a round.
+    # The chance that a participant receives the messages of a node in a round.
     heard: float
+    # The same for the messages of a client.
     heard_clients: float
 
 
@@ -119,9 +123,9 @@ class ClientPlan(Struct, frozen=True):
     # The only node to ask about the log and decrees, even if it rejects every request. Empty to ask the leader.
     node: str = ""
     lane_count: int = 1
-    # The session expires after this time without an operation. The client repeats an operation after `patience_seconds`
-    # without an answer.
+    # The session expires after this time without an operation.
     expiry_seconds: float = 60.0
+    # The client repeats an operation after this time without an answer.
     patience_seconds: float = 0.25
 
 
@@ -149,7 +153,7 @@ class Plan(Struct, frozen=True):
     secret: bytes = b""
     # Internal limits that are lower in this run; see redpaxos/simulation/scenarios/limits.py.
     limits: tuple[Limit, ...] = ()
-    # Whether all acceptors are admitted before the run begins.
+    # Whether all acceptors are admitted before the run begins: they know each other's stores, and may vote.
     is_admitted: bool = False
     # The only deliveries in the chaos that are not lost, or None for all. Only shrunk plans have this.
     heard: tuple[Delivery, ...] | None = None

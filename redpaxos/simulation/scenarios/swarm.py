@@ -2,6 +2,10 @@
 
 Each run first draws which kinds of fault it has, then how often they happen. Runs with fewer kinds of fault find
 mistakes that runs with all kinds hide. Groce and others, "Swarm Testing" (2012).
+
+A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
+calm, and have to make progress there. A *sequential caller* sends each operation after the answer to the last one.
+*Copies* are the faults that revert or clone a node from a copy of its disks.
 """
 
 from random import Random
@@ -92,7 +96,10 @@ def _with_additions(plan: Plan) -> Plan:
 
 
 def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
-    """Draw a cluster with one sequential caller and any faults, and with copies if it can tolerate them."""
+    """Draw a cluster with one sequential caller and any faults, and with copies if it can tolerate them.
+
+    Either way, the caller begins once the cluster has probably switched to the latest release.
+    """
     chance = Random(f"sequential {seed}")
     nodes = draw_sequential_nodes(chance)
     members = tuple(node.name for node in nodes)
@@ -104,6 +111,7 @@ def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
 def _draw_kind(seed: int) -> Plan:
     """Draw a random cluster, or a plan for a situation that random clusters rarely reach."""
     chance = Random(f"plan {seed}")
+    # Each threshold below ends one plan's share of the seeds. From 0.7 to 0.97 the random cluster stays as it is.
     kind = chance.random()
     plan = draw_any(chance, seed)
     if kind < 0.2:
@@ -213,6 +221,7 @@ def _draw_core(chance: Random, nodes: tuple[NodePlan, ...], members: tuple[str, 
 
 
 def _draw_settings(chance: Random, seed: int) -> Settings:
+    """Draw the timeouts and limits of the nodes. Half of the runs are `tight`: their limits are tiny."""
     heartbeat = chance.choice((0.1, 0.2, 0.3))
     timeout = heartbeat * chance.choice((2.0, 2.5, 4.0))
     tight = chance.random() < 0.5
@@ -241,6 +250,8 @@ def _draw_settings(chance: Random, seed: int) -> Settings:
 
 
 def _draw_links(chance: Random) -> LinkPlan:
+    """Draw the quality of the links. `some` draws one of its levels, or none of that trouble."""
+
     def some(*levels: float) -> float:
         return chance.choice((0.0, *levels))
 
@@ -276,6 +287,7 @@ def _draw_faults(chance: Random, names: list[str], core: tuple[str, ...], chaos_
 
 
 def _draw_fault(chance: Random, kind: str, names: list[str], chaos_seconds: float) -> Fault:
+    """Draw the time, length, amount and targets of one fault. Some faults are aimed at the leader."""
     at = chance.uniform(0.0, chaos_seconds)
     seconds = chance.choice((0.02, 0.2, 0.6, 1.2)) * chance.uniform(0.5, 1.5)
     # What the amount means depends on the kind. All amounts are drawn, so that later numbers do not depend on the kind.

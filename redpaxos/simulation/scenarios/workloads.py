@@ -4,6 +4,9 @@ Clients propose entries and decrees, use the key-value store, and send garbage. 
 different and have no order. Each proposal gets a random value of its own too, which reveals code that keeps the first,
 latest or greatest value instead of the chosen one. Drawn plans have small numbers, which repeat. Requests with the same
 id and value count as one proposal and keep a common value.
+
+The *chaos* is the part of a run with faults. The verbs with `door` publish on the JSON channel, and `garbage` publishes
+a malformed payload.
 """
 
 from random import Random
@@ -36,6 +39,7 @@ _VERBS = ("propose", "decide", "query", "read", "door", "door-decree", "door-ask
 _COMMANDS = ("put", "put", "get", "delete", "delete all", "create", "replace", "swap", "pair", "range")
 _SMALL_VALUES = (b"a", b"b")
 _PROPOSING_VERBS = ("propose", "decide", "door", "door-decree")
+# Fresh values have two digits, unless a plan has more proposals than that allows.
 _FIRST_VALUE = 10
 _LAST_VALUE = 99
 _OPERATIONS_A_SECOND = 120
@@ -76,6 +80,7 @@ def _draw_log_clients(chance: Random, chaos_seconds: float, proposers: list[str]
 
 
 def _draw_request(chance: Random, verb: str, request_id: str, at: float, decree: str) -> Request:
+    """Draw a request of this verb for the log or the decree. Its value is a JSON number or text."""
     value = (
         b"%d" % chance.randint(0, 99) if chance.random() < 0.8 else b'"%b"' % (b"x" * chance.choice((0, 5, 30, 200)))
     )
@@ -84,6 +89,7 @@ def _draw_request(chance: Random, verb: str, request_id: str, at: float, decree:
         case "query":
             return Request(at, verb, decree, f"{request_id}-at-{at}", timeout=timeout)
         case "read":
+            # For a read, any id means that it waits for new entries, and the value is its first revision.
             waits = "waits" if chance.random() < 0.3 else ""
             return Request(at, verb, chance.choice(("", "", decree)), waits, b"%d" % chance.randint(1, 6), timeout)
         case "garbage":
@@ -102,8 +108,12 @@ def _draw_garbage(chance: Random) -> tuple[str, str, bytes]:
     channel = chance.choice(
         (CHANNELS.outgoing(ACCEPTORS, "evil"), CHANNELS.outgoing(PROPOSERS, "evil"), CHANNELS.json_channel("propose"))
     )
-    foreign = Codec("elsewhere").encode(Envelope("elsewhere", "evil", "", "", 1, 1, letters))
-    forged = Codec(CLUSTER).encode(Envelope(CLUSTER, "n1", "acceptor", "no-store", 1, 1, letters))
+    foreign = Codec("elsewhere").encode(
+        Envelope("elsewhere", "evil", store="", store_id="", incarnation=1, sequence=1, letters=letters)
+    )
+    forged = Codec(CLUSTER).encode(
+        Envelope(CLUSTER, "n1", store="acceptor", store_id="no-store", incarnation=1, sequence=1, letters=letters)
+    )
     payload = chance.choice(
         (foreign, forged, forged[:-3], b"rp\x01\x00", b"", chance.randbytes(40), b'{"value": }', b'{"decree": 7}')
     )
@@ -146,7 +156,7 @@ def _with_session(chance: Random, name: str, requests: list[Request]) -> ClientP
     lane_count = chance.choice((1, 1, 3))
     expiry = chance.choice((0.5, 2.0, 60.0))
     patience = chance.choice((0.02, 0.25))
-    return ClientPlan(name, tuple(requests), "", lane_count, expiry, patience)
+    return ClientPlan(name, tuple(requests), lane_count=lane_count, expiry_seconds=expiry, patience_seconds=patience)
 
 
 # ---- the key-value store ---------------------------------------------------------------------------------------------
@@ -157,7 +167,7 @@ def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePl
     readers = [node.name for node in nodes if {"proposer", "learner"} & set(node.roles)]
     commands = [command for command in _COMMANDS if chance.random() < 0.6] or ["put"]
     keys = [f"k{number}" for number in range(chance.choice((1, 2, 3)))]
-    asking = chance.choice((0.2, 0.5))
+    query_share = chance.choice((0.2, 0.5))
     moments = [chance.uniform(0.0, chaos_seconds) for _ in range(chance.choice((2, 5, 10)))]
     clients = []
     for number in range(1, chance.randint(1, 4) + 1):
@@ -166,7 +176,7 @@ def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePl
         requests = []
         for count, at in enumerate(times):
             timeout = chance.choice((0.3, 1.0, 3.0))
-            if chance.random() < asking:
+            if chance.random() < query_share:
                 verb, question, node = _draw_question(chance, keys, readers)
                 requests.append(Request(at, verb, KEY_VALUE, f"{name}-{count}", question, timeout, node=node))
             else:
@@ -204,6 +214,7 @@ def draw_sequential_caller(chance: Random, start: float, end: float) -> ClientPl
 
 
 def _draw_command(chance: Random, command: str, keys: list[str], value: bytes) -> KeyValueCommand:
+    """Draw the command of the store that this word of `_COMMANDS` stands for. All keys begin with `k`."""
     key = chance.choice(keys)
     match command:
         case "get":
@@ -213,6 +224,7 @@ def _draw_command(chance: Random, command: str, keys: list[str], value: bytes) -
         case "delete all":
             return Delete("k", prefix=True)
         case "create":
+            # A missing key has revision 0.
             return CompareAndSet(key, 0, value)
         case "replace":
             return CompareAndSet(key, chance.randint(1, 6), value)
@@ -267,5 +279,6 @@ def _with_value(request: Request, number: int | None) -> Request:
     if number is None:
         return request
     digits = b"%d" % number
+    # A text needs room for the digits and its two quotes.
     is_text = len(request.value) >= len(digits) + 2 and request.value.startswith(b'"')
     return replace(request, value=b'"%b"' % digits.ljust(len(request.value) - 2, b"x") if is_text else digits)

@@ -44,7 +44,7 @@ def exposing_roles(kind: type[RoleActor]) -> type[RoleActor]:
 
 
 class SimulatedActor:
-    """Hold an actor, and note how far it has come."""
+    """Hold an actor, and note how many slots its replica has executed."""
 
     def __init__(self, kind: type[RoleActor], wiring: Wiring) -> None:
         self.actor: Any = exposing_roles(kind)(wiring)
@@ -86,12 +86,13 @@ class Entrances:
         second.vote_beside = partial(self._vote_beside, endpoint, first.mailbox)
 
     def open(self, simulated_actor: SimulatedActor) -> None:
-        """Let frames visit an actor that has started, and take its lane."""
+        """Let frames visit an actor that has started, and take its lane. Count how often they take each short path."""
         actor = simulated_actor.actor
         mailbox = simulated_actor.wiring.mailbox
         self._count_calls(actor, "take_in_lane", IN_LANE, bool)
         if mailbox.visit is not None:
             self._count_calls(mailbox, "visit", VISIT, bool)
+        # A leader sends a lone proposal only to some acceptors, its partners, and to all if one stays silent.
         if actor.log_partners is not None:
             self._count_calls(actor.log_partners, "propose", TO_PARTNERS, _sends_to_partners)
             self._count_calls(actor.log_partners, "handle", SILENT_PARTNER, _sends_to_all)
@@ -110,6 +111,7 @@ class Entrances:
         setattr(owner, method, counted)
 
     def _hand_over(self, endpoint: Endpoint, mailbox: Mailbox, channel: str, payload: bytes) -> None:
+        """Pass a frame to the node's other actor: as a visit if that actor is waiting, else into its queue."""
         self._observe(endpoint, channel, payload)
         if self.is_busy():
             mailbox.deliver(channel, payload)
@@ -235,11 +237,14 @@ class ActorRunner:
         elif is_delayed and not self._is_paused:
             self._world.at(max(self._node.endpoint.busy_until, now + self.lag_seconds * self._chance.random()), process)
         elif self.is_running:
+            # A step of this node is under way, and cycles must not nest.
             self._world.at(now, process)
         else:
             process()
 
     def _process(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
+        """Run one cycle of an actor, or put it off while the node is paused."""
+        # The node may have stopped or crashed since this cycle was scheduled, and then the actor is gone.
         if incarnation != self._node.incarnation:
             return
         if self._is_paused:
@@ -259,6 +264,7 @@ class ActorRunner:
             self.is_running = False
 
     def _run_supervised(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
+        """Run a step. Tell the actor if the step raises, and the checkers if its replica has executed slots."""
         try:
             step()
         except Exception as error:

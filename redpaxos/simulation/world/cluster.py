@@ -63,8 +63,9 @@ class SimulatedCluster:
         # The length of a synchronous round; each actor processes its mailbox in the middle of it. 0 if the run has no
         # rounds.
         self.round_seconds = 0.0
-        # As in `Plan`.
+        # Whether the transport offers a frame that comes alone directly to its actor, instead of queuing it.
         self.offers_frames = True
+        # The chance that an actor is busy when a frame comes, so that the frame has to queue.
         self.busy_chance = 0.0
         # Is called for everything that a node writes.
         self.disk_observer: DiskObserver = NullObserver()

@@ -2,6 +2,8 @@
 
 A disk is a journal of batches. Opening it replays the journal into a store, so the store has exactly what the disk has.
 A crash may lose unsynced batches, the latest first, as actors/storage/base.py allows.
+
+The *guard* is a file beside a production store that counts its writes, and so detects an old copy of the store.
 """
 
 import copy
@@ -46,8 +48,9 @@ class Disk:
         self.snapshot_file = MemorySnapshotFile()
         # What happens at the next write: BEFORE, AFTER, ERROR or FULL, or empty for no fault.
         self.next_fault = ""
-        # How long a sync takes, and the function that is called with this time after each sync.
+        # How long a sync takes.
         self.sync_seconds = 0.0
+        # Called with `sync_seconds` after each sync that takes time.
         self.on_slow_sync: Callable[[float], None] = lambda seconds: None
         # The disk has an old copy of its content, and the guard beside it detects that.
         self.is_old_copy = False
@@ -76,7 +79,10 @@ class Disk:
         return SimulatedStorage(self, self._batches)
 
     def append(self, records: Sequence[Record], *, sync: bool) -> None:
-        """Add a batch to the journal."""
+        """Add a batch to the journal, and let `next_fault` strike if one is planned.
+
+        BEFORE and AFTER cut the power before and after the write. FULL refuses the write, and ERROR fails its sync.
+        """
         fault = self.next_fault
         if fault:
             self.next_fault = ""
@@ -101,10 +107,10 @@ class Disk:
             raise PowerCutError
 
     def _interrupt_write(self, records: Sequence[Record]) -> None:
-        """Lose the power before this batch is written."""
+        """Let a subclass write a part of the batch during which the power fails. Here nothing is written."""
 
     def _put(self, records: Sequence[Record], *, sync: bool) -> None:
-        """Write a batch where `open` reads it again. Here the journal is enough."""
+        """Let a subclass write a batch to real files. Here the journal is enough."""
 
     def sync(self) -> None:
         """Make all batches durable."""
@@ -135,19 +141,20 @@ class Disk:
         return other
 
     def detach(self, key: str) -> None:
-        """Share nothing any longer with the disk of which this is a shallow copy."""
+        """Make this shallow copy of a disk independent of its original, under a key of its own."""
         self.key = key
         self.next_fault = ""
         self._batches = list(self._batches)
         self.snapshot_file = copy.deepcopy(self.snapshot_file)
 
     def restore_old_copy(self) -> None:
-        """Have an old copy, which actors/storage/guard.py detects when the store is opened."""
+        """Pretend that the content was replaced by an old copy, which the guard detects at the next opening."""
+        # A disk that was never written has no older state.
         self.is_old_copy = bool(self._batches)
         self.is_bad = self.is_old_copy
 
     def roll_back(self, chance: Random) -> None:
-        """Have an old copy that includes the guard, as from a backup of the whole directory."""
+        """Go back to a random earlier batch without the guard noticing, as with a backup of the whole directory."""
         self.is_rolled_back = True
         self._durable_count = chance.randint(0, len(self._batches))
         del self._batches[self._durable_count :]
@@ -167,6 +174,8 @@ class SimulatedStorage(MemoryStorage):
     """A store on a simulated disk, for one incarnation of its node."""
 
     def __init__(self, disk: Disk, batches: Sequence[Sequence[Record]]) -> None:
+        # A production store draws its nonce at random. This one differs for each copy and opening too, but is the same
+        # in each run.
         nonce = zlib.crc32(f"{disk.key} {disk.opening_count}".encode())
         super().__init__(disk.cluster, disk.node, disk.store_id, disk.boot_count, disk.snapshot_file, nonce=nonce)
         self.disk = disk

@@ -3,6 +3,8 @@
 After a power failure each sector that changed since the last sync is new, partly new, or old, independent of its
 neighbours. So writes are lost, torn and reordered. A file that was never synced may be gone. The sector of a guard is
 written whole or not at all, as actors/storage/guard.py requires. Names in a directory count as synced.
+
+A *guard* is the small file beside a store that counts the store's writes.
 """
 
 import os
@@ -76,6 +78,7 @@ class FileSystem:
         """
         torn = 0.0 if name.endswith("-guard") else _TORN_CHANCE
         sectors: list[bytes] = []
+        # For the counts of faults: whether a change was lost, one was kept, and one was kept after a lost one.
         is_lost = False
         is_kept = False
         is_reordered = False

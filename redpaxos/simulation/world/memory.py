@@ -31,6 +31,7 @@ def save_memory(root: object, outside: tuple[type, ...]) -> Callable[[], None] |
             return None
         seen[id(found)] = found
         restorers += _restorers(found)
+        # Of a function only the closure is followed, because its globals would lead to the whole program.
         waiting += (found.__closure__ or ()) if isinstance(found, FunctionType) else gc.get_referents(found)
         if hasattr(found, "__dict__"):
             waiting.append(vars(found))

@@ -4,6 +4,8 @@ The network keeps the contract of transport/base.py, and is as unreliable as tha
 corrupted, which receivers must detect. Each direction between two endpoints is a link with its own random stream. A cut
 link loses what is sent during the cut; payloads already on their way arrive. If the receiver has restarted meanwhile,
 its next incarnation gets them.
+
+A run has two parts: the *chaos*, with faults, and then the *calm*, without any.
 """
 
 import math
@@ -50,13 +52,15 @@ class Packet(Struct):
     source: "Endpoint"
     channel: str
     payload: bytes
-    # What the trace shows of the payload, and the kind of its message.
+    # What the trace shows of the payload.
     traced: object
+    # The kind of its message.
     kind: str
     # When it leaves the sender.
     sent: float
-    # Which of several servers carries it, and how much later it arrives for that.
+    # Which of several servers carries it.
     server: int = 0
+    # How much later it arrives because that server is slow.
     delay_seconds: float = 0.0
 
 
@@ -64,8 +68,9 @@ class LinkQuality:
     """Know how good the links are now: as the plan says, or worse while bursts of faults last."""
 
     def __init__(self, links: LinkPlan) -> None:
-        # The quality of the links now, and without bursts.
+        # The quality of the links now.
         self.plan = links
+        # Their quality without bursts.
         self._base_plan = links
         # The changes of each running burst.
         self._bursts: list[dict[str, float]] = []
@@ -82,6 +87,7 @@ class LinkQuality:
         self._apply_bursts()
 
         def end() -> None:
+            # `reset` may have ended the burst already.
             if changes in self._bursts:
                 self._bursts.remove(changes)
                 self._apply_bursts()
@@ -176,6 +182,7 @@ class Network:
             raise TransportError(f"a simulated error; the payload was {fate}")
 
     def _publish_on_servers(self, connections: Connections, packet: Packet) -> None:
+        """Send a packet over the servers that its sender chooses, and keep it in case it must be sent again."""
         servers = connections.paths.servers_for(packet.channel, packet.payload, self.world.now)
         # People publish a proposal on one server, with a plain client.
         for server in servers[-1:] if packet.channel == CHANNELS.json_channel(PROPOSE) else servers:
@@ -286,9 +293,13 @@ class Network:
         return self._heard is not None and delivery not in self._heard
 
     def _send(self, link: _Link, drawn: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
-        """Schedule the arrival of a payload after a random delay."""
+        """Schedule the arrival of a payload after a random delay.
+
+        The random number `drawn` decides all. Times a prime and modulo 1, it gives a further number from 0 to 1.
+        """
         world = self.world
         plan = self.quality.plan
+        # The square makes short delays more frequent than long ones.
         delay = plan.delay_seconds + plan.spread_seconds * drawn * drawn
         if drawn * 997 % 1 < plan.late_chance:
             world.fired["late message"] += 1
@@ -310,6 +321,7 @@ class Network:
             if packet.sent <= self.killed_at:
                 world.fired["loss in a killed server"] += 1
             elif packet.source.died_at < packet.sent:
+                # The sender crashed while the packet still waited for its slow disk.
                 world.fired["message of the dead"] += 1
             elif target.is_closed:
                 self._deliver_to_next_incarnation(packet, target.name)
@@ -327,9 +339,9 @@ class Network:
         return paths.is_new(packet.server, packet.channel, b"%d:%b" % (id(deliver), packet.payload), self.world.now)
 
     def _deliver_to_next_incarnation(self, packet: Packet, name: str) -> None:
-        """Deliver to the present endpoint of that name, if it is subscribed.
+        """Deliver a packet whose receiver has ended to the present endpoint of that name, if that is subscribed.
 
-        It may look like a message of a slow sender.
+        To the restarted node it looks like a message of a slow sender.
         """
         for endpoint, deliver in self._route(packet.channel):
             if endpoint.name == name and endpoint.unsubscribed_until <= self.world.now:
@@ -352,9 +364,11 @@ class Endpoint:
         # A disk is busy until this time: the node processes nothing, and its payloads wait. They are lost if the
         # endpoint is closed before.
         self.busy_until = 0.0
+        # When the endpoint was closed. Packets that were to leave later are lost.
         self.died_at = math.inf
-        # Only with several servers: the connections, and the packets that may be sent again, by channel and payload.
+        # The connections to the servers; None unless there are several.
         self.connections: Connections | None = None
+        # With several servers, the packets that may be sent again, by channel and payload.
         self.published: dict[tuple[str, bytes], Packet] = {}
         self._offers: dict[Deliver, Deliver] = {}
         self._network = network

@@ -2,6 +2,8 @@
 
 Such a disk also keeps every batch, to check the store whenever it is opened. The store must have the first batches
 without a gap, and at least all synced ones. It may refuse to open only if a fault has damaged it.
+
+The *guard* is the file beside a store that counts its writes, and so detects an old copy of the store.
 """
 
 import contextlib
@@ -39,7 +41,9 @@ from redpaxos.simulation.world.world import World
 
 _RAM = Path("/dev/shm")
 _JOURNAL_BYTES = 16 * 1024
+# The chance that a store is opened without a journal.
 _PLAIN_CHANCE = 0.3
+# The chance that the files are copied after a write, for the faults that bring back an old copy.
 _BACKUP_CHANCE = 0.05
 
 
@@ -173,7 +177,7 @@ class RealStoreDisk(Disk):
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def detach(self, key: str) -> None:
-        """Copy the files to a directory of its own."""
+        """Make this shallow copy of a disk independent of its original: copy the files to a directory of its own."""
         super().detach(key)
         files = read_files(self._path.parent)
         self._path = self._file_system.path / key / self._path.name
@@ -185,12 +189,12 @@ class RealStoreDisk(Disk):
         self._undo.callback(self.abandon)
 
     def restore_old_copy(self) -> None:
-        """Have an old copy beside the newer guard, which detects it."""
+        """Put the backup's files beside the newer guard, which detects that they are old."""
         self.is_bad = True
         self._replace_files(self._backup[0] | {beside(self._path, "-guard").name: self._guard})
 
     def roll_back(self, chance: Random) -> None:
-        """Have an old copy that includes the guard."""
+        """Put back the backup's files with their guard, so that opening the store detects nothing."""
         self.is_rolled_back = True
         files, self._durable_count = self._backup
         del self._batches[self._durable_count :]
@@ -216,10 +220,12 @@ class RealStoreDisk(Disk):
     # ---- writing -----------------------------------------------------------------------------------------------------
 
     def _put(self, records: Sequence[Record], *, sync: bool) -> None:
+        """Write a batch to the files, note the queries that will check it, and sometimes take a backup."""
         assert self._storage is not None
         self._storage.write_through(records, sync=sync)
         self._queries.update(dict.fromkeys(_queries(records)))
         if self._chance.random() < _BACKUP_CHANCE:
+            # The files have this batch already, and `_batches` gets it next.
             self._backup = read_files(self._path.parent), len(self._batches) + 1
 
     def _interrupt_write(self, records: Sequence[Record]) -> None:
@@ -232,6 +238,7 @@ class RealStoreDisk(Disk):
     def _check_contents(self, storage: Storage) -> None:
         """Check that the store has a prefix of the batches with all synced ones, and drop the lost batches."""
         found = [_answer(storage, query) for query in self._queries]
+        # A store in memory gets the synced batches, and then one more at a time, until it answers as the real one.
         model = MemoryStorage(self.cluster, self.node, self.store_id)
         for records in self._batches[: self._durable_count]:
             model.write(records, sync=True)
@@ -271,6 +278,7 @@ def _answer(storage: Storage, query: tuple[str, ...]) -> object:
     """Return what a store says to one of the queries of `_queries`."""
     match query:
         case ("accepted", group):
+            # The votes of all slots, without a limit on their size.
             return storage.acceptor_state(group), storage.votes(group, 0, END_SLOT, END_SLOT)
         case ("used", group):
             return storage.round_used(group)

@@ -58,10 +58,15 @@ class Connections:
         return max((delay if math.isinf(delay) else min(delay, left) for delay, left in delays), default=0.0)
 
     def review_later(self, publish: Callable[[int, str, bytes], None]) -> None:
-        """Publish again what comes into doubt, as the thread of a transport does."""
+        """Publish again what comes into doubt, as the thread of a transport does.
+
+        A payload is in doubt if the server that carried it may have failed. One review at a time is scheduled, for as
+        long as `paths` needs any.
+        """
 
         def review() -> None:
             self._is_review_due = False
+            # Called for its effect: it tells `paths` which servers are up.
             self.is_connected()
             for again in self.paths.review(self._world.now):
                 publish(*again)

@@ -23,8 +23,9 @@ from redpaxos.simulation.scenarios.limits import overridden
 from redpaxos.simulation.world.file_system import FileSystem
 
 _LOG_HEADER_BYTES = 32
+# What `PRAGMA synchronous` returns for FULL.
 _FULL = 2
-# A filter of the usual size takes longer to make than its entries.
+# The size of the store's Bloom filter. One of the usual size takes longer to make than its entries.
 _FILTER_BITS = 1 << 13
 
 
@@ -67,9 +68,11 @@ class _SyncReportingDatabase(Database):
         content = self.path.read_bytes()
         log = self._log.read_bytes()
         if not self._file_system.is_synced(self.path, content):
+            # The database file has changed, so there was a checkpoint.
             self._file_system.note_synced(self.path, content)
             self._file_system.note_synced(self._log, log)
         elif log != self._seen:
+            # The commit has written to the log. Unless it was synced, at most the log's header is on disk.
             (syncing,) = self._connection.execute("PRAGMA synchronous").fetchone()
             self._file_system.note_synced(self._log, log, None if syncing == _FULL else _LOG_HEADER_BYTES)
         self._seen = log

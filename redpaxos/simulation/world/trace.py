@@ -35,6 +35,7 @@ def render(what: object) -> str:
     match what:
         case Envelope():
             letters = "; ".join(f"{letter.group}: {render(letter.message)}" for letter in what.letters)
+            # A node's incarnation is the count of its starts, followed by random bits, which are not shown.
             speaker = f"{what.store} {what.incarnation >> NONCE_BITS}" if what.store else f"client {what.incarnation}"
             return f"[{speaker}.{what.sequence}] {letters}"
         case Ballot():

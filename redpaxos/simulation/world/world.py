@@ -27,6 +27,7 @@ class World:
         self.fired: Counter[str] = Counter()
         self._seed = seed
         self._heap: list[tuple[float, int, Act]] = []
+        # Numbers the events, so that those of the same time keep their order.
         self._planned_count = 0
         self._moment_count = 0
 

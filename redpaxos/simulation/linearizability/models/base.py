@@ -2,6 +2,9 @@
 
 Only `initial` and `step` are required. The other methods have defaults that are always right; overriding them makes
 searches shorter. Each one has a promise in its docstring. If an override breaks the promise, verdicts may be wrong.
+
+An *unknown* operation got no answer, and may or may not have taken effect. What an object *shows* is the part of its
+state that operations depend on, such as a key's value.
 """
 
 from abc import ABC, abstractmethod
@@ -52,7 +55,7 @@ class Model(ABC, Generic[State]):
     def step(self, state: State, input: Input, output: Heard) -> State | None:
         """Return the state after an operation with this output, or None if that is impossible.
 
-        UNKNOWN means that it took effect.
+        The output UNKNOWN means that the operation took effect, with any answer.
         """
 
     def validate(self, input: Input, output: Heard) -> None:
@@ -89,7 +92,7 @@ class Model(ABC, Generic[State]):
     def needs(self, input: Input, output: Heard) -> Hashable:
         """Return what the object must show for this operation.
 
-        Promise: if it is impossible, only one that `shows` this can help.
+        Promise: if the operation is impossible, only an operation that `shows` this can make it possible.
         """
         return ANYTHING
 

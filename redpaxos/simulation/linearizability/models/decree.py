@@ -1,6 +1,8 @@
 """A decree: the first decided value wins, and every later answer has this value.
 
 decide(value) → winner        query() → winner, or null while undecided
+
+The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no answer.
 """
 
 from collections.abc import Hashable
@@ -49,12 +51,14 @@ class Decree(Model[Winner]):
             raise refuse(self, input, output, _USAGE)
 
     def observes(self, input: Input, output: Heard) -> bool:
+        # A decide that was answered with another value has lost, and so has changed nothing.
         return input[0] == "query" or (output is not UNKNOWN and output != input[1])
 
     def needs(self, input: Input, output: Heard) -> Hashable:
         return NOTHING if output is None or output is UNKNOWN else output
 
     def shows(self, input: Input) -> Hashable:
+        # Only a decide has an argument.
         return input[1] if len(input) == 2 else NOTHING
 
     def shown(self, state: Winner) -> Hashable:

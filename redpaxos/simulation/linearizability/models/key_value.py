@@ -6,6 +6,9 @@
 
 Values are text or numbers. Null stands for a missing key, with revision 0. The revisions of a key rise. If the answer
 to a write does not have its revision, the revision is unknown until a get returns it.
+
+The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no answer. The value ANYTHING
+stands for a key whose value is not known, because the search began in the middle of the history.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -55,13 +58,13 @@ class Number(NamedTuple):
         Return None if it is not higher.
         """
         if isinstance(output, int) and not isinstance(output, bool):
-            return Number(output, True) if output > self.told else None
-        return Number(self.told, False)
+            return Number(output, exact=True) if output > self.told else None
+        return Number(self.told, exact=False)
 
     @classmethod
     def first(cls) -> Self:
         """Return the number before the first one."""
-        return cls(0, True)
+        return cls(0, exact=True)
 
 
 class KeyState(NamedTuple):
@@ -74,7 +77,7 @@ class KeyState(NamedTuple):
 
 
 _EMPTY = KeyState(None, Number.first())
-_MIDWAY = KeyState(ANYTHING, Number(0, False))
+_MIDWAY = KeyState(ANYTHING, Number(0, exact=False))
 
 
 class KeyValueModel(Model[KeyState]):
@@ -114,11 +117,12 @@ class KeyValueModel(Model[KeyState]):
         raise refuse(self, input, output, _USAGE)
 
     def _step_midway(self, state: KeyState, input: Input, output: Heard) -> KeyState | None:
-        """Assume that the key has the value that the operation needs.
+        """Take a step from an unknown value: assume that the key has the value that the operation needs.
 
         Without such a need, the value stays unknown or is overwritten.
         """
         need = self.needs(input, output)
+        # A failed compare-and-set changes nothing, and does not tell the value.
         if output is False and need is ANYTHING:
             return state
         if need not in (ANYTHING, NOTHING):
@@ -152,6 +156,7 @@ class KeyValueModel(Model[KeyState]):
         return type(self)(self._mentioned, _MIDWAY)
 
     def canonical(self, input: Input) -> tuple[object, ...]:
+        """Return the input with UNSEEN for a value that no operation reads or expects, as all those are alike."""
         *rest, value = input
         has_value = len(input) > 1 and value is not None
         is_unseen = self._mentioned is not None and value not in self._mentioned
@@ -161,6 +166,10 @@ class KeyValueModel(Model[KeyState]):
         return input[0] == "get" or (output is False and input[0] != "put")
 
     def needs(self, input: Input, output: Heard) -> Hashable:
+        """Return the value that the key must have, or None if it must be missing.
+
+        A put needs NOTHING. ANYTHING means that no single value can be named.
+        """
         match input:
             case ("get",):
                 return output[0] if isinstance(output, tuple) else output
@@ -213,10 +222,11 @@ def _get(state: KeyState, output: Heard) -> KeyState | None:
         return state if revision == 0 else None
     if not state.revision.may_be(revision):
         return None
-    return state if state.revision.exact else KeyState(value, Number(revision, True))
+    return state if state.revision.exact else KeyState(value, Number(revision, exact=True))
 
 
 def _write(state: KeyState, value: object, output: Heard) -> KeyState | None:
+    """Return the state after a write, or None if the revision in its output is not higher than the key's."""
     revision = state.revision.next(output)
     return None if revision is None else KeyState(value, revision)
 
@@ -234,7 +244,7 @@ def _write_at_revision(state: KeyState, expected: int, value: Scalar, output: He
         return None if revision is None else KeyState(state.value, revision)
     if not state.revision.may_be(expected):
         return None
-    return _write(KeyState(state.value, Number(expected, True)), value, output)
+    return _write(KeyState(state.value, Number(expected, exact=True)), value, output)
 
 
 def _is_pair(output: tuple[Scalar, ...]) -> bool:
@@ -257,6 +267,7 @@ def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
     there are no families.
     """
     told = {revision for operation in operations for revision in _told_revisions(operation)}
+    # A trait is a value or a revision. The traits of one operation are joined, as in a union-find.
     roots: dict[Hashable, Hashable] = {}
     first_traits: list[Hashable] = []
     for operation in operations:
@@ -283,6 +294,7 @@ def _root(roots: dict[Hashable, Hashable], trait: Hashable) -> Hashable:
 
 
 def _told_revisions(operation: Operation) -> Iterator[Scalar]:
+    """Yield the revision that the operation's answer names, if it names one."""
     told = operation.output
     if isinstance(told, tuple):
         yield told[1]

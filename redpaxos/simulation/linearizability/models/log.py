@@ -5,6 +5,8 @@
     length() → the last revision
 
 Revisions have no gaps. If a real log shares its numbers with others, record the rank of each entry.
+
+The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no answer.
 """
 
 from collections import Counter
@@ -52,7 +54,10 @@ class Entries:
 
 
 def _far_ancestor(parent: Entries) -> Entries:
-    """Return the distant ancestor for a child of this node."""
+    """Return the distant ancestor for a child of this node.
+
+    Two jumps of equal length are merged into one, and otherwise the jump is to the parent. That keeps `at` logarithmic.
+    """
     near = parent.far
     far = parent.far.far
     return far if parent.length - near.length == near.length - far.length else parent
@@ -91,6 +96,7 @@ class AppendOnlyLog(Model[Entries]):
         raise refuse(self, input, output, _USAGE)
 
     def _propose(self, state: Entries, value: Scalar, output: Heard) -> Entries | None:
+        """Return the log with the value appended, or None if any answer of the history contradicts that."""
         revision = state.length + 1
         if output is not UNKNOWN and output != revision:
             return None
@@ -114,16 +120,20 @@ class AppendOnlyLog(Model[Entries]):
             raise refuse(self, input, output, _USAGE)
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
+        """Return a model that knows which values the answers have shown at which revisions."""
         told: dict[int, Scalar] = {}
         for operation in operations:
             told |= _told(operation)
         proposed = Counter(operation.input[1] for operation in operations if operation.input[0] == "propose")
         needed = Counter(told.values())
         return type(self)(
-            told, frozenset(needed), frozenset(value for value in needed if proposed[value] <= needed[value])
+            told,
+            seen=frozenset(needed),
+            reserved=frozenset(value for value in needed if proposed[value] <= needed[value]),
         )
 
     def canonical(self, input: Input) -> tuple[object, ...]:
+        """Return the input with UNSEEN for a value that no answer mentions, as all those are alike."""
         hidden = input[0] == "propose" and self._seen is not None and input[1] not in self._seen
         return ("propose", UNSEEN) if hidden else input
 
@@ -134,6 +144,7 @@ class AppendOnlyLog(Model[Entries]):
         return output if input[0] == "propose" and isinstance(output, int) else None
 
     def describe(self, state: Entries) -> str:
+        """Return the length of the log, and its last five values."""
         first = max(1, state.length - 4)
         shown = [text_of(state.at(revision)) for revision in range(first, state.length + 1)]
         return f"{state.length} entries{', the last ' if shown else ''}{' '.join(shown)}"

@@ -4,6 +4,8 @@ The clients do so whether or not the cluster has the release for that.
 
 The keys are created once and never written otherwise, so the number is the sum of the additions, and a key's version
 counts its claims.
+
+A *claim* is a further key by which a client holds one of these keys, as for an item of a queue.
 """
 
 from random import Random
@@ -37,8 +39,8 @@ def with_contention(plan: Plan) -> Plan:
     """
     chance = Random(f"contention {plan.seed}")
     has_keys = any(request.key == KEY_VALUE for client in plan.clients for request in client.requests)
-    may_turn = any(node.release >= CLAIM_RELEASE or node.upgraded_at is not None for node in plan.nodes)
-    if not has_keys or not may_turn:
+    may_get_release = any(node.release >= CLAIM_RELEASE or node.upgraded_at is not None for node in plan.nodes)
+    if not has_keys or not may_get_release:
         return plan
     return contending(plan, chance) if chance.random() < _RUN_SHARE else plan
 
@@ -57,10 +59,11 @@ def contending(plan: Plan, chance: Random) -> Plan:
 
 
 def _request(chance: Random, at: float, name: str) -> Request:
+    """Draw one request: add to the number, create a key, list or claim free keys, or delete a key's claims."""
     key = chance.choice(JOB_KEYS)
     free = Free(_JOBS, limit=chance.randint(1, 2))
     add = Add("sum", chance.randint(-9, 9))
     claim = ClaimFree(free, name.encode())
     create = CompareAndSet(key, 0, b"")
     asked = chance.choice((add, add, claim, claim, create, create, Delete(key + CLAIM_MARK, prefix=True), free))
-    return Request(at, "ask" if asked is free else "call", KEY_VALUE, name, encode(asked), 1.0)
+    return Request(at, "ask" if asked is free else "call", KEY_VALUE, name, encode(asked), timeout=1.0)

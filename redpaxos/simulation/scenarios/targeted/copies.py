@@ -10,6 +10,9 @@ the decision, but at least one has heard the voter since its copy was taken. Tha
 decision.
 
 A clone starts beside its original on good links, and the original has to go on. A founder beside them has to wait.
+
+A store's *life* is its writes from one start on; members record how many there were. A fault of 9 seconds lasts until
+the faults are over, which is when the *calm* begins.
 """
 
 from random import Random
@@ -54,6 +57,7 @@ def with_copies(plan: Plan) -> Plan:
     """
     chance = Random(f"copies {plan.seed}")
     drawn = chance.random()
+    # The shares add up: each change gets the draws between the share before it and its own.
     for share, change in ((0.08, copying), (0.1, revert_voter), (0.11, clone_beside_original), (0.13, emptying)):
         if drawn < share:
             changed = change(plan, chance)
@@ -112,6 +116,7 @@ def emptying(plan: Plan, chance: Random) -> Plan:
     clients = tuple(
         replace(client, requests=(first, *client.requests, *more)) for client, more in zip(clients, again, strict=True)
     )
+    # With an amount, frames of the former cluster may still reach the new one.
     fault = Fault(
         chance.uniform(TURN_SECONDS, plan.chaos_seconds),
         EMPTIED,
@@ -147,7 +152,7 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
         Fault(reverted_at, "crash", tuple(voters), seconds=9.0),
     ]
     if healed_at > reverted_at and kind != MEMORY_REVERTED:
-        # The copy overtakes the counts of its later life, before a witness hears it.
+        # By many restarts, the copy counts more starts and writes than the original had, before a witness hears it.
         faults.append(Fault(reverted_at + 0.01, "restart loop", (voter,), seconds=0.2, amount=0.005))
     if len(others) > 1 and chance.random() < 0.7:
         # The next proposer is no witness itself, and the witness never reaches the copy.
@@ -156,7 +161,7 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
         )
         faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), seconds=9.0))
     # With these, a machine that is reverted with its memory overtakes the counts without a restart.
-    burst = tuple(Request(reverted_at + 0.1, "decide", f"e{step}", f"e{step}", b"3", 0.1) for step in range(40))
+    burst = tuple(Request(reverted_at + 0.1, "decide", f"e{step}", f"e{step}", b"3", timeout=0.1) for step in range(40))
     clients = (
         _writer(voters[0], split_at),
         deciding_client("c1", voters[0], b"1", split_at),
@@ -191,7 +196,10 @@ def _writer(node: str, until: float) -> ClientPlan:
     steps = range(round((until - TURN_SECONDS) * 5))
     return ClientPlan(
         "c0",
-        tuple(Request(TURN_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", 0.2) for step in steps),
+        tuple(
+            Request(TURN_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", timeout=0.2)
+            for step in steps
+        ),
         node,
     )
 

@@ -12,6 +12,10 @@ Random faults rarely happen in these orders.
 
 A few runs use production stores on real files, and take as long as several others. They have additional disk faults:
 power cuts during writes and, on nodes outside the core, flipped bits and old copies.
+
+The *guard* is the file beside a store that detects an old copy of it. The *core* is the nodes that have to make
+progress once the faults are over. In a *duel*, several proposers compete. The *owner of first ballots* is the one node
+that may propose for a decree without phase 1.
 """
 
 from random import Random
@@ -77,7 +81,7 @@ def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
         links=LinkPlan(delay_seconds=0.001, spread_seconds=chance.choice((0.0, 0.005)), reorders=True),
         clients=(
             ClientPlan("c1", _make_requests(chance, "1", count, first_at, seconds), owner, lane_count=count),
-            ClientPlan("c2", _make_requests(chance, "2", count, again_at, 0.5), owner, lane_count=count),
+            ClientPlan("c2", _make_requests(chance, "2", count, again_at, timeout=0.5), owner, lane_count=count),
         ),
         chaos_seconds=again_at + 0.6,
     )
@@ -116,6 +120,7 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
     healed_at = lost_at + chance.uniform(-0.1, 0.3)
     faults = (
         Fault(cut_at, "split", tuple(names), seconds=healed_at - cut_at, amount=float(size)),
+        # The other voters stay down until all faults are over.
         Fault(lost_at, "crash", tuple(rest), seconds=9.0),
         Fault(lost_at, "wipe", (forgetful,), seconds=chance.uniform(0.0, 0.1)),
     )
@@ -143,9 +148,9 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
 def deciding_client(name: str, node: str, value: bytes, at: float) -> ClientPlan:
     """Return a client that has decrees decided through one node, and then proposes an entry to the log."""
     wants = tuple(
-        Request(at, "decide", f"d{number}", f"{name}-{number}", value, 0.3) for number in range(_DECREE_COUNT)
+        Request(at, "decide", f"d{number}", f"{name}-{number}", value, timeout=0.3) for number in range(_DECREE_COUNT)
     )
-    return ClientPlan(name, (*wants, Request(at, "propose", "", name, value, 0.5)), node)
+    return ClientPlan(name, (*wants, Request(at, "propose", id=name, value=value, timeout=0.5)), node)
 
 
 def with_real_stores(plan: Plan) -> Plan:

@@ -4,6 +4,9 @@ A mistake in phase 1 or 2 shows only if several proposers interrupt each other. 
 at different ballots, and no node sees all votes. In a duel each client uses its own proposer, and all clients ask for
 the same thing at the same time. Random cuts let each message reach other nodes. That gives twenty times as many
 contested slots for each step.
+
+A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
+calm, and have to make progress there. The *store* is the key-value store.
 """
 
 from random import Random
@@ -38,14 +41,18 @@ def duel_for_decrees(plan: Plan, chance: Random) -> Plan:
         ]
         clients.append(ClientPlan(f"c{number}", tuple(requests), proposers[number % len(proposers)]))
     return _with_duel_faults(
-        replace(plan, nodes=nodes, members=members, clients=tuple(clients)), chance, 0.4 + count * gap_seconds
+        replace(plan, nodes=nodes, members=members, clients=tuple(clients)),
+        chance,
+        chaos_seconds=0.4 + count * gap_seconds,
     )
 
 
 def _draw_request(chance: Random, number: int, index: int, at: float, gap_seconds: float) -> Request:
-    """Return a request to decide a decree at this time, or to query it a little later."""
+    """Return client `number`'s request to decide decree `index` at this time, or to query it a little later."""
     if chance.random() < 0.2:
-        return Request(at + gap_seconds * chance.random(), "query", f"d{index}", f"c{number}-{index}", b"", gap_seconds)
+        return Request(
+            at + gap_seconds * chance.random(), "query", f"d{index}", f"c{number}-{index}", timeout=gap_seconds
+        )
     return Request(at, "decide", f"d{index}", f"c{number}-{index}", b"%d" % chance.randint(0, 9), gap_seconds)
 
 
@@ -57,12 +64,12 @@ def duel_for_the_log(plan: Plan, chance: Random) -> Plan:
         requests = []
         for index in range(chance.randint(2, 8)):
             request_id = f"c{number}-{index}" if chance.random() < 0.6 else f"shared-{index}"
-            requests.append(Request(0.1, "propose", "", request_id, b"%d" % index, 0.2))
+            requests.append(Request(0.1, "propose", id=request_id, value=b"%d" % index, timeout=0.2))
         clients.append(ClientPlan(f"c{number}", tuple(requests)))
     duel = replace(
         plan, nodes=nodes, members=members, settings=with_short_timeouts(plan.settings, chance), clients=tuple(clients)
     )
-    return _with_duel_faults(duel, chance, 0.8)
+    return _with_duel_faults(duel, chance, chaos_seconds=0.8)
 
 
 def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
@@ -73,10 +80,10 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
     """
     nodes, members, _ = _draw_nodes(chance)
     settings = with_short_timeouts(plan.settings, chance)
-    clients = draw_store_clients(chance, 0.7, nodes)
+    clients = draw_store_clients(chance, chaos_seconds=0.7, nodes=nodes)
     impatient = tuple(replace(client, patience_seconds=chance.choice((0.02, 0.05))) for client in clients)
     duel = _with_duel_faults(
-        replace(plan, nodes=nodes, members=members, settings=settings, clients=impatient), chance, 0.7
+        replace(plan, nodes=nodes, members=members, settings=settings, clients=impatient), chance, chaos_seconds=0.7
     )
     if chance.random() < 0.5:
         return duel
@@ -194,11 +201,13 @@ def _with_duel_faults(plan: Plan, chance: Random, chaos_seconds: float) -> Plan:
         late_seconds=0.2,
         reorders=True,
     )
+    # A node of the core must keep its disks, or the core could make no progress.
     safe = [fault for fault in faults if fault.kind != "wipe" or fault.targets[0] not in core]
     return replace(plan, links=links, faults=tuple(safe), chaos_seconds=chaos_seconds, core=core)
 
 
 def _draw_fault(chance: Random, kind: str, names: tuple[str, ...], chaos_seconds: float) -> Fault:
+    """Draw a short fault of one node. For a power cut while sending, `amount` publishes still succeed."""
     at = chance.uniform(0.2, chaos_seconds)
     seconds = chance.uniform(0.0, 0.2)
     return Fault(at, kind, (chance.choice(names),), seconds=seconds, amount=chance.randint(0, 3))

@@ -61,15 +61,15 @@ def _for_ephemeral_key(request: Request, chance: Random) -> Request:
     asked = command_decoder.decode(request.value)
     match asked:
         case Put() | CompareAndSet():
-            lasting = replace(asked, key=PREFIX + asked.key, ephemeral=chance.random() < _EPHEMERAL_SHARE)
-            return replace(request, value=encode(lasting))
+            write = replace(asked, key=PREFIX + asked.key, ephemeral=chance.random() < _EPHEMERAL_SHARE)
+            return replace(request, value=encode(write))
         case Get() | Delete(prefix=False):
             return replace(request, value=encode(replace(asked, key=PREFIX + asked.key)))
     return request
 
 
 def with_expiring_keys(plan: Plan) -> Plan:
-    """Return the same plan or, if it uses the key-value store, perhaps one with such keys.
+    """Return the same plan or, if it uses the key-value store, perhaps one with keys that have a time to live.
 
     A separate random stream leaves all other draws unchanged.
     """
@@ -79,16 +79,17 @@ def with_expiring_keys(plan: Plan) -> Plan:
 
 
 def expiring(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with a client that writes, reads and deletes such keys all through the chaos."""
+    """Return the plan with a client that writes, reads and deletes keys with a time to live while faults happen."""
     times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_REQUEST_COUNT))
     requests = tuple(_expiring_request(chance, at, f"expiring-{number}") for number, at in enumerate(times))
     return replace(plan, clients=(*plan.clients, ClientPlan("expiring", requests, lane_count=2)))
 
 
 def _expiring_request(chance: Random, at: float, name: str) -> Request:
+    """Draw a write with a time to live, or a plain put, delete or get of the same few keys."""
     key = f"{PREFIX}-brief-{chance.randrange(_KEY_COUNT)}"
     ttl = chance.choice((0.001, 0.05, 0.3, 1.0))
     put = Put(key, name.encode())
     writes = (put, put, replace(put, ephemeral=True), CompareAndSet(key, 0, put.value))
     asked = chance.choice((*(Expiring(write, ttl) for write in writes), put, Delete(key), Get(key)))
-    return Request(at, "ask" if isinstance(asked, Get) else "call", KEY_VALUE, name, encode(asked), 1.0)
+    return Request(at, "ask" if isinstance(asked, Get) else "call", KEY_VALUE, name, encode(asked), timeout=1.0)

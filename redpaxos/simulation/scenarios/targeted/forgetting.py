@@ -1,6 +1,9 @@
 """Plans in which the cluster forgets: it truncates or trims logs, lets ids expire, and forgets decrees.
 
 Where logs are truncated, nodes are down so long that they need the state of another node.
+
+A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
+calm, and have to make progress there.
 """
 
 from random import Random
@@ -13,8 +16,10 @@ from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import draw_store_clients
 
+# One second, in days.
 _SECOND_DAYS = 1 / (24 * 60 * 60)
 _RUN_SHARE = 0.04
+# So many sets of clients are drawn, to make the log long.
 _WORK_ROUNDS = 3
 _TRANSFER = "redpaxos.paxos.replica.snapshot_transfer"
 
@@ -97,6 +102,7 @@ def with_forgetting(plan: Plan) -> Plan:
     A separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"forgetting {plan.seed}")
+    # Forgetting is most likely to go wrong together with truncated logs or new members.
     is_rewarding = plan.settings.kept_log_bytes < 1000 or any(node.comes_later for node in plan.nodes)
     share = 0.5 if is_rewarding else 0.02
     return forgetting(plan, chance) if chance.random() < share else plan
@@ -111,11 +117,13 @@ def forgetting(plan: Plan, chance: Random) -> Plan:
         number = chance.randrange(12)
         if chance.random() < 0.7:
             requests.append(
-                Request(at, chance.choice(("propose", "door")), "", f"again-{number}", b'"a%d"' % number, 0.5)
+                Request(
+                    at, chance.choice(("propose", "door")), id=f"again-{number}", value=b'"a%d"' % number, timeout=0.5
+                )
             )
         else:
             verb = chance.choice(("decide", "forget"))
-            requests.append(Request(at, verb, f"brief-{number % 2}", f"brief-{place}", b'"b%d"' % place, 0.5))
+            requests.append(Request(at, verb, f"brief-{number % 2}", f"brief-{place}", b'"b%d"' % place, timeout=0.5))
     limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", chance.choice((1, 3))))
     clients = (*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3))
     return upgraded(replace(plan, settings=settings, limits=limits, clients=clients))

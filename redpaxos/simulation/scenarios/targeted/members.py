@@ -2,6 +2,9 @@
 
 New nodes replace lost members or join the others. Members are removed, and nodes come back under their names on empty
 disks.
+
+A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
+calm, and have to make progress there. A *seat* is a node's place among the members.
 """
 
 from random import Random
@@ -28,6 +31,7 @@ _OTHER_LOSSES = frozenset(
     ("wipe", "wrong disk", "old copy", "old log", FLIPPED, SNAPSHOT_LOST, REMOVED, RETURNED, *COPIES, EMPTIED)
 )
 _MIN_MEMBER_COUNT = 3
+# The share of new nodes that replace a lost member. The others only join.
 _LOSS_SHARE = 0.7
 _SEAT_CHANGE_SHARE = 0.03
 # How long the calm may take for each change.
@@ -55,6 +59,7 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         return plan
     roles = {node.name: node.roles for node in plan.nodes}
     proposers = {node.name for node in plan.nodes if "proposer" in node.roles and node.priority}
+    # The members after the changes so far.
     there = list(plan.members)
     faults = list(plan.faults)
     new_nodes = list[NodePlan]()
@@ -68,6 +73,7 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         proposers = proposers.difference(lost) | ({name} if "proposer" in roles[name] else set())
         there = [*(member for member in there if member not in lost), name]
         new_nodes.append(NodePlan(name, roles[name], comes_later=True, release=RELEASE))
+        # A fault with an amount lets the replaced member start again later, unaware of the change.
         kind = REPLACED if lost else JOINED
         faults.append(
             Fault(at, kind, (*lost, name), seconds=chance.choice((0.0, 0.0, 0.2)), amount=float(chance.random() < 0.3))
@@ -98,6 +104,7 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
     if not tolerates_changes(plan):
         return plan
     proposers = {node.name for node in plan.nodes if "proposer" in node.roles and node.priority}
+    # The members after the changes so far.
     there = set(plan.members)
     changes = list[Fault]()
     for at in sorted(chance.uniform(0.05, plan.chaos_seconds) for _ in range(chance.randint(1, 4))):
@@ -112,6 +119,7 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
         loses_disks = name not in gone and may_be_lost and chance.random() < 0.4
         kind = RETURNED if name in gone or loses_disks else REMOVED
         there = there | {name} if kind == RETURNED else there - {name}
+        # With an amount, a removed member is lost before its removal, and a returned member's old disks turn up.
         amount = float((may_be_lost or kind == RETURNED) and chance.random() < 0.5)
         changes.append(Fault(at, kind, (name,), seconds=chance.choice((0.0, 0.3, 1.0, 2.0)), amount=amount))
     if not changes:

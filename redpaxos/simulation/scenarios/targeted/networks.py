@@ -1,6 +1,8 @@
 """Plans with another network: two or three Redis servers, which fail one by one, or links as slow as across an ocean.
 
 The settings, made for fast links, must still let the cluster make progress.
+
+The *calm* is the last part of a run, without faults, in which that progress is due.
 """
 
 from random import Random
@@ -14,7 +16,7 @@ from redpaxos.simulation.scenarios.plan import Fault, Plan
 _SEVERAL_SERVERS_SHARE = 0.06
 _SLOW_LINKS_SHARE = 0.03
 _DELAY_SECONDS = (0.05, 0.4)
-# A step that takes a hundred delays needs ten seconds or more here, but almost no time in other clusters.
+# The calm is longer by this many delays, which take almost no time in other clusters.
 _DELAYS = 100
 
 

@@ -5,6 +5,9 @@ so most of these plans have good links between their faults.
 
 One plan reverts or clones a member under that caller: the leader, a partner, or a member that is no partner and so
 seldom votes.
+
+A *lane* is an actor's short path for a frame that comes alone. The *partners* are the few acceptors to which a leader
+sends a lone proposal first. The *core* is the nodes that have to make progress once the faults are over.
 """
 
 from random import Random
@@ -55,6 +58,7 @@ def sequential(plan: Plan, chance: Random) -> Plan:
     """Return the plan with one caller in place of its clients. It keeps its faults."""
     caller = draw_sequential_caller(chance, 0.0, plan.chaos_seconds)
     links = _draw_good_links(chance) if chance.random() < _GOOD_LINKS_SHARE else plan.links
+    # A drawn limit on values may be so low that it refuses the caller's operations.
     settings = replace(plan.settings, value_bytes=Settings().value_bytes)
     return replace(plan, clients=(caller,), links=links, settings=settings)
 
@@ -97,5 +101,16 @@ def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, me
     fault = Fault(copied_at, kind, (name,), seconds=age_seconds, amount=_AFTER_COPY_SECONDS if is_clone else 0.0)
     caller = draw_sequential_caller(chance, TURN_SECONDS, end)
     return upgraded(
-        Plan(seed, nodes, names, QUICK, LinkPlan(), (caller,), (fault,), end, core, calm_seconds=10.0, is_admitted=True)
+        Plan(
+            seed,
+            nodes,
+            members=names,
+            settings=QUICK,
+            clients=(caller,),
+            faults=(fault,),
+            chaos_seconds=end,
+            core=core,
+            calm_seconds=10.0,
+            is_admitted=True,
+        )
     )

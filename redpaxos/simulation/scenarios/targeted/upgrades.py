@@ -29,6 +29,7 @@ def upgrading(plan: Plan, chance: Random) -> Plan:
     """Return the plan with some nodes of a former release, most of which are stopped and come back with this one."""
     nodes = []
     faults = list(plan.faults)
+    # The seed chooses one of the releases before this one.
     former = 1 + plan.seed % (RELEASE - 1)
     # More than three members may be founded as this release without a silent one, which has to be upgraded before it
     # takes part.
@@ -37,6 +38,7 @@ def upgrading(plan: Plan, chance: Random) -> Plan:
         if node.comes_later or chance.random() < new_share:
             nodes.append(replace(node, release=RELEASE))
         elif chance.random() < 0.15:
+            # This node is never upgraded.
             nodes.append(replace(node, release=former))
         else:
             at = chance.uniform(0.0, plan.chaos_seconds / 2)
