@@ -50,7 +50,7 @@ def elect(
             return
         # Closing the client gives the lock back.
         lock = client.lock(name, holder=holder, ttl=ttl)
-        lock.acquire(float("inf"), timeout=timeout)
+        lock.acquire(float("inf"), timeout=timeout)  # Waits for ever; `timeout` is for each answer.
         _print_leader(name, Claim(holder, lock.token), as_json=as_json)
         lock.lost.wait()
         raise LockLostError(f"{holder!r} has lost the leadership of {name!r}")

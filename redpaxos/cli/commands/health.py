@@ -8,6 +8,7 @@ from redpaxos.cli.options import Cluster, Urls, config_option, env_option, login
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.errors import NotDoneError
 
+# The longest wait for the reports of the nodes, in which a node that is down never answers.
 _REPORT_SECONDS = 1.0
 
 
@@ -34,12 +35,13 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_well = seconds is not None and not verdict.is_half_restored
         if is_well or verdict.well:
+            # The read's result leads. The notes name missing nodes, and warn if one more loss would stop the cluster.
             notes = (line, *verdict.absences(), verdict.last_reserve())
             line = "; ".join(filter(None, notes))
         else:
             # The reports of the nodes explain more than the error of the read.
             line = verdict.line
-    except NotDoneError as error:
+    except NotDoneError as error:  # There is no connection to Redis.
         line = str(error)
     if as_json:
         print_json({"cluster": cluster.name, "well": is_well, "read_seconds": seconds, "line": line})

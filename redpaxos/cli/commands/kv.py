@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
 # How long `kv watch` waits for the store's revision, which it needs only for a warning.
 _WARNING_SECONDS = 1.0
+# The most entries that each of a transaction's three lists may have.
 _TXN_COUNT = 128
+# A condition's number is below this in size, so that it fits the 64 bits that a message has for it.
+_NUMBER_LIMIT = 2**62
 _TXN_HELP = """Execute one list of operations if all conditions hold, and another list if not, in one atomic step.
 
 TRANSACTION is JSON. Use - to read it from standard input:
@@ -166,6 +169,7 @@ def cas(
     with cluster.connect() as client:
         swap = client.kv.cas(key, content, revision=revision, ttl=ttl, timeout=timeout)
     record = {"succeeded": swap.succeeded, "revision": swap.revision, "current": _record(swap.current)}
+    # As text, a failure prints nothing to standard output; its reason goes to standard error below.
     if swap.succeeded or as_json:
         print_result(record, str(swap.revision), as_json=as_json)
     if swap.succeeded:
@@ -239,9 +243,10 @@ def watch(*, prefix: str, from_revision: int | None, node: str, cluster: Cluster
 
 def _warn_of_later_revision(client: "Client", revision: int, node: str) -> None:
     """Warn if the store has not reached the revision yet: it may be from an earlier cluster of the same name."""
-    with suppress(NotDoneError):
+    with suppress(NotDoneError):  # A missing answer costs only the warning, and must not end the watch.
+        # A listing of no keys still has the store's revision.
         reached = client.kv.ls(limit=0, consistency="stale", node=node, timeout=_WARNING_SECONDS).revision
-        if revision > reached + 1:
+        if revision > reached + 1:  # To begin with the very next change is usual.
             say(f"the store is at revision {reached}; waiting for revision {revision}")
 
 
@@ -306,7 +311,7 @@ def _condition(*words: Any) -> "Condition":
         case ["value", str(key), "=" | "!=" | "<" | ">" as relation, str(operand)]:
             return Condition(key, Subject.VALUE, relation, operand.encode())
         case ["revision" | "version" as subject, str(key), "=" | "!=" | "<" | ">" as relation, int(number)] if (
-            abs(number) < 2**62
+            abs(number) < _NUMBER_LIMIT
         ):
             return Condition(key, Subject[subject.upper()], relation, number)
         case _:
@@ -353,6 +358,7 @@ def _print_written(record: dict[str, Any], text: str, previous: "Item | None", *
 
 
 def _print_item(item: "Item", *, as_json: bool, with_key: bool) -> None:
+    """Print a key with its value and revision. Without `with_key`, the text form is the bare value, for scripts."""
     if as_json:
         print_json(_record(item))
     elif with_key:
@@ -362,6 +368,7 @@ def _print_item(item: "Item", *, as_json: bool, with_key: bool) -> None:
 
 
 def _print_change(change: "Change", *, as_json: bool) -> None:
+    """Print one change that a watch has found. A change without a value is a deletion."""
     if as_json:
         print_json({"revision": change.revision, "key": change.key} | _value_record(change.value))
         return
@@ -385,6 +392,7 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
     """Print at least one line for each operation, so that people can match results and operations."""
     from redpaxos.kv import Append, Delete, Deleted, Expiring, Found, Range, appended_key
 
+    # First find the key, or the prefix, that the line names. An Expiring only wraps a write to give it a ttl.
     plain = operation.write if isinstance(operation, Expiring) else operation
     match plain:
         case Range(key):
@@ -394,22 +402,23 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
         case _:
             key = plain.key
     match operation, result:
-        case Range(), Found(()):
+        case Range(), Found(items=()):
             print_line(f"no key begins with {key}")
-        case _, Found(()):
+        case _, Found(items=()):
             print_line(f"there is no key {key}")
-        case _, Found(items, _, more):
+        case _, Found(items=items, more=more):
             for item in items:
                 _print_item(item, as_json=False, with_key=True)
             if more:
                 print_line(f"there are more keys that begin with {key}")
-        case Delete(_, by_prefix), Deleted(_, count):
+        case Delete(prefix=by_prefix), Deleted(count=count):
             print_line(f"{count} deleted: {key}{'…' if by_prefix else ''}")
         case _:
             print_line(f"written: {key}")
 
 
 def _result_record(result: "Written | Deleted | Found") -> dict[str, Any]:
+    """Return the result of one operation of a transaction, for the output as JSON."""
     from redpaxos.kv import Deleted, Found
 
     if isinstance(result, Found):
@@ -418,6 +427,7 @@ def _result_record(result: "Written | Deleted | Found") -> dict[str, Any]:
 
 
 def _record(item: "Item | None") -> dict[str, Any] | None:
+    """Return a key with its value and numbers, for the output as JSON. None stands for a key that does not exist."""
     if item is None:
         return None
     numbers = {"revision": item.revision, "created": item.created, "version": item.version}

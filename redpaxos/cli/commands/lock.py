@@ -27,11 +27,10 @@ _PAUSE_SECONDS = 1.0
 _PATIENCE_SECONDS = 2.0
 # How long a command that hangs gets to end, before it is killed.
 _END_SECONDS = 5.0
-# Shares of the lock's ttl, counted from when the cluster last confirmed the lock. After them this process asks the
-# cluster again, stops the command, and kills the command.
-_ASK_SHARE = 1 / 3
-_STOP_SHARE = 2 / 3
-_KILL_SHARE = 0.9
+# Shares of the lock's ttl, counted from when the cluster last confirmed the lock.
+_ASK_SHARE = 1 / 3  # Then this process asks the cluster again.
+_STOP_SHARE = 2 / 3  # Without an answer by then, it tells the command to stop.
+_KILL_SHARE = 0.9  # Then it kills the command, shortly before the lock can expire.
 # These sound like commands. As names of locks they would run the next word as a program.
 _VERBS = ("acquire", "release", "unlock", "status")
 
@@ -71,7 +70,7 @@ class RunCommand(click.Command):
         `NAME --ttl 5 ls -l` becomes `--ttl 5 -- NAME ls -l`, because click takes nothing behind `--` for an option.
         """
         options, rest = self._split(ctx, args)
-        if not rest or options[-1:] == ["--"]:
+        if not rest or options[-1:] == ["--"]:  # There is no NAME, or the user has put `--` before it already.
             return super().parse_args(ctx, options + rest)
         name = rest[0]
         later_options, command = self._split(ctx, rest[1:])
@@ -158,14 +157,14 @@ def run(
             "Missing argument 'COMMAND'. To hold a lock until Ctrl-C, use redpaxos elect NAME HOLDER"
         )
     if shutil.which(command[0]) is None:
-        found = shutil.which(command[0], os.F_OK)
+        found = shutil.which(command[0], mode=os.F_OK)  # Finds also a file that is not executable.
         reason = f"{found!r} is not executable" if found else f"there is no command {command[0]!r}"
         raise click.BadParameter(reason, param_hint="COMMAND")
-    write_in_background()
+    write_in_background()  # A reader of the output that stands still must not cost the lock.
     environment = environment_of(cluster)
     patience = math.inf if wait is None else wait
     deadline = time.monotonic() + patience
-    reported = ""
+    reported = ""  # The last error that was printed, so that it is not printed at every try.
     with Supervised(command) as supervised, Watchdog(watchdog) as life_signs:
         while True:
             try:
@@ -177,16 +176,17 @@ def run(
                     # The command may use the cluster too, and its token means something only there.
                     if client.cluster_id:
                         environment["REDPAXOS_CLUSTER_ID"] = client.cluster_id
-                    code, was_sure = run_held(held, ttl, supervised, life_signs, **environment)
+                    code, was_held_to_the_end = run_held(held, ttl, supervised, life_signs, **environment)
                     try:
                         held.release(timeout=timeout)
                     except OutcomeUnknownError:
-                        # The lock expires soon, and was held until the command ended.
-                        if not was_sure:
+                        # The lock expires by itself. The error matters only if the command may have outlasted the lock.
+                        if not was_held_to_the_end:
                             raise
                 return code
             except NotDoneError as error:
-                # A new client would take the other cluster for its own.
+                # Each try makes a new client. If only another cluster of this name answers, there is no further try,
+                # because the new client would take that cluster for its own.
                 if time.monotonic() + _PAUSE_SECONDS > deadline or isinstance(error, OtherClusterError):
                     raise
                 if str(error) != reported:
@@ -198,7 +198,7 @@ def run(
 
 def _acquire(held: "Lock", wait: float, timeout: float) -> bool:
     """Wait for the lock for at most `wait` seconds, and print who holds it."""
-    claims = held.claims(timeout=timeout) if wait else []
+    claims = held.claims(timeout=timeout) if wait else []  # The holder comes first, and then those who wait.
     if claims:
         say(f"waiting for lock {held.name}, held by {claims[0].holder}")
     is_acquired = held.acquire(wait, timeout=timeout)
@@ -215,7 +215,7 @@ def run_held(
     While the command runs, this process asks the cluster again and again whether it still holds the lock.
     Raises NotDoneError if the command was not started, and LockLostError if it had to be stopped.
     """
-    watchdog = watchdog or Watchdog()
+    watchdog = watchdog or Watchdog()  # Without a time, a watchdog never stops the command.
     # When the last question that confirmed the lock was sent. The lock cannot expire before `ttl` has passed since.
     confirmed_at = time.monotonic()
     if not held.holds(timeout=ttl * _ASK_SHARE):
@@ -248,7 +248,7 @@ def run_held(
             except NotDoneError as error:
                 reason = str(error)
                 if time.monotonic() < stop_at:
-                    continue
+                    continue  # The lock cannot have expired yet, so there is time to ask again.
                 is_held = False
             if not is_held:
                 # The command may have ended while the cluster was asked.
@@ -260,7 +260,7 @@ def run_held(
                 raise LockLostError(f"the command was stopped, because lock {held.name!r} could not be kept: {reason}")
             confirmed_at = asked_at
     finally:
-        command.end(0.0)
+        command.end(0.0)  # However this ends, kill at once what still runs, so that nothing outlasts the lock.
     was_held_to_the_end = not is_lost and time.monotonic() < confirmed_at + ttl
     return code, was_held_to_the_end
 

@@ -43,6 +43,7 @@ def show(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
     """Print the proposed values up to the end of the log."""
     with cluster.connect() as client:
         first = from_revision or client.first_revision(node=node, timeout=timeout)
+        # Revisions begin at 1. A later beginning that the user has not asked for needs an explanation.
         if first > (from_revision or 1):
             say(f"the log begins at revision {first}: earlier entries are trimmed")
         _print_log(client, first, node=node, follow=False, timeout=timeout, as_json=as_json)
@@ -94,7 +95,7 @@ def slots(*, from_slot: int, follow: bool, node: str, cluster: Cluster, timeout:
 
     printer = SlotPrinter(from_slot, as_json=as_json)
     with cluster.connect() as client:
-        if from_slot > 0:
+        if from_slot > 0:  # The first slot cannot lie beyond the end, so that needs no question.
             end = client.end_slot(node=node, timeout=timeout)
             if from_slot > end:
                 where = f" on {node}" if node else ""
@@ -124,7 +125,7 @@ def _print_log(client: "Client", from_revision: int, *, node: str, follow: bool,
     """Print the entries from a revision on; with `follow`, also new ones as they come."""
     from redpaxos.paxos.groups import LOG
 
-    if from_revision > 1:
+    if from_revision > 1:  # The first revision cannot lie beyond the end, so that needs no question.
         end = client.end_revision(node=node, timeout=timeout)
         if from_revision > end:
             where = f" on {node}" if node else ""
@@ -148,7 +149,7 @@ def patiently(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T
                 first = place(found) + 1
                 is_reported = False
         except OtherClusterError:
-            raise
+            raise  # Only another cluster of this name answers, and the position means nothing in its log.
         except NotDoneError as error:
             if not is_reported:
                 say(f"{error}; trying again until a node answers")

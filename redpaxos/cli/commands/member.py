@@ -44,6 +44,7 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         print_json(_record(cluster, members) | {"states": states, "waiting": list(waiting)})
         return
     for name in waiting:
+        # A node that waits under a member's name has an empty disk, and can only take that member's place.
         verb = "replace" if name in states else "add"
         states[name] = f"waits for: member {verb} {name}"
     width = max(map(len, states), default=0)
@@ -100,6 +101,7 @@ def _carry_out(
         )
         members = change(command)
     states = member_states(members, command.reports)
+    # Only members that do not simply lead or vote get a note.
     notes = "".join(f"; {name} {state}" for name, state in states.items() if state not in ("leads", "votes"))
     print_result(
         _record(cluster, members) | {"states": states}, f"the members are {members.shown}{notes}", as_json=as_json
@@ -107,4 +109,5 @@ def _carry_out(
 
 
 def _record(cluster: Cluster, members: "Membership") -> dict[str, Any]:
+    """Return the members for the output as JSON. `number` grows with each change of the members."""
     return {"cluster": cluster.name, "number": members.number, "members": members.members}

@@ -25,9 +25,10 @@ _log = logging.getLogger("redpaxos")
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 # These ask other programs to open their files again, which a node never has to do.
 _OTHER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
+# How often to look whether the starting node is up.
 _POLL_SECONDS = 0.05
-# Python handles a signal that comes just before a wait, or that another thread got, only after that wait. So none may
-# be long.
+# The longest wait of the main thread. It is short, because Python handles a signal that comes just before a wait, or
+# that another thread got, only after that wait.
 _SIGNAL_SECONDS = 0.5
 
 
@@ -136,13 +137,14 @@ def run(
     from redpaxos.node.incarnation import STOPS
     from redpaxos.node.options import make_node
 
-    write_in_background()
+    write_in_background()  # A reader of the log that stands still must not keep the node from voting.
     handler = FoldingHandler(sys.stderr, JsonLines(node_name, cluster.name) if log_format == "json" else None)
+    # The handler folds a burst of similar lines into a count, which it has to print before the command ends.
     context.call_on_close(handler.end_bursts)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     logging.getLogger("pykka").addFilter(_is_unexplained)
     if log_format != "json":
-        # The last line of the output says the same as this record.
+        # STOPS is the record of why the node has failed. The command's last line says the same.
         handler.addFilter(lambda record: record.msg != STOPS)
     options |= {
         "name": node_name,
@@ -170,7 +172,7 @@ def _await_end(running: "Node", *, as_json: bool) -> None:
     config = running.config
     while not running.is_ready:
         if running.wait(_POLL_SECONDS):
-            return
+            return  # The node was stopped before it was up.
     if as_json:
         print_json({"node": config.name, "cluster": config.cluster, "event": "up"})
     else:
@@ -182,7 +184,7 @@ def _await_end(running: "Node", *, as_json: bool) -> None:
         former_count = count
         count = running.incarnation_count
         if count != former_count:
-            # The objects of the former incarnation are frozen, so the collector would never free them.
+            # gc.freeze() has hidden the former incarnation's objects from the collector, which would never free them.
             gc.unfreeze()
             gc.collect()
             gc.freeze()
@@ -190,9 +192,9 @@ def _await_end(running: "Node", *, as_json: bool) -> None:
 
 def _tune_interpreter() -> None:
     """Collect garbage rarely, and switch between threads soon."""
-    # A node creates few reference cycles, and a search takes longer the more it has in memory.
-    gc.freeze()
-    gc.set_threshold(100_000, 50, 100)
+    # A node creates few reference cycles, and the collector's search for them takes longer the more is in memory.
+    gc.freeze()  # The collector skips all objects that exist by now.
+    gc.set_threshold(100_000, 50, 100)  # For the young, middle and old objects. Python 3.11 has 700, 10 and 10.
     # By default an acceptor would wait 5 ms with each step of a vote, while the learner beside it executes.
     sys.setswitchinterval(0.0002)
 
@@ -221,7 +223,7 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
 def _handle_signals(running: "Node") -> None:
     """Let the node leave on a signal to stop, and ignore the signals that are meant for other programs.
 
-    Without a terminal, SIGHUP is ignored too.
+    Without a terminal, SIGHUP is ignored too, because log rotation often sends it.
     """
 
     def leave(number: int) -> None:
@@ -240,9 +242,9 @@ def _handle_signals(running: "Node") -> None:
     has_terminal = foreground_group() is not None
     ignored = _OTHER_SIGNALS if has_terminal else (*_OTHER_SIGNALS, signal.SIGHUP)
     for number in ignored:
-        if signal.getsignal(number) == signal.SIG_DFL:
+        if signal.getsignal(number) == signal.SIG_DFL:  # A handler that the process already has stays.
             signal.signal(number, signal.SIG_IGN)
     for number in _STOP_SIGNALS:
-        # Under nohup the node outlives its terminal.
+        # A SIGHUP that is ignored, above or by nohup, stays so. Under nohup the node outlives its terminal.
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, leave_on_new_thread)

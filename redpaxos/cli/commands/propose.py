@@ -14,6 +14,7 @@ from redpaxos.cli.options import Cluster, Name
 from redpaxos.cli.output import print_decision
 from redpaxos.errors import IdUsedError, UndecidedError
 
+_NAME_CHARACTERS = 128  # The longest name that the nodes allow for a decree.
 _ID_HELP = (
     "Id of this request, which is executed only once. If the outcome is unknown, repeat the request with the same id."
 )
@@ -97,8 +98,9 @@ def decide(
     needs_value = mine or as_string or request_id is not None
     if needs_value and value is None:
         raise click.UsageError("--mine, --id and --string need a VALUE")
-    if not 0 < len(name) <= 128:
-        raise click.BadParameter(f"a decree's name has 1 to 128 characters, found {len(name)}", param_hint="NAME")
+    if not 0 < len(name) <= _NAME_CHARACTERS:
+        problem = f"a decree's name has 1 to {_NAME_CHARACTERS} characters, found {len(name)}"
+        raise click.BadParameter(problem, param_hint="NAME")
     proposal = None if value is None else value_of(value, sys.stdin.buffer, as_string=as_string)
     with cluster.connect() as client:
         try:

@@ -74,7 +74,7 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
             # The user may ask for more runs than when the file was made.
             campaign.run_count = max(campaign.run_count, runs)
         if resume is not None:
-            campaign.save(resume)
+            campaign.save(resume)  # So that a file that cannot be written is reported before the first run.
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--resume") from error
     except OSError as error:
@@ -177,6 +177,7 @@ def shrink(*, seed: int, scheduler: str, budget: int, save: Path | None, page: P
 
 
 def _load_plan(path: Path) -> "Plan":
+    """Read the file of --plan, and report any fault of it as a wrong use of that option."""
     from redpaxos.invalid import struct_from_json
     from redpaxos.simulation.scenarios.plan import Plan
 
@@ -198,6 +199,7 @@ def _write_page(path: Path | None, result: "Result") -> None:
 
 
 def _write(path: Path, content: bytes, option: str) -> None:
+    """Write a file, and report a failure as a wrong use of the `option` that named the file."""
     try:
         path.write_bytes(content)
     except OSError as error:
@@ -206,7 +208,10 @@ def _write(path: Path, content: bytes, option: str) -> None:
 
 @contextmanager
 def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
-    """Show a progress bar with the number of violations, if standard error is a terminal."""
+    """Show a progress bar with the number of violations, if standard error is a terminal.
+
+    Yields a function that moves the bar on by the runs that have just ended.
+    """
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
@@ -232,6 +237,7 @@ def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
 
 
 def _print_summary(total: "Totals", scheduler: str) -> None:
+    """Print the totals of all runs, how often each fault occurred, and how to repeat each violation."""
     from redpaxos.simulation.scenarios.fault_kinds import CONSEQUENCES, FAULTS
 
     ran = f"{total.run_count} runs, {total.step_count} steps, {total.virtual_seconds:.0f} virtual seconds"
@@ -252,6 +258,9 @@ def _print_summary(total: "Totals", scheduler: str) -> None:
 def _print_kinds(total: "Totals", kinds: dict[str, str]) -> None:
     """Print each of these kinds of fault, with its meaning and how often it occurred."""
     # Wrap lines for a terminal only, so that programs such as grep find one kind in each line.
+    # Without a terminal the fallback counts, which is wider than any line.
     columns = shutil.get_terminal_size(fallback=(1000, 0)).columns
     for name, meaning in kinds.items():
-        click.echo(click.wrap_text(f"{name}: {meaning}", columns, f"{total.fired[name]:8}  ", " " * 10))
+        count = f"{total.fired[name]:8}  "
+        blank = " " * 10  # As wide as the count.
+        click.echo(click.wrap_text(f"{name}: {meaning}", columns, initial_indent=count, subsequent_indent=blank))

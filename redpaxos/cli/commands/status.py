@@ -16,8 +16,9 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET
 if TYPE_CHECKING:
     from redpaxos.admin.health import Health
 
-# How long --check waits for the node itself, and then for the other nodes' reports.
+# How long --check waits for the node itself.
 _CHECK_SECONDS = 3.0
+# How long --check then waits for the other nodes' reports.
 _OTHERS_SECONDS = 0.5
 # How long to listen for nodes that wait to become members.
 _WAITING_SECONDS = 0.1
@@ -50,7 +51,7 @@ def status(
         from redpaxos.cli.terminal import watch_cluster
 
         with cluster.connect() as client:
-            watch_cluster(client, cluster.name, timeout, as_json=as_json)
+            watch_cluster(client, cluster.name, timeout, as_json=as_json)  # Never returns; Ctrl-C ends it.
     if check:
         checked = node or node_name
         if not checked:
@@ -69,6 +70,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
 
     with cluster.connect() as client:
         health = Health(client.status(timeout=timeout))
+        # Listening takes time, and is worth it only to explain why a member is missing.
         waiting = waiting_stores(client, _WAITING_SECONDS) if health.missing() else {}
     advice = priority_advice(health)
     if as_json:
@@ -136,6 +138,7 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
 
     with cluster.connect() as client:
         own = until_complete(name, client.reports(node=name, timeout=_CHECK_SECONDS))
+        # The verdict compares the node with the others. A node that does not answer needs no comparison.
         others = client.status(timeout=_OTHERS_SECONDS) if own else []
         health = Health(own + others)
     answering = list(health.nodes[name].answers) if own else []
@@ -165,13 +168,14 @@ def _print_table(health: "Health", names: list[str]) -> None:
         for cell, width in zip(row, widths, strict=True):
             parts.append((cell, _COLOURS[cell]) if cell in _COLOURS else cell)
             parts.append(" " * (width - len(cell) + 2))
-        print_line(*parts[:-1])
+        print_line(*parts[:-1])  # Without the padding of the last cell.
     for report in health.reports:
         if report.refused:
             counts = ", ".join(f"{kind} {count}" for kind, count in sorted(report.refused.items()))
             print_line(f"{report.node} refused: {counts}")
     for trouble in health.troubles():
         print_line((f"warning: {trouble.node}: {trouble.text}", "yellow"), err=True)
+    # The states of the Redis servers are shown only if a node has several, since a report proves that one works.
     if any(len(report.servers) > 1 for report in health.reports):
         for report in health.reports:
             for server in report.servers:

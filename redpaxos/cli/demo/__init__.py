@@ -24,7 +24,7 @@ from redpaxos.transport.base import TransportError
 
 def run(*, in_process: bool, keep: bool) -> int:
     """Run the demo. Return 0 if every check passed, and 1 if one failed."""
-    # An orderly exit cleans up the processes and directories.
+    # An orderly exit cleans up the processes and directories. 128 + N is the shell's exit code for the signal N.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda got, _: sys.exit(128 + got))
     quieten_transport()
@@ -43,6 +43,7 @@ def run(*, in_process: bool, keep: bool) -> int:
 
 
 def _make_stage(*, in_process: bool) -> Stage:
+    """Return the cluster for the demo. Only the one in this process needs fakeredis, which may not be installed."""
     if not in_process:
         from redpaxos.cli.demo.processes import ProcessStage
 
@@ -69,6 +70,7 @@ def _keep(stage: Stage, narrator: Narrator) -> None:
 
 
 def _next_commands() -> list[tuple[str, str]]:
+    """Return commands for the user to try after the demo, each with its purpose."""
     command = program()
     needed = "" if find_spec("fakeredis") else " (after pip install fakeredis)"
     return [
@@ -81,7 +83,7 @@ def _next_commands() -> list[tuple[str, str]]:
 def program() -> str:
     """Return the command that runs redpaxos from the user's current directory."""
     path = Path(sys.argv[0])
-    if path.name == "__main__.py":
+    if path.name == "__main__.py":  # The user has written `python -m redpaxos`.
         return f"{sys.executable} -m redpaxos"
     if path.is_absolute() and path.is_relative_to(Path.cwd()):
         return str(path.relative_to(Path.cwd()))

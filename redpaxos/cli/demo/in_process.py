@@ -18,7 +18,7 @@ class InProcessStage(Stage):
         self._nodes: dict[str, Node] = {}
 
     def open(self) -> list[str]:
-        """Return the version of fakeredis, which needs no start."""
+        """Make a server of fakeredis, and describe it by its version."""
         self.redis = self.enter_context(fakeredis.FakeRedis(server=fakeredis.FakeServer()))
         self.servers = self.redis
         return [f"fakeredis {version('fakeredis')}, in this process"]
@@ -42,7 +42,7 @@ class InProcessStage(Stage):
     def failure(self, node: str) -> str:
         """Return why the node has stopped, or an empty string if it runs."""
         try:
-            has_stopped = node not in self._nodes or self._nodes[node].wait(0.0)
+            has_stopped = node not in self._nodes or self._nodes[node].wait(timeout_seconds=0.0)
         except NodeFailedError as error:
             return str(error)
         return "it has stopped" if has_stopped else ""

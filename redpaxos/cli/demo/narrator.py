@@ -35,6 +35,7 @@ class Narrator:
 
     def __init__(self) -> None:
         if isinstance(sys.stdout, TextIOWrapper):
+            # An encoding that lacks a symbol such as ✓ must not end the demo.
             sys.stdout.reconfigure(errors="replace")
         self._console = Output(highlight=False, soft_wrap=True)
         self._chapter_count = 0
@@ -46,7 +47,7 @@ class Narrator:
     def chapter(self, title: str) -> None:
         """Print the numbered title of the next chapter."""
         self._chapter_count += 1
-        rule = "─" * max(0, _WIDTH - len(title) - 6)
+        rule = "─" * max(0, _WIDTH - len(title) - 6)  # Six columns are for the number and the spaces.
         self._print(f"\n [bold green]{self._chapter_count}[/]  [bold]{escape(title)}[/] [dim]{rule}[/]")
 
     def say(self, text: str) -> None:
@@ -107,10 +108,12 @@ class Narrator:
 
 
 def _name(name: str) -> str:
+    """Return the markup for the name of a node or client, in its colour and padded to a column."""
     return f"[bold {_COLOURS.get(name, 'white')}]{escape(name.ljust(_NAME_WIDTH))}[/]"
 
 
 def _ballot(message: dict[str, Any]) -> str:
+    """Return the markup for the message's ballot as ROUND.NODE, with the node in its colour."""
     round_number, node = message["ballot"]
     return f"[dim]ballot[/] {round_number}.[{_COLOURS.get(node, 'white')}]{escape(node)}[/]"
 

@@ -28,6 +28,7 @@ class ProcessStage(Stage):
         # The nodes stop first, because they need the servers for an orderly stop.
         self.callback(self._stop_nodes)
         self.servers = [server.url for server in self._servers]
+        # The demo's own client uses the last server, which outlives kill_server().
         self.redis = self.enter_context(self._servers[-1].client())
         urls = json.dumps(self.servers, ensure_ascii=False)
         self._config.write_text(f'cluster = "{CLUSTER}"\nmembers = {json.dumps(NODES)}\nredis = {urls}\n')
@@ -78,6 +79,7 @@ class ProcessStage(Stage):
         """Return commands that follow the log, propose a value and show the leader."""
         proposal = '\'{"value": "Hello, Paxos!"}\''
         propose = f"{program} propose 'Hello, Paxos!' --config {self._config}"
+        # Where it can, the demo shows that a plain PUBLISH is enough to propose.
         if shutil.which("redis-cli"):
             propose = f"redis-cli -s {self._servers[-1].socket} PUBLISH redpaxos:{CLUSTER}:propose {proposal}"
         nodes = ", ".join(f"{process.pid} ({node})" for node, process in sorted(self._nodes.items()))

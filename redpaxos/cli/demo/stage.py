@@ -24,9 +24,9 @@ class DemoError(RedpaxosError):
 class Stage(ExitStack, ABC):
     """Servers and three nodes. The end of its `with` statement stops everything, and removes all files."""
 
-    # Set by open(): what the nodes connect to, and a plain client of a server that survives.
-    servers: "Servers"
-    redis: "Redis"
+    # open() sets these two.
+    servers: "Servers"  # What the nodes connect to.
+    redis: "Redis"  # A plain client of a server that kill_server() leaves alive.
 
     def __init__(self) -> None:
         super().__init__()
@@ -53,5 +53,5 @@ class Stage(ExitStack, ABC):
         return ""
 
     def invitation(self, program: str) -> list[tuple[str, str]]:
-        """Return commands for the user to try on the cluster, each with its purpose."""
+        """Return commands for the user to try on the cluster, each with its purpose. `program` runs redpaxos."""
         return []

@@ -1,4 +1,9 @@
-"""Use `from redpaxos.redis.asyncio.lock import Lock` in place of `from redis.asyncio.lock import Lock`."""
+"""Use `from redpaxos.redis.asyncio.lock import Lock` in place of `from redis.asyncio.lock import Lock`.
+
+The mixin `OnCluster` does the work in blocking calls, which run in a greenlet here so that the event loop goes on.
+An *acquisition* is one time of holding the lock, and the lock's `local` knows which one is the caller's. A *block* is
+one `async with` statement on the lock.
+"""
 
 from collections.abc import Callable, Coroutine
 from functools import partial, update_wrapper
@@ -20,8 +25,9 @@ F = TypeVar("F", bound=Callable[..., Any])
 class _ForItsCaller(partial[Any]):
     """A coroutine method that acts for the task that calls it, even if `wait_for` runs the coroutine in another task.
 
-    For that it notes the calling task's flow of control at the call, before the coroutine runs. As a partial, it still
-    counts as a coroutine function.
+    For that it marks the caller's context with a *flow* at the call, before the coroutine runs. The other task inherits
+    that mark, by which the caller finds its acquisition later. As a partial, the method still counts as a coroutine
+    function.
     """
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -71,7 +77,7 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         return await run_in_greenlet(self._is_owned)
 
     async def release(self) -> None:
-        """Release this caller's acquisition, or the one that was handed over to it."""
+        """Release this caller's acquisition, or one that another caller has made and left to it."""
         acquisition = self._acquired("release")
         with self._releasing(acquisition):
             await self.do_release(acquisition.token)
@@ -106,12 +112,13 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
     async def __aenter__(self) -> Self:
         """Acquire the lock, and tie the acquisition to this `with`. Raises LockError if the wait is over first."""
         block = Block.of(self)
-        before = self.local.own()
+        before = self.local.own()  # An acquisition other than this one will be the block's.
         try:
             if not await self.acquire():
                 raise self._refusal()
             self._fill_block(block, before)
         except BaseException:
+            # `__aexit__` will not be called, although the lock may have been acquired just before the exception.
             self._cancel_block(block, before)
             raise
         return self
@@ -136,4 +143,5 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
                 await self.release()  # A subclass may have overridden it.
                 self._empty_block(block, held)
             else:
+                # release() would not find this acquisition, as when the block ends in another task than it began in.
                 await run_in_greenlet(partial(self._release_for_block, held))

@@ -14,7 +14,7 @@ _PAUSE_PER_OPERATION_SECONDS = 2e-6
 
 
 class DeadlineTimer:
-    """Calls `give_up` for each operation in the window whose deadline has come."""
+    """Calls `give_up` for each operation whose deadline has come. The `window` has all that have not ended."""
 
     def __init__(self, loop: Loop, window: Window, give_up: Callable[[PendingOperation], object]) -> None:
         self.next_check_at = inf
@@ -34,6 +34,7 @@ class DeadlineTimer:
         cancel_timer(self._timer)
 
     def _give_up_overdue(self) -> None:
+        """Give up the operations whose deadline has come, and set the timer for the earliest of the others."""
         now = self._loop.now
         operations = self._window.operations()
         for pending in operations:

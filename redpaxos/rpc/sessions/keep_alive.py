@@ -31,7 +31,7 @@ class KeepAliveTimer:
         return self._loop.now > max(self.heard_at, self.confirmed_at) + SURE_PART * self._ttl
 
     def start(self) -> None:
-        """Have `on_due` called once, a third of the `ttl` from now."""
+        """Have `on_due` called once, a third of the `ttl` from now. That leaves a third for the answer before doubt."""
         cancel_timer(self._timer)
         seconds = max(self._ttl / 3, _LEAST_INTERVAL_SECONDS)
         self._timer = self._loop.at(self._loop.now + seconds, self._on_due)

@@ -24,7 +24,7 @@ class ResendTimer:
 
     def __init__(self, loop: Loop, settings: CallSettings, on_due: Callable[[], object]) -> None:
         self.timer: Timer | None = None  # None between rounds.
-        self.round = 0
+        self.round = 0  # The number of the latest round. An operation notes the round in which it was sent.
         # The session sets these two at each answer.
         self.has_progressed = False  # Whether the leader has answered in this round.
         self.last_answered = 0  # The highest number of an operation that has an answer.
@@ -60,5 +60,6 @@ class ResendTimer:
             # Wait longer, because each repetition makes that queue longer: what is sent twice is in the log twice.
             self._patience_seconds = min(2 * self._patience_seconds, self._settings.last_patience_seconds)
         else:
+            # The leader keeps up, so the rounds get shorter again, by a quarter each time.
             self._patience_seconds = max(0.75 * self._patience_seconds, self._settings.first_patience_seconds)
         return EndedRound(late, is_leader_silent)

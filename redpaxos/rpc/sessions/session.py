@@ -29,6 +29,8 @@ from redpaxos.rpc.sessions.window import PendingOperation, Window
 
 _LONGEST_SEARCH_SECONDS = 1.0
 """Searches need not be frequent, because a new leader tells the clients that have asked."""
+_DOUBLING_COUNT = 30
+"""The pause before a search doubles at most this often, so that a long series of refusals overflows no float."""
 _UNKNOWN = "no answer came in time: the operation may have been executed, or may be later"
 # Python 3.11 is slow to find the members of an enum.
 _OPENED = ResultKind.OPENED
@@ -42,8 +44,8 @@ class SessionTable(Protocol):
     connection: Connection
     leaders: LeaderFinder
     settings: CallSettings
-    open_count: int
-    open_bytes: int
+    open_count: int  # How many operations of callers have not ended.
+    open_bytes: int  # The size of those operations.
     is_closed: bool
 
 
@@ -51,7 +53,8 @@ class ClientSession:
     """A client's session, which the cluster ends after `ttl` seconds of silence. The next operation opens a new one."""
 
     def __init__(self, sessions: SessionTable, ttl: float) -> None:
-        # Stand for what the cluster keeps while the session lasts, such as claims. An idle session without any expires.
+        # Each ephemeral stands for something that the cluster keeps only while the session lasts, such as a lock's key.
+        # While there is one, the session is kept alive.
         self.ephemerals: set[Hashable] = set()
         self.number = 0  # The cluster's number for the session; 0 while none is open.
         self._nonce = 0  # Names the request for a session; 0 while none is under way.
@@ -70,7 +73,7 @@ class ClientSession:
         self._leader = sessions.leaders.leader
         self._is_searching = False
         self._pause_seconds = 0.0  # How long to wait before the next search for a leader.
-        self._refusal_count = 0  # Of the attempts that have failed since the last result.
+        self._refusal_count = 0  # How many attempts at the leader have failed since the last result.
         self._refusal = ""  # Why the leader declined the last attempt; empty after any answer.
 
     @property
@@ -105,7 +108,7 @@ class ClientSession:
             self._is_flush_due = True
             loop.soon(self._flush)
         if sessions.is_closed or pending.deadline <= loop.now:
-            self._give_up(pending)
+            self._give_up(pending)  # The flush has not run yet, so the operation ends as not done.
         elif pending.deadline < self._deadlines.next_check_at:
             self._deadlines.check_at(pending.deadline)
 
@@ -119,7 +122,7 @@ class ClientSession:
         if leader == self._leader:
             return
         self._leader = leader
-        if self._nonce:
+        if self._nonce:  # The session is not open yet, so only the request for it is under way.
             self._open(leader)
         else:
             self._send_operations(leader, list(self._window.unanswered.values()))
@@ -149,7 +152,7 @@ class ClientSession:
         if self._leader is None:
             self._start_search()
         elif not self.number:
-            if not self._nonce:
+            if not self._nonce:  # Otherwise the session is asked for already, and the answer brings the next flush.
                 self._open(self._leader)
         elif self._keep_alive.is_in_doubt():
             self._confirm(self._leader)
@@ -164,7 +167,7 @@ class ClientSession:
         """
         window = self._window
         is_asking = any(pending.is_internal for pending in reversed(window.unanswered.values()))
-        if not is_asking:
+        if not is_asking:  # One unanswered keep-alive is enough, because the resend timer repeats it.
             keep_alive = PendingOperation(is_internal=True)
             window.waiting[keep_alive] = None
             self._send_operations(leader, window.admit([keep_alive], self._loop.now))
@@ -189,7 +192,7 @@ class ClientSession:
             for pending in batch[sent_count : sent_count + MAX_OPERATION_COUNT]:
                 call_bytes += len(pending.body)
                 if runs and call_bytes > self._settings.call_bytes:
-                    break
+                    break  # The Call is full. Its first operation may have any size.
                 continues_run = (
                     run is not None
                     and run.machine == pending.machine
@@ -221,9 +224,9 @@ class ClientSession:
         late, is_leader_silent = self._resending.end_round(unanswered.values(), is_opening=bool(self._nonce))
         is_under_way = unanswered or self._nonce
         if self._leader is None or not is_under_way:
-            return
+            return  # Nothing needs an answer, or follow() will send it all to the next leader.
         if is_leader_silent:
-            self._leave_leader(0.0)
+            self._leave_leader(pause_seconds=0.0)
         elif late:
             self._send_operations(self._leader, late)
         else:
@@ -232,9 +235,9 @@ class ClientSession:
     def _renew_or_expire(self) -> None:
         """Send a keep-alive if the session has ephemerals and no other operation. Let an idle session expire."""
         if self.is_idle and self._keep_alive.is_in_doubt():
-            self.number = 0
+            self.number = 0  # The cluster ends the session by itself, and the next operation opens a new one.
         if not self.number:
-            return
+            return  # _note_opened() starts the timer again.
         if self.ephemerals and self._window.is_empty:
             self._window.waiting[PendingOperation(is_internal=True)] = None
         self._flush()
@@ -255,7 +258,7 @@ class ClientSession:
         """
         self._window.close_attempt(attempt)
         if self._leader is not None and self._leader.node == node:
-            seconds = self._settings.first_pause_seconds * 2 ** min(self._refusal_count, 30)
+            seconds = self._settings.first_pause_seconds * 2 ** min(self._refusal_count, _DOUBLING_COUNT)
             self._refusal_count += 1
             self._leave_leader(min(seconds, self._settings.last_pause_seconds))
 
@@ -268,6 +271,7 @@ class ClientSession:
         self._start_search()
 
     def _start_search(self) -> None:
+        """Begin to search for the leader, unless a search is running or no operation needs a leader."""
         if not self._is_searching and not self._window.is_empty:
             self._is_searching = True
             self._loop.start(self._search())
@@ -279,7 +283,7 @@ class ClientSession:
         found = None
         await loop.sleep(loop.now + self._pause_seconds)
         while self._leader is None and not self._window.is_empty:
-            found = await self._sessions.leaders.search(leads, loop.now + seconds)
+            found = await self._sessions.leaders.search(leads, loop.now + seconds)  # For a proposer that leads.
             if found is not None:
                 break
             seconds = min(2 * seconds, _LONGEST_SEARCH_SECONDS)
@@ -297,7 +301,7 @@ class ClientSession:
             if result.kind is _OPENED:
                 self._note_opened(result)
             elif result.session != self.number:
-                continue
+                continue  # The result is for another session of this client, or for one that has ended.
             elif result.kind is _EXPIRED:
                 numbers = range(result.number, result.number + len(result.bodies))
                 expired |= self._window.unanswered.keys() & numbers
@@ -316,7 +320,7 @@ class ClientSession:
         for number, body in enumerate(result.bodies, result.number):
             pending = self._window.unanswered.get(number)
             if pending is None:
-                continue
+                continue  # The operation has ended already, by an earlier answer or because it was given up.
             self._refusal_count = 0
             resending.has_progressed = True
             if number > resending.last_answered:  # noqa: PLR1730 - max() would be a call for each operation.
@@ -324,6 +328,7 @@ class ClientSession:
             if pending.is_internal:
                 keep_alive.confirmed_at = self._loop.now
             if is_done:
+                # The cluster has heard the operation, and cannot have done so before it was first sent.
                 if pending.numbered_at > keep_alive.heard_at:  # noqa: PLR1730 - as above.
                     keep_alive.heard_at = pending.numbered_at
                 self._end(pending, body)
@@ -345,6 +350,7 @@ class ClientSession:
 
     def _note_opened(self, result: Result) -> None:
         """Use the session that the leader has opened, if it is the first answer to the present request."""
+        # A result of the kind OPENED has the request's nonce as its `number`.
         if result.number == self._nonce and not self.number:
             self.number = result.session
             self._nonce = 0
@@ -384,16 +390,16 @@ class ClientSession:
         """Take an operation out of the window, and give its caller the decoded result or the error."""
         self._window.remove(pending)
         if pending.is_internal:
-            return
+            return  # The session's own keep-alive has no caller, and was never counted.
         self._sessions.open_count -= 1
         self._sessions.open_bytes -= len(pending.body)
         if isinstance(outcome, Exception):
-            pending.reply.finish(None, outcome)
+            pending.reply.finish(error=outcome)
             return
         try:
             result = pending.decode(outcome)
         except Exception as error:
-            pending.reply.finish(None, error)
+            pending.reply.finish(error=error)
         else:
             pending.reply.finish(result)
 

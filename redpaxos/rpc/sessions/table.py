@@ -29,9 +29,8 @@ class ClientSessions:
         self.connection = connection
         self.leaders = leaders
         self.settings = settings
-        # The number and size of the callers' operations that have not ended, in all sessions.
-        self.open_count = 0
-        self.open_bytes = 0
+        self.open_count = 0  # How many operations of callers have not ended, in all sessions.
+        self.open_bytes = 0  # The size of those operations.
         self.is_closed = False
         self._by_ttl: dict[float, ClientSession] = {}  # The session that was used last comes last.
         self._idle_timer: Timer | None = None
@@ -43,7 +42,7 @@ class ClientSessions:
         known = self._by_ttl.pop(ttl, None)
         session = known or ClientSession(self, ttl)
         self._by_ttl[ttl] = session
-        if known is None:
+        if known is None:  # The table has grown.
             self._close_idle()
         return session
 
@@ -73,6 +72,7 @@ class ClientSessions:
     def _hear(self, source: str, message: WireMessage) -> None:
         """Pass a node's results, or its refusal of a Call, to the sessions that the message may concern."""
         if isinstance(message, Results):
+            # The client notes how far into the log its answers reach, so that a later read need not be older.
             self.connection.seen_slot = max(self.connection.seen_slot, message.end_slot)
             numbers = {0, *map(_session_of, message.results)}  # A session that is being opened has the number 0.
             for session in self._by_ttl.values():
@@ -82,6 +82,7 @@ class ClientSessions:
                 if result.kind is _OPENED:
                     self._close_surplus(result.session)
         elif isinstance(message, CallDeclined):
+            # A refusal names no session, only the attempt.
             for session in self._by_ttl.values():
                 session.take_refusal(source, message)
 
@@ -89,6 +90,7 @@ class ClientSessions:
         """Close a session that the cluster has just opened, unless the client uses it.
 
         Each repetition of a request for a session opens another one, and the client uses only the first.
+        If no leader is known, the surplus session is left to expire.
         """
         leader = self.leaders.leader
         if leader is None or any(session.number == number for session in self._by_ttl.values()):

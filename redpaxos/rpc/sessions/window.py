@@ -16,17 +16,17 @@ from redpaxos.rpc.futures import Reply
 class PendingOperation(Struct, eq=False):
     """An operation that has not ended. Without a machine it is a keep-alive, which only renews the session."""
 
-    machine: str = ""
-    body: bytes = b""
+    machine: str = ""  # The name of the state machine that executes the operation.
+    body: bytes = b""  # The encoded operation.
     decode: Callable[[bytes], Any] = bytes  # Reads the result.
     reply: Reply[Any] = field(default_factory=Reply)  # Gets the result or the error.
-    timeout: float = inf
+    timeout: float = inf  # How many seconds the caller waits.
     # Whether the operation may leave something that ends with the session. The session is kept alive from then on.
     is_ephemeral: bool = False
-    deadline: float = inf
+    deadline: float = inf  # When the `timeout` is over. The session sets it when it takes the operation.
     is_internal: bool = False  # Whether it is the session's own keep-alive, for which no caller waits.
     number: int = 0  # In the session; 0 until the operation is sent.
-    attempts: tuple[int, ...] = ()  # The Calls in which the operation may have been executed, or may be later.
+    attempts: tuple[int, ...] = ()  # The numbers of the Calls (messages) by which it may be, or have been, executed.
     resend_round: int = 0  # The round of the resend timer in which the operation was last sent.
     numbered_at: float = 0.0  # The operation was not sent in the present session before this time.
 
@@ -67,6 +67,7 @@ class Window:
             total_bytes = self._unanswered_bytes + len(pending.body)
             is_full = (
                 len(unanswered) >= limits.window_count
+                # Replicas keep all results from the first unanswered operation on, so that span is limited too.
                 or number - first_number >= limits.span_count
                 or total_bytes > limits.window_bytes
             )
