@@ -52,4 +52,5 @@ def _call(done: Future[T], work: Callable[..., T], arguments: tuple[Any, ...]) -
     try:
         done.set_result(work(*arguments))
     except BaseException as error:
+        # The caller gets every exception, because it would wait for ever for a future without an outcome.
         done.set_exception(error)

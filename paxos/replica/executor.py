@@ -374,6 +374,7 @@ class Executor:
         except KeyboardInterrupt:
             raise
         except BaseException as error:
+            # The machine is a user's code, so even its SystemExit is reported as a failure of the machine.
             where = f"slot {self.end_slot}, session {run.session}, from operation {run.number} on"
             raise MachineError(
                 f"state machine {run.machine!r} has no result for a command ({where}): {Raised.of(error)}"

@@ -43,6 +43,7 @@ class Answers:
             if not isinstance(body, bytes) or len(body) > _BODY_BYTES:
                 raise ValueError(f"an answer of at most {_BODY_BYTES} bytes was expected")
         except BaseException as error:
+            # The machine is a user's code, and even its SystemExit must not stop the node. failed() lets Ctrl-C pass.
             return failed(number, error)
         return Answer(number, known=True, body=body, end_slot=self._executor.end_slot)
 

@@ -130,8 +130,10 @@ class WatchHandler:
         try:
             evicted = self.watchers.add((source, message.number), message.machine, message.question, size_bytes)
         except BaseException as error:
+            # The machine is a user's code, and even its SystemExit must not stop the node. failed() lets Ctrl-C pass.
             return sending(source, failed(message.number, error))
-        # If this cycle has sent enough answers, the next one goes on.
+        # A new watch counts as affected, so it is checked here. One cycle of the actor sends only so many bytes of
+        # answers; if they are used up, answer_changed() checks the watch in a later cycle.
         return self._answer_affected() + cannot_answer(evicted)
 
     def answer_changed(self) -> Effects:

@@ -29,7 +29,8 @@ class Backlog:
         self.has_met_another = False
         self._untried: deque[Due] = deque()
         self._picked: dict[Due, str] = {}  # The batch, with the key of each pick; empty if none could be made.
-        self._await_read: Callable[[], list[Stored]] = list  # Waits until the jobs of the batch are read.
+        # Waits until the jobs of the batch are read, and returns them. Before the first batch it returns an empty list.
+        self._await_read: Callable[[], list[Stored]] = list
         # The jobs that this scheduler could not start, each with a function that tells whether it can now.
         self._skipped: dict[Due, Callable[[], object]] = {}
         self._refused_until: dict[str, float] = {}  # By job id, on the monotonic clock.

@@ -6,6 +6,9 @@ only tells other schedulers to try other jobs.
 
 A *look* is one call of get_due_jobs(). A look reserves one batch of jobs, and only for executors that have a free
 worker. That limits how many runs are lost if the host dies.
+
+With each batch a scheduler writes a *receipt*, in the same transaction. The receipt names the batch, and says since
+when the scheduler has been looking.
 """
 
 import time
@@ -244,7 +247,8 @@ class Reservations:
     def _send(self) -> None:
         """Ask the cluster to reserve the batch that has no answer yet, if there is one.
 
-        If no answer comes, this raises an exception, and the next look sends the same batch again.
+        If no answer comes, this raises an exception, and the next look sends the same batch again. That is safe: if the
+        first request has succeeded, reserve() finds its receipt in the store, and returns that request's revision.
         """
         if self._unanswered is None:
             return

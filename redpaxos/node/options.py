@@ -145,11 +145,14 @@ def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTranspo
 def load_machines(given: Any) -> Machines:
     """Return the machines of a mapping, of pairs, or of text like `votes=tally:Votes,…`.
 
-    Raises ConfigurationError if one of them is not a state machine.
+    Each machine is made once as a trial. Raises ConfigurationError if one of them is not a state machine.
     """
     if isinstance(given, str):
-        # Text cannot replace the key-value store: with the standard machines in front, its name would occur twice.
-        return (*STANDARD_MACHINES, *load_machines(given.split(","))) if given.strip() else ()
+        if not given.strip():
+            return ()
+        # A node adds the key-value store itself, unless a machine has its name and so replaces it. Text may not replace
+        # it. So the store is listed here: if the text names it too, with_standard_machines() refuses the double name.
+        return (*STANDARD_MACHINES, *load_machines(given.split(",")))
     parts = given.items() if isinstance(given, Mapping) else given
     machines = tuple(_imported(part.strip()) if isinstance(part, str) else part for part in parts)
     for name, make in machines:

@@ -71,7 +71,7 @@ class LeaderFinder:
         # The owner of first ballots, which is the one proposer that may skip phase 1 of a decree
         # (paxos/consensus/first_ballots.py). None until it is known, and once it is doubted.
         self.owner: ProposerId | None = None
-        # Is called whenever a proposer says that it leads.
+        # Is called whenever a proposer says that it leads. ClientSessions replaces this placeholder.
         self.on_leader: Callable[[ProposerId], object] = lambda leader: None
         # The proposer that was the last to answer, and when.
         self.last_heard_node = ""

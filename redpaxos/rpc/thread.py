@@ -317,7 +317,8 @@ class ClientThread:
         """Run passes until the client is closed. This is the client's own thread, if no transport hosts it."""
         try:
             while not self.is_closed:
-                bell.sleep(self.run_pass())
+                next_pass_seconds = self.run_pass()
+                bell.sleep(next_pass_seconds)
         finally:
             self.end()
 

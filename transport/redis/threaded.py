@@ -1,4 +1,8 @@
-"""Run a transport with a thread of its own, which polls it."""
+"""Run a transport with a thread of its own, which polls it.
+
+A client may run on that thread too, as its *guest*, which saves waking a second thread for each payload. In one *pass*
+the guest does all its work that is due, without blocking.
+"""
 
 import threading
 from collections.abc import Callable, Sequence
@@ -64,7 +68,11 @@ class ThreadedTransport(PolledTransport):
         """Be the transport's thread: poll and run the guest's passes until close(), and then free the connections."""
         try:
             while not self._subscriptions.is_stopped:
-                self.poll(_POLL_SECONDS if self._guest is None else min(self._guest.run_pass(), _POLL_SECONDS))
+                wait_seconds = _POLL_SECONDS
+                if self._guest is not None:
+                    next_pass_seconds = self._guest.run_pass()
+                    wait_seconds = min(next_pass_seconds, _POLL_SECONDS)
+                self.poll(wait_seconds)
         finally:
             if self._guest is not None:
                 self._guest.end()

@@ -69,8 +69,9 @@ class Nemesis:
         self._has_lost_disk = False
         # The nodes that have joined the members, or are about to.
         self._joined_names: set[str] = set()
+        # The next three are placeholders, which simulation.py replaces as it builds the other parts of the run.
         # Returns the node that leads the log, or an empty string if none has led yet.
-        self.leader: Callable[[], str] = str
+        self.leader: Callable[[], str] = lambda: ""
         # Lets a node join the members or replace one.
         self.add_member: Callable[[SimulatedNode, str, Membership], None] = lambda node, lost, members: None
         # Causes the faults of copies.py.

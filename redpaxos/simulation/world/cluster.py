@@ -71,6 +71,7 @@ class SimulatedCluster:
         self.disk_observer: DiskObserver = NullObserver()
         # Makes the disk of a store on first use.
         self.make_disk: Callable[[str, str, str, str, DiskObserver], Disk] = Disk
+        # The functions below are placeholders, which runs/simulation.py replaces where a run needs them.
         # Returns the text of an error without the path of the run's temporary directory.
         self.error_text: Callable[[BaseException], str] = str
         # Called when a node has opened a store, before the node does anything else.
