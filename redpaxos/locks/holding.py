@@ -74,6 +74,7 @@ class Holding(Event):
     table: object = None  # Keeps the table of a reentrant lock alive while the lock is held.
     early_event: Event | None = None  # What `lost` returned before the claim was acquired.
     acquired_on: threading.Thread | None = None  # From when acquire() begins.
+    was_late = False  # Whether a claim was taken back, because the caller did not pick it up in time.
     _is_watched = False
     # The client's thread sets these.
     opened: Branch | None = None  # The result of the line's opening.
@@ -140,6 +141,7 @@ class Holding(Event):
                     self.claim = claim
                     return not self.is_over  # Another thread may have given up meanwhile.
                 # The client's thread has taken the claim back.
+                self.was_late = True
                 wait = max(0.0, deadline - time.monotonic())
                 # The last try is never taken back, or an event loop that is always slow would try for ever.
                 patience = wait or FOREVER_SECONDS

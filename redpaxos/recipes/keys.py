@@ -75,6 +75,21 @@ class Deadline:
         thread = self._store.session.thread
         thread.run(await_change, thread.engine, prefix, revision, self.left())
 
+    def await_removals(self, prefix: str) -> None:
+        """Wait until the claims with this prefix that this client has given up are gone.
+
+        Raises NotDoneError if the cluster does not answer in time.
+        """
+        thread = self._store.session.thread
+        engine = thread.engine
+        seconds = self.answer_seconds()
+
+        async def finish() -> None:
+            if not await thread.locks.finish_removals(prefix, engine.loop.now + seconds):
+                raise engine.connection.silence(f"no answer within {seconds:.1f} s")
+
+        thread.run(finish)
+
     def has_free(self, free: Free) -> bool:
         """Return whether a key of this range is free now, which means that no caller has claimed the key."""
         thread = self._store.session.thread

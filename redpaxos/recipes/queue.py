@@ -42,7 +42,7 @@ from redpaxos.locks.holding import Holding
 from redpaxos.paxos.machines.kv.claims import claimed_key
 from redpaxos.paxos.machines.kv.messages import CLAIM_MARK, CLAIM_RELEASE, ClaimFree, Free
 from redpaxos.recipes.keys import Deadline, is_whole, prefix_of
-from redpaxos.rpc.futures import CLIENT_TIMEOUT
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
 from redpaxos.rpc.kv_messages import checked_value, expect, with_ttl
 
 _PAGE_COUNT = 64
@@ -192,14 +192,19 @@ class Queue:
         deadline = Deadline(self._store, timeout)
         # A line says which claim to make. Each one is one attempt, which fails if other workers are faster.
         lines = self._race_lines(deadline) if self._store.release < CLAIM_RELEASE else self._search_lines(deadline)
+        was_late = False
         for line in lines:
+            # As in acquire(), a late worker's last try is never taken back, or a slow one would never get an item.
+            is_last_try = was_late and not deadline.left()
+            patience = FOREVER_SECONDS if is_last_try else deadline.left()
             holding = Holding(self._store.session, line, f"an item of queue {self.name!r}")
             try:
-                if holding.acquire(wait=0.0, timeout=deadline.answer_seconds(), patience=deadline.left()):
+                if holding.acquire(wait=0.0, timeout=deadline.answer_seconds(), patience=patience):
                     return self._item_of(holding)
             except BaseException:
                 holding.give_up()
                 raise
+            was_late |= holding.was_late
         raise EmptyError(f"queue {self.name!r} had no free item within {timeout} s")
 
     def size(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
@@ -248,6 +253,8 @@ class Queue:
                 yield self._line_to(entry)
                 if deadline.is_overdue():
                     return
+                # The failed try may have made a claim. Until that is gone, its item would look claimed.
+                deadline.await_removals(entry.key)
             elif deadline.left():
                 deadline.await_change(self._order, page.revision)
             else:

@@ -5,6 +5,7 @@ import queue
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
+from itertools import count
 
 import pytest
 
@@ -13,6 +14,7 @@ from redpaxos import LockLostError, RejectedError
 from redpaxos.client import Client
 from redpaxos.kv import Append, Put
 from redpaxos.locks.holding import Holding
+from redpaxos.locks.requests import ClaimRequests
 from redpaxos.paxos.machines.kv.messages import CLAIM_RELEASE
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.recipes import EmptyError
@@ -200,6 +202,29 @@ def test_workers_that_do_not_wait_all_get_one_of_many_free_items(cluster, thread
     mails = cluster.queue("q")
     ids = [mails.put("a") for _ in range(24)]
     assert sorted(item.id for item in threads.map(lambda _: mails.get(timeout=0), ids)) == ids
+
+
+def test_a_worker_that_is_always_late_to_pick_up_its_claim_gets_the_free_item(cluster, monkeypatch):
+    """Each claim that may be taken back is. The claim of a failed try is slow to go, and must not hide the item."""
+    limit_pick_up, remove = Holding._limit_pick_up, ClaimRequests.remove  # noqa: SLF001
+    removal_numbers = count(1)
+
+    def take_back_at_once(holding, *limits):
+        limit_pick_up(holding, *limits)
+        if holding._timers:  # noqa: SLF001
+            holding._take_back()  # noqa: SLF001
+
+    async def remove_second_slowly(requests, making, session):
+        if next(removal_numbers) == 2:
+            loop = requests._engine.loop  # noqa: SLF001
+            await loop.sleep(loop.now + 0.1)
+        return await remove(requests, making, session)
+
+    mails = cluster.queue("late")
+    item_id = mails.put("a")
+    monkeypatch.setattr(Holding, "_limit_pick_up", take_back_at_once)
+    monkeypatch.setattr(ClaimRequests, "remove", remove_second_slowly)
+    assert mails.get(timeout=0).id == item_id
 
 
 def test_a_worker_whose_loop_stands_keeps_no_item_beyond_its_timeout(hub, monkeypatch):
