@@ -20,7 +20,8 @@ from redpaxos.errors import RedpaxosError
 if TYPE_CHECKING:
     from redis import Redis
 
-_READY_SECONDS = 10.0
+# A server that cannot start ends at once, so this limit is only for one that hangs. A busy machine needs a long one.
+_READY_SECONDS = 60.0
 _STOP_SECONDS = 2.0
 _POLL_SECONDS = 0.01
 # The path of a Unix socket has at most 103 bytes on macOS, and 107 on Linux. "/redpaxos-server-12345678/redis.sock"
@@ -69,7 +70,7 @@ class EmbeddedServer:
         command += ["--dir", self._directory.name, "--save", "", "--appendonly", "no", "--daemonize", "no"]
         with self._log.open("wb") as log:
             self._process = start_child(command, log.fileno())
-        self._await_ready(time.monotonic() + _READY_SECONDS)
+        self._await_ready()
 
     def close(self) -> None:
         """End the server, and remove its directory; idempotent."""
@@ -90,13 +91,15 @@ class EmbeddedServer:
     def __exit__(self, *error: object) -> None:
         self.close()
 
-    def _await_ready(self, deadline: float) -> None:
-        """Ping the server until it answers. Raises ServerError if it ends first, or at the deadline."""
+    def _await_ready(self) -> None:
+        """Ping the server until it answers. Raises ServerError if it ends first, or does not answer in time."""
         import redis
 
         process = self._process
         assert process is not None
         with self.client() as client:
+            # The time begins only now, because a busy machine may have spent all of it on importing redis-py.
+            deadline = time.monotonic() + _READY_SECONDS
             while process.poll() is None and time.monotonic() < deadline:
                 try:
                     client.ping()

@@ -24,7 +24,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.json_channels import chosen_text
 from redpaxos.transport.open import open_transport
 
-_DEADLINE_SECONDS = 15.0
+_DEADLINE_SECONDS = 60.0
 _AGAIN_SECONDS = 2.0
 _POLL_SECONDS = 0.005
 _DECREE = "colour"
