@@ -20,7 +20,8 @@ from tests.transport.inbox import wait_until
 
 NAMES = ("n3", "n2", "n1")
 OURS = str(Path(redpaxos.__file__).parent)
-ROOM = 1.1
+ROOM = 1.03
+REQUEST_COUNT = 21
 # Timers are rare, so that a busy machine counts no more than an idle one.
 SETTINGS = Settings(
     heartbeat_seconds=5.0, election_timeout_seconds=10.0, retry_seconds=2.0, tell_seconds=0.0001, audit_seconds=60.0
@@ -31,8 +32,8 @@ SETTINGS = Settings(
 def count():
     """Return a function that gives the calls and files of a request. The network, in memory, is not counted.
 
-    They are the least of many requests, because an actor takes one cycle more for each vote that the system happens to
-    deliver alone.
+    They are the lower quartile of many requests. Some requests count more, because an actor takes a further cycle for
+    each vote that arrives alone. A few count less, because a late actor's calls fall to the next request.
     """
     files = []
 
@@ -53,6 +54,10 @@ def count():
         looks = pairwise(iter(lambda: threading.Event().wait(0.003) or len(files), None))
         return next(after for before, after in looks if before == after), len(set(files))
 
+    def count_many(act):
+        calls, file_counts = zip(*(count_once(act, number) for number in range(REQUEST_COUNT)), strict=True)
+        return lower_quartile(calls), lower_quartile(file_counts)
+
     network = memory_network()
     with ExitStack() as stack:
         threading.setprofile(note)
@@ -66,9 +71,14 @@ def count():
             wait_until(lambda node=node: node.is_ready, f"{name} is ready")
         client = stack.enter_context(Client(network(), "count"))
         client.kv.put("key", b"value", timeout=60)
-        yield lambda act: [
-            min(column) for column in zip(*(count_once(act, number) for number in range(21)), strict=True)
-        ]
+        # Until each store has made 16 synced writes, its marks are short, and checking them takes more calls.
+        for number in range(16):
+            client.decide(f"first decree {number}", 1, timeout=60)
+        yield count_many
+
+
+def lower_quartile(counts):
+    return sorted(counts)[len(counts) // 4]
 
 
 def take_lock(client, _):
@@ -79,10 +89,10 @@ def take_lock(client, _):
 @pytest.mark.parametrize(
     ("act", "call_count", "file_count"),
     [
-        pytest.param(lambda client, _: client.kv.put("key", b"value"), 520, 49, id="put"),
-        pytest.param(take_lock, 1185, 54, id="lock"),
-        pytest.param(lambda client, _: client.kv.get("key"), 255, 37, id="linearizable read"),
-        pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 440, 39, id="decree"),
+        pytest.param(lambda client, _: client.kv.put("key", b"value"), 512, 61, id="put"),
+        pytest.param(take_lock, 1165, 68, id="lock"),
+        pytest.param(lambda client, _: client.kv.get("key"), 268, 39, id="linearizable read"),
+        pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 491, 43, id="decree"),
     ],
 )
 def test_a_lone_request_calls_few_functions(count, act, call_count, file_count):
