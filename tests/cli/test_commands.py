@@ -7,12 +7,15 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
+from redpaxos import serve
 from redpaxos.admin.health import Health
 from redpaxos.admin.report import read_reports
 from redpaxos.cli.commands.log import patiently
@@ -387,16 +390,37 @@ def test_a_wrong_secret_is_suggested_if_no_node_answers(
     assert CHECK_NAME_AND_SECRET in said(result)
 
 
-def test_another_node_becomes_the_leader(cluster: Redpaxos) -> None:
-    leader = json.loads(cluster("status", "-o", "json").stdout)["leader"]
-    transferee = next(name for name in MEMBERS if name != leader)
-    result = cluster("lead", "transfer", transferee)
-    assert (result.exit_code, result.stdout) == (0, f"{transferee} leads\n")
-    assert json.loads(cluster("status", "-o", "json").stdout)["leader"] == transferee
-    assert json.loads(cluster("lead", "transfer", transferee, "-o", "json").stdout) == {
-        "cluster": CLUSTER,
-        "leader": transferee,
-    }
+@pytest.fixture
+def calm_cluster(redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path) -> Iterator[Redpaxos]:
+    """Return the command line of three nodes that hold no election, even if a busy machine stalls their leader."""
+    settings = {"election_timeout_seconds": 10.0, "patience_seconds": 30.0}
+    address = {"REDPAXOS_CLUSTER": "calm", "REDPAXOS_REDIS": redis_server.unix_url, "REDPAXOS_TIMEOUT": "60"}
+    options = {"cluster": "calm", "members": MEMBERS, "redis": redis_server.unix_url, "settings": settings}
+    run = partial(redpaxos, env=address)
+    with ExitStack() as running:
+        for name in MEMBERS:
+            running.callback(serve(name, data_dir=tmp_path / name, **options).stop)
+        eventually(lambda: run("status").exit_code == 0, 60)
+        yield run
+
+
+def test_another_node_becomes_the_leader(calm_cluster: Redpaxos) -> None:
+    """An election meanwhile would rightly make a transfer fail, so the cluster is a calm one."""
+
+    def printed(*arguments: str) -> str:
+        result = calm_cluster(*arguments)
+        assert result.exit_code == 0, result.output
+        return result.stdout
+
+    def leader() -> str:
+        return json.loads(calm_cluster("status", "-o", "json").stdout)["leader"]
+
+    former_leader = leader()
+    transferee = next(name for name in MEMBERS if name != former_leader)
+    assert printed("lead", "transfer", transferee) == f"{transferee} leads\n"
+    assert leader() == transferee
+    again = printed("lead", "transfer", transferee, "-o", "json")
+    assert json.loads(again) == {"cluster": "calm", "leader": transferee}
 
 
 def test_a_node_that_cannot_lead_is_exit_code_4_and_an_invalid_name_is_a_usage_error(cluster: Redpaxos) -> None:

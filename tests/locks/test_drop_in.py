@@ -351,10 +351,9 @@ def test_tasks_that_never_release_leave_nothing_behind(direct, name):
         for number in range(40):
             await asyncio.create_task(throttle(number))
         gc.collect()
-        return sum(
-            isinstance(each, Acquisition) and each.client is direct and name in each.queue.name
-            for each in gc.get_objects()
-        )
+        # isinstance() would wake Django's lazy objects, which raise if another test has imported them without settings.
+        acquisitions = [each for each in gc.get_objects() if issubclass(type(each), Acquisition)]
+        return sum(each.client is direct and name in each.queue.name for each in acquisitions)
 
     assert asyncio.run(main()) <= 3
 
