@@ -2,6 +2,7 @@
 their effects.
 """
 
+from redpaxos.paxos.assembly import assemble_acceptor
 from redpaxos.paxos.ballot import FORGOTTEN, Ballot
 from redpaxos.paxos.groups import LOG, members_group
 from redpaxos.paxos.joining.admission import admission_of
@@ -48,6 +49,14 @@ def test_a_member_of_four_copies_from_two_others():
     assert str(done) == "has refreshed its votes with those of a1, a2, a3"
     assert not member.admission.keeps_out_of(members_group(2))
     assert [vote.inherited for vote in member.store.acceptor_state("decree:d").votes] == [True]
+
+
+def test_the_refresh_begins_with_the_roles_of_the_log():
+    member = Member()
+    node = context("a1", membership=FOUR)
+    admission = admission_of(node, member.store, "store-1", has_replica=True)
+    assert admission.refresh in assemble_acceptor(node, LOG, member.store, admission).roles
+    assert admission.refresh not in assemble_acceptor(node, "decree:d", member.store, admission).roles
 
 
 def test_a_new_member_asks_a_whole_quorum_after_a_removal():
