@@ -206,6 +206,7 @@ def test_a_cluster_shrinks_to_one_member_and_grows_again_under_the_former_names(
             cluster.kill("n4")
 
 
+@pytest.mark.slow
 def test_the_commands_of_the_page_print_what_it_shows(redis_server, tmp_path):
     """Five nodes start, and the members change four times."""
     (block,) = blocks("docs/members.md")

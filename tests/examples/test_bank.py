@@ -19,6 +19,7 @@ def typed(process, line):
     return process.stdout.readline().strip()
 
 
+@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
 def test_the_accounts_outlive_a_killed_process(redis_server, tmp_path):

@@ -82,6 +82,7 @@ def test_the_learner_of_five_processes_learns_the_proposal_once(redis_server):
     assert done.stdout.partition("l1 has learned:")[2].count("Hello, Paxos!") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.needs("node-redis")
 def test_javascript_repeats_until_the_nodes_answer_and_appends_once(redis_server):
@@ -118,6 +119,7 @@ class TestZeroMQ(TransportContract):
     pass
 
 
+@pytest.mark.slow
 @pytest.mark.processes
 def test_zeromq_carries_a_cluster_through_the_death_of_its_leader(broker, open_transport, tmp_path):
     """It starts three nodes."""

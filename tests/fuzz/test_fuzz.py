@@ -26,6 +26,7 @@ SEED = 1
 """With it planted bugs are found early."""
 
 
+@pytest.mark.slow
 def test_spoiled_frames_are_each_refused_and_counted() -> None:
     result = run(10_000, SEED)
     assert result.finding is None

@@ -33,11 +33,10 @@ FAULTS = ("deploy", "end", "kill", "freeze")
 
 
 def rounds(short, long):
-    """Run a test with `short` faults in `make test`, and with `long` ones for each of three other seeds in `make
-    prove`.
-    """
+    """Run a test with `short` faults in `make slow`, and with `long` ones for three other seeds in `make prove`."""
+    first = pytest.param(1, short, marks=pytest.mark.slow)
     longer = [pytest.param(seed, long, marks=pytest.mark.prove) for seed in (2, 3, 4)]
-    return pytest.mark.parametrize(("seed", "fault_count"), [(1, short), *longer])
+    return pytest.mark.parametrize(("seed", "fault_count"), [first, *longer])
 
 
 class Host:

@@ -23,7 +23,8 @@ WORKER = (*CELERY, "worker", "--without-mingle", "--without-gossip", "--without-
 
 
 def rounds(quick, long):
-    return pytest.mark.parametrize("round_count", [quick, pytest.param(long, marks=pytest.mark.prove)])
+    counts = [pytest.param(quick, marks=pytest.mark.slow), pytest.param(long, marks=pytest.mark.prove)]
+    return pytest.mark.parametrize("round_count", counts)
 
 
 class Hosts:

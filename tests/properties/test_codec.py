@@ -67,6 +67,7 @@ JUNK = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(envelope=ENVELOPES, data=st.data())
 def test_a_frame_with_a_part_replaced_by_anything_is_refused_or_decodes(
     envelope: Envelope, data: st.DataObject

@@ -114,6 +114,7 @@ class ForgetfulMachine(Machine):
     disks_survive = False
 
 
+@pytest.mark.slow
 @pytest.mark.hypothesis
 def test_what_paxos_promises_holds_whatever_is_lost_repeated_reordered_or_killed() -> None:
     """Hypothesis plays many long schedules."""

@@ -21,6 +21,7 @@ while mails.size():
 """
 
 
+@pytest.mark.slow
 def test_old_and_new_clients_share_a_counter_and_a_queue_through_the_turn(redis_server, tmp_path, releases, threads):
     """Starts a node and a client of release 3, which takes seconds."""
     with (

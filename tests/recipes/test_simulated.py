@@ -25,6 +25,7 @@ def test_a_recipe_keeps_its_invariants_before_the_turn(recipe):
         assert result.violation is None, result.report()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recipe", ["lock", "queue", "barrier"])
 def test_a_recipe_keeps_its_invariants_under_the_faults_of_a_cluster(recipe):
     result = run(list(RECIPES).index(recipe))

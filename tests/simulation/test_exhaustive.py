@@ -26,6 +26,7 @@ FIRST = replace(DECREE, first_owners=("p1",))
 AGREEMENT = frozenset(("agreement",))
 
 
+@pytest.mark.slow
 def test_no_schedule_of_a_decree_breaks_a_promise() -> None:
     """Paxos Made Simple, section 2.2: P1a and P2c hold, and only a single value is chosen; four ballots, one crash."""
     result = search(DECREE, states=5_000)

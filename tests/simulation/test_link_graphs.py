@@ -38,6 +38,7 @@ def test_every_graph_of_three_nodes(part: int) -> None:
     assert faults_under(3, graphs) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", range(PARTS))
 def test_some_graphs_of_five_nodes(part: int) -> None:
     graphs = list(some_graphs(5, 16, seed=1))[part::PARTS]

@@ -103,6 +103,7 @@ def test_every_change_is_a_fault_that_is_counted() -> None:
     assert run(plan=simpler).fired[REPLACED] == 0
 
 
+@pytest.mark.slow
 def test_members_are_removed_and_come_back_in_any_cluster_and_nothing_is_lost() -> None:
     """Simulates whole clusters, each with up to four changes."""
     fired: Counter[str] = Counter()

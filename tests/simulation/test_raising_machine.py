@@ -27,7 +27,11 @@ class Halfway(Sum):
         raise (ValueError if self.total % 2 else KeyError)(f"{self} " * (id(self) // 16 % 7))
 
 
-@pytest.mark.parametrize("seeds", [range(6), pytest.param(range(6, 300), marks=pytest.mark.prove)], ids=["few", "many"])
+@pytest.mark.parametrize(
+    "seeds",
+    [pytest.param(range(6), marks=pytest.mark.slow), pytest.param(range(6, 300), marks=pytest.mark.prove)],
+    ids=["few", "many"],
+)
 def test_exceptions_are_results_whatever_happens(seeds):
     told = set()
     for seed in seeds:

@@ -36,6 +36,7 @@ def checked_run(plan):
     return result
 
 
+@pytest.mark.slow
 def test_one_caller_takes_every_short_path_under_faults():
     fired = Counter()
     for seed in range(4):
@@ -89,6 +90,7 @@ def test_the_trace_shows_each_own_vote_of_the_leader_and_few_of_the_bystander():
     assert len(slots_voted_in(result, BYSTANDER)) < len(slots) / 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [LEADING, PARTNER])
 @pytest.mark.parametrize("kind", [BEFORE, AFTER, ERROR, "power cut while sending", "pause"])
 def test_a_voter_may_fail_between_two_operations_of_the_lane(kind, name):
@@ -104,6 +106,7 @@ def test_a_slow_disk_keeps_the_own_vote_off_the_leaders_thread():
     assert fired[OWN_VOTE] <= 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [LEADING, PARTNER, BYSTANDER])
 @pytest.mark.parametrize("kind", [REVERTED, MEMORY_REVERTED, CLONED])
 def test_a_copy_of_any_member_stops_under_one_caller(kind, name):

@@ -19,8 +19,8 @@ from redpaxos.simulation.scenarios.plan import ROUNDS, WALK, ClientPlan, NodePla
 from redpaxos.simulation.scenarios.swarm import draw
 
 SCHEDULES = [
-    (WALK, 10),
     (ROUNDS, 4),
+    pytest.param(WALK, 10, marks=pytest.mark.slow),
     pytest.param(WALK, 50, marks=pytest.mark.slow),
     pytest.param(ROUNDS, 20, marks=pytest.mark.slow),
 ]

@@ -138,7 +138,10 @@ MISTAKES = (
 
 @pytest.mark.parametrize(
     "mistake",
-    [MISTAKES[0], *(pytest.param(mistake, marks=pytest.mark.prove) for mistake in MISTAKES[1:])],
+    [
+        pytest.param(MISTAKES[0], marks=pytest.mark.slow),
+        *(pytest.param(mistake, marks=pytest.mark.prove) for mistake in MISTAKES[1:]),
+    ],
     ids=lambda mistake: mistake.name,
 )
 def test_tlc_finds_a_mistake_that_is_written_into_the_model(mistake: Mistake) -> None:

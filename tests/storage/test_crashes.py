@@ -17,7 +17,8 @@ pytestmark = pytest.mark.needs("strace")
 SEED = 1
 
 
-@pytest.mark.parametrize("run", ["journal", pytest.param("converted", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("run", ["journal", "converted"])
 def test_after_any_call_of_a_run_the_power_may_fail(quick_path: Path, run: str) -> None:
     """This takes some seconds, because it starts four processes under strace and opens 200 stores."""
     report = enumerate_points(record(quick_path, run, SEED), run, SEED, quick_path / "store", stride=13)
@@ -25,13 +26,8 @@ def test_after_any_call_of_a_run_the_power_may_fail(quick_path: Path, run: str) 
     assert report.point_count >= 80
 
 
-@pytest.mark.parametrize(
-    ("run", "stride"),
-    [
-        ("small-journal", 2999),
-        *(pytest.param(run, 211, marks=pytest.mark.slow) for run in ("small-journal", "small-sqlite")),
-    ],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize(("run", "stride"), [("small-journal", 2999), ("small-journal", 211), ("small-sqlite", 211)])
 def test_damage_is_refused_or_harmless_and_never_believed(quick_path: Path, run: str, stride: int) -> None:
     """This takes some seconds, because it opens hundreds of stores."""
     for moment in moments(record(quick_path, run, SEED), run):

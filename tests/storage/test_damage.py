@@ -94,6 +94,7 @@ def test_undamaged_copies_are_accepted(sample: Sample, directory: Path) -> None:
     assert set(sample.closed) == {DATABASE, GUARD}
 
 
+@pytest.mark.slow
 def test_a_flip_in_the_database_is_found_or_harmless(sample: Sample, directory: Path) -> None:
     assert check_flips(sample, directory, sample.closed, DATABASE, range(0, len(sample.closed[DATABASE]), 509)) > 50
 

@@ -128,7 +128,7 @@ class Sqlite(Comparison):
     kind = "sqlite"
 
 
-TestJournal = Journal.TestCase
+TestJournal = pytest.mark.slow(Journal.TestCase)
 TestSqlite = pytest.mark.slow(Sqlite.TestCase)
 at_any_pace = settings(stateful_step_count=25, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 # The same examples each time, so that a run can be repeated.
