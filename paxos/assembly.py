@@ -2,6 +2,9 @@
 
 A *group* is the log or one decree. A decree's *first ballot* needs no phase 1 (consensus/first_ballots.py). A replica
 is *without state* until it has copied another replica's snapshot (replica/snapshot_transfer.py).
+
+A store is *admitted* once it may vote (joining/admission.py). An *incarnation* is one run of a node, from the opening
+of its stores to its end.
 """
 
 from msgspec.structs import replace
@@ -118,11 +121,12 @@ def assemble_proposer(
     command_handler = CommandHandler(group, context, store_reader)
     operation_handler = OperationHandler(context, proposer, replica.executor)
     serving = _state_roles(context, store_reader, replica, proposer)
-    # A transferee of priority 0 says that its node never leads. Here that is true only until the node has its state.
+    # Without state the node gets no transferee role: at priority 0 that role would tell the leader that this node never
+    # leads, which holds only until the state has come.
     transferees = [] if replica.is_without_state else [Transferee(context, replica.next_slot)]
     others: list[Role] = [*transferees, LeadershipTransfer(context, proposer), ConsistencyCheck(context, replica)]
-    # The order matters in flush(): the operation handler gives work to the proposer, and the query handler reads what
-    # that has proposed.
+    # After each batch of messages, the roles' flush() methods run in this order. The operation handler gives work to
+    # the proposer, and the query handler reads what the proposer has proposed.
     return RoleGroup(
         context.node,
         [
@@ -143,7 +147,10 @@ def assemble_proposer(
 def _assemble_decree_proposer(
     context: NodeContext, group: str, store_reader: StoreReader, first_ballots: FirstBallots, budget: DecreeBudget
 ) -> RoleGroup:
-    """Return the fast path for a new decree whose first ballot this node may use, and else all its roles."""
+    """Return the fast path for a new decree whose first ballot this node may use, and else all its roles.
+
+    The fast path is one object that stands in for the roles while nothing contests the decree.
+    """
 
     def make_all(*, replays_first_ballot: bool) -> RoleGroup:
         """Return all roles of the decree. The fast path calls this when it gets a message that it cannot handle."""
@@ -176,7 +183,10 @@ def _is_begun(decree: str, store_reader: StoreReader) -> bool:
 def _state_roles(
     context: NodeContext, store_reader: StoreReader, replica: Replica, proposer: LogProposer | None = None
 ) -> list[Role]:
-    """Return the roles that serve the replica's state, or the one that fetches a snapshot if it has no state."""
+    """Return the roles that serve the replica's state, or the one that fetches a snapshot if it has no state.
+
+    `proposer` is None on a node that only learns. It never leads, so it neither trims the log nor ends keys.
+    """
     if replica.is_without_state:
         return [SnapshotTransfer(context, store_reader, replica)]
     query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer)

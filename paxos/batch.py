@@ -139,6 +139,7 @@ def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> lis
     # Usually no command repeats an id, so each has the next revision.
     if len(commands) == learned.command_count:
         return list(range(learned.first_revision, revision + 1))
+    # A command gave an entry if it has no id, or if the store names the revision that is now due for its id.
     backwards = list(enumerate(commands))[::-1]
     first_indexes = {command.id: index for index, command in backwards}
     revisions = [0] * len(commands)
@@ -170,9 +171,9 @@ def trimmed_value(value: bytes) -> bytes:
 
 
 def without_values(learned: Learned, first_revision: int, store_reader: StoreReader) -> bytes:
-    """Return a slot's value with digests in place of the entries below `first_revision`.
+    """Return a slot's value in which each entry below `first_revision` has a digest in place of its value.
 
-    The value also gets a Trim, which hides those entries from readers.
+    The slot also gets a Trim in place of its former ones, which hides those entries from readers.
     """
     batch = decode_batch(learned.value)
     revisions = iter(_revisions(learned, batch, store_reader))

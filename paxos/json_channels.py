@@ -225,7 +225,10 @@ def rejection(group: str, command: Command, reason: str) -> Announcement:
 
 
 def overload(payloads: Sequence[bytes], more_count: int = 0) -> tuple[Announcement, ...]:
-    """Return the announcements of proposals that found no room, and one for `more_count` unread others."""
+    """Return the announcements of proposals that found no room, and one for `more_count` unread others.
+
+    Their outcome is unknown, because other nodes have got them too, and may have had room.
+    """
     reason = f"unknown: {OVERLOADED}"
     announcements = []
     for payload in payloads:

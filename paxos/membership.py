@@ -46,7 +46,10 @@ class Membership(Struct, frozen=True, gc=False):
 
     @property
     def transfer_count(self) -> int:
-        """Return how many members together know all that was chosen. After a removal, that takes a whole quorum."""
+        """Return from how many members a store has to copy votes, so that it knows all that was chosen.
+
+        After a removal, that takes a whole quorum.
+        """
         return self.quorum.prepare_count if self.has_shrunk else self.quorum.transfer_count
 
     @property

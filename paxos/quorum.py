@@ -25,6 +25,7 @@ class Quorum(Struct, frozen=True):
     def fingerprint(self) -> str:
         """Return a digest of members and sizes. Nodes that differ in it may count quorums that do not intersect."""
         text = f"{sorted(self.members)} {self.prepare_count} {self.accept_count}"
+        # The first members have the number 0, which is not part of their fingerprint.
         if self.number:
             text += f" {self.number}"
         return hashlib.sha256(text.encode()).hexdigest()[:16]

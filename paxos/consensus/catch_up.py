@@ -107,7 +107,7 @@ class CatchingUpLearner(Learner):
         return not self._tallies and max(self.known_end, self._numbered_end) <= self.next_slot
 
     def settle(self, slot: int) -> None:
-        """Go on behind the next slot, whose votes the leader's lane has counted (paxos/lane.py)."""
+        """Go on behind this slot, whose votes the leader's short path has counted instead (paxos/lane.py)."""
         self.next_slot = slot + 1
         self.known_end = slot + 1
 
@@ -178,6 +178,7 @@ class CatchingUpLearner(Learner):
         return sending(node, AskChosen(self.next_slot, wants_numberings=self.next_slot < self._numbered_end))
 
     def _ask_acceptors(self) -> Effects:
+        """Ask the acceptors for their votes in the missing slots, as far ahead as this learner keeps tallies."""
         last_slot = min(self.known_end - 1, self._horizon())
         return sending(ACCEPTORS, AskVotes(self.next_slot, last_slot))
 
@@ -232,6 +233,7 @@ class CatchingUpLearner(Learner):
         if page.first_slot <= self.next_slot:
             effects += self._learn_from(page)
         effects += self._deliver_chosen()
+        # The page has brought no new slot, so only the catch-up timer asks again.
         if self.next_slot == former_next_slot:
             return effects + self._note_chosen_end(source, page.end)
         return effects + self._go_on_fetching(source, page.end)
@@ -266,7 +268,8 @@ class CatchingUpLearner(Learner):
         """Ask for the next page after one that has helped. Its sender has learned every slot below `source_end`."""
         is_first_page = not self._is_fetching
         self._is_fetching = self.next_slot < source_end
-        # If the others have decided nothing during a pause, further pauses would help no one.
+        # If the others have decided nothing during a pause, further pauses would help no one. Then _ask_or_pause()
+        # measures both speeds anew, as it does from the first page on.
         was_pause_useless = self._is_fetching and source_end == self._end_at_pause
         if is_first_page or was_pause_useless:
             self._fetched_from = (self.next_slot, source_end)
@@ -277,7 +280,10 @@ class CatchingUpLearner(Learner):
         return waiting + self._ask_or_pause(source, source_end) if self._is_fetching else waiting
 
     def _ask_or_pause(self, source: str, source_end: int) -> Effects:
-        """Ask for the next page. If this node learns over twice as fast as the others decide, first let them work."""
+        """Ask for the next page: at once, or after a pause that leaves the other nodes time for their own work.
+
+        The learner pauses only while the others decide slots, and it still learns over twice as fast as they do.
+        """
         first_next_slot, first_source_end = self._fetched_from
         learned_count = self.next_slot - first_next_slot
         decided_count = source_end - first_source_end

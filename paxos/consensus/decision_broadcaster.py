@@ -10,6 +10,8 @@ the next heartbeat.
 
 Three kinds of decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos
 Made Simple", section 2.3; ladder 2 in docs/protocol.md.
+
+A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
 """
 
 from functools import partial
@@ -68,7 +70,8 @@ class DecisionBroadcaster:
                 return NOTHING
             case Executed():
                 if message.entries or message.digest:
-                    # Other nodes need this slot soon, so the flush of this cycle takes the short pause.
+                    # Other nodes need this slot soon. One millisecond of demand makes this cycle's flush() take the
+                    # short pause.
                     self._demanded_until = max(self._demanded_until, self._time.milliseconds + 1)
                 return NOTHING
             case Elected():

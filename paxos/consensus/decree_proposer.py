@@ -151,7 +151,11 @@ class DecreeProposer(Proposer):
         return encode_batch(ballot, self.queue.next_batch())
 
     def _withdraw(self, request: Withdraw) -> Effects:
-        """Take back the commands that were never proposed. Stop if that leaves the proposer nothing to do."""
+        """Take back the commands that were never proposed. Stop if that leaves the proposer nothing to do.
+
+        The decree's handler asks for this when its requests have waited too long. It has ended the waiting queries, so
+        the search for a decision ends too.
+        """
         self._is_finding_decision = False
         withdrawn = sending_local(Withdrawn(self.queue.withdraw(set(request.commands))))
         phase = self.phase
@@ -181,6 +185,7 @@ class DecreeProposer(Proposer):
 
     def _lost_to(self, ballot: Ballot) -> Effects:
         """Step down, and wait for a random time whose limit doubles with each refusal."""
+        # No ballot can beat this one, so all roles of the decree are told to give up.
         if ballot == FORGOTTEN:
             return sending_local(Forget())
         effects = super()._lost_to(ballot)

@@ -5,6 +5,9 @@ a window of slots in flight, and stamps each batch with the log's clock. Lamport
 
 The *log's clock* counts the milliseconds for which any node has led. A *term* is one node's time as leader. The
 *partners* are the quorum that gets a proposal while no other is in flight (partners.py).
+
+A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
+The *lane* is the leader's short path for one operation while nothing else is in flight (paxos/lane.py).
 """
 
 from typing import cast, get_args
@@ -104,6 +107,7 @@ class LogProposer(Proposer):
             return NOTHING
         if must_await_cluster_id(self._context):
             return NOTHING
+        # Proposals that the retry timer found unanswered are sent again a few at a time, before new ones.
         resent = phase.accepts(phase.continue_resend(self.next_slot), self.next_slot) if phase.lost else ()
         proposals = super().flush()
         if not resent:
@@ -159,7 +163,10 @@ class LogProposer(Proposer):
         return not phase.is_paused and phase.next_slot < END_SLOT and phase.has_room(self._settings)
 
     def _next_value(self, ballot: Ballot) -> bytes:
-        """Return the next batch, with the log's clock. An `Upgrade` comes first if the log is behind the cluster."""
+        """Return the next batch, with the log's clock.
+
+        An `Upgrade` comes first if the log has not reached the release as which the cluster runs (upgrades.py).
+        """
         actions = upgrade_for_next_batch(self._context) + self.queue.next_batch()
         return encode_batch(ballot, actions, self.advance_clock())
 
@@ -212,6 +219,7 @@ class LogProposer(Proposer):
             return False
         if self.queue.actions or self.queue.piggybacked:
             return False
+        # The lane starts no retry timer, so one has to run already.
         return phase.next_slot == self.next_slot and self._is_retrying
 
     def put_in_flight(self, value: bytes) -> Proposed:

@@ -1,4 +1,4 @@
-"""The leader's partners: the acceptors that get a proposal while no other is in flight.
+"""The leader's partners: the acceptors that get a *lone* proposal, which is one while no other is in flight.
 
 A quorum of votes is enough, so the other acceptors need not sync that proposal. They learn the value when it is chosen.
 To Paxos this is a lost message.
@@ -70,6 +70,7 @@ class Partners:
         self._accept = accept
         self._voters = []
         has_partners = bool(self._targets) and self._time.milliseconds < self._chosen_until
+        # Even with partners, one slot in ALL_EVERY_SLOTS and each large value go to all.
         if has_partners and accept.slot % ALL_EVERY_SLOTS and len(accept.value) <= _VALUE_BYTES:
             return Effects(send=tuple(map(Send, self._targets, repeat(accept))), timers=_START_TIMER)
         self._targets = ()
@@ -82,7 +83,8 @@ class Partners:
             case Accepted():
                 return self._count(source, message)
             case Doubted():
-                # The learner takes this vote back, so the timer must not end by it.
+                # The member's store may be an old copy, so the learner takes its vote back. Then the vote must not
+                # cancel the timer either.
                 self._voters = [voter for voter in self._voters if voter != message.member]
                 return NOTHING
             case Expired():

@@ -1,4 +1,8 @@
-"""An acceptor's votes. Those of slots that are known to be chosen are rarely needed, so they are only in the store."""
+"""An acceptor's votes. Those of slots that are known to be chosen are rarely needed, so they are only in the store.
+
+A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
+So a vote can be read from the store only from the next cycle on.
+"""
 
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.effects import NOTHING, Effects

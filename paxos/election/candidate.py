@@ -11,6 +11,10 @@ This elects a node that a quorum can hear and reach, wherever there is one. Elec
 exception: a node may forget which ballots it led with. The acceptors that it asks tell it. Ng, Haridi, Carbone,
 "Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the Presence of Partial Synchrony" (1988);
 ladder 3 in docs/protocol.md.
+
+An *incarnation* is one run of a node, from the opening of its stores to its end. A `Probe` is the message of a
+pre-vote. A *transferee* is the node that is to lead next. A leader *checks* every few heartbeats whether a quorum has
+echoed.
 """
 
 from typing import assert_never, get_args
@@ -277,7 +281,8 @@ class Candidate:
         """Count an acceptor's answer to a pre-vote, and campaign once a quorum hears no leader."""
         phase = self.phase
         self.highest = max(self.highest, message.highest)
-        # Acceptors also know of the decisions that the leader held back, which no other learner has.
+        # Acceptors also know of up to UNSENT_COUNT decisions that the leader held back. No other learner has those, so
+        # their lack must not make this node skip an election as one that is behind.
         self._chosen_end = max(self._chosen_end, message.chosen_through - UNSENT_COUNT)
         if source not in self._quorum.members:
             return NOTHING
@@ -309,7 +314,7 @@ class Candidate:
     def _skips_election(self, *, outranked: bool) -> bool:
         """Return whether to leave this election to a node that has learned more or has a higher priority.
 
-        Only one in a row is skipped.
+        Only one in a row is skipped, because that node may fail to lead.
         """
         if self._next_slot >= self._chosen_end and not outranked:
             self._skipped_elections = 0
@@ -360,7 +365,8 @@ class Candidate:
     def _take_leadership(self, message: TakeLeadership) -> Effects:
         """Campaign without a pre-vote, because the leader asks for it.
 
-        A quorum must have told this incarnation what it has promised.
+        A quorum must have told this incarnation what it has promised. Otherwise a node that has forgotten its ballots
+        could use one again.
         """
         self.highest = max(self.highest, message.ballot)
         if self._never_campaigns or isinstance(self.phase, Campaigning | InOffice):
@@ -406,7 +412,7 @@ class Candidate:
         phase.echoed.add(source)
         if not phase.heard_at and self._quorum.accepted(phase.echoed):
             phase.heard_at = phase.heartbeat_count
-            # Now the echoes say how long answers take, and the election no longer does.
+            # The wait was estimated from the election or the last check. A quicker quorum shortens it at once.
             phase.allowed_timeouts = min(phase.allowed_timeouts, self._patience.after_quorum(phase.heard_at))
         return NOTHING
 

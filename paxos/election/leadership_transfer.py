@@ -8,6 +8,8 @@ A client asks for it, or the leader begins it before it stops. The *transferee* 
 
 So nothing is in flight when the leader changes, and the new leader gets all waiting commands. Phase 1 and phase 2 are
 as safe as ever. Ongaro, "Consensus: Bridging Theory and Practice", section 3.10; ladder 7 in docs/protocol.md.
+
+A *tick* is one expiry of the transfer's timer, twice a heartbeat. Each repeats the last message.
 """
 
 from collections import OrderedDict
@@ -186,7 +188,11 @@ class LeadershipTransfer:
     # ---- the transferee ----------------------------------------------------------------------------------------------
 
     def _ready(self, source: str, message: Ready) -> Effects:
-        """Pause proposing, because a suitable node is ready to take over."""
+        """Pause proposing, because a suitable node is ready to take over.
+
+        A node also says so unasked, if its priority is higher than the leader's. SlotsAwaited has the decisions sent
+        that the leader holds back, so that the transferee knows all chosen slots.
+        """
         # An answer to another ballot is late.
         if message.ballot != self._ballot or not self._is_acceptable(source, message.priority):
             return NOTHING
@@ -198,7 +204,10 @@ class LeadershipTransfer:
         )
 
     def _is_acceptable(self, source: str, priority: int) -> bool:
-        """Return whether `source` is the wanted transferee, or offers to lead and has a higher priority."""
+        """Return whether the leader acts on the `Ready` of `source` in the present phase.
+
+        Unasked, only a higher priority than the leader's counts. If all proposers were asked, any that may lead does.
+        """
         match self.phase:
             case NotTransferring():
                 return priority > self._priority

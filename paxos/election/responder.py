@@ -65,6 +65,7 @@ class ElectionResponder:
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
         """Echo the heartbeat, unless its sender has resigned or a leader with a higher ballot was heard."""
+        # Even an outdated leader is right about which slots are chosen.
         self._chosen_through = max(self._chosen_through, message.chosen_through)
         is_outdated = message.ballot < self.highest or message.ballot <= self._resigned
         if is_outdated or message.ballot.node != source:

@@ -4,6 +4,8 @@ The leader asks whether it is ready. It says so once it has learned all that the
 has answered it. So a node that cannot lead is never told to, and delays nobody. Told to take over, it campaigns at
 once, without a pre-vote. A node with a higher priority than the leader offers to take over after it has kept up for a
 while. With priority 0 it never leads. Ladder 7 in docs/protocol.md.
+
+A *probe* asks the acceptors for any answer, to show that a quorum is in reach.
 """
 
 from typing import assert_never, get_args
@@ -18,7 +20,7 @@ from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
 TransfereeMessage = AskReady | TakeOver | ProbeReply | Chosen | Heartbeat | PrepareToStop
 
 _FIRST_PROBE = 1 << (NUMBER_BITS - 1)
-"""The transferee's probes use the upper half of a run's numbers, so the candidate takes no answer for its own."""
+"""The transferee's probes use the upper half of a run's numbers, so the candidate counts none of their answers."""
 _MIN_HEARTBEATS = 10
 """The shortest wait before an offer to take over, in heartbeats."""
 _INITIAL_HEARTBEATS = 100
@@ -134,6 +136,7 @@ class Transferee:
 
     def _get_ready(self, leader: Ballot, end_slot: int) -> Effects:
         """Ask the acceptors whether a quorum answers. _answer() replies once everything is learned as well."""
+        # A repeated question of the same leader keeps the probe's number, so the answers so far still count.
         if leader != self._requested_by:
             self._requested_by = leader
             self._probe_number += 1

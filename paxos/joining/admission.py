@@ -16,6 +16,8 @@ while it hears a *rival*, which is a founded cluster of the same name, and none 
 
 After a member was removed, each store *refreshes*: it copies the votes of a quorum (state_transfer.py). A store
 *abstains* from a decree for which it has copied two values at one ballot.
+
+A *seat* is a node's place among the members; a name that returns on a new disk gets a new one.
 """
 
 from collections.abc import Iterable
@@ -140,7 +142,10 @@ class Admission:
         return self.refresh is not None and members_number(group) > self._quorum.number
 
     def reload(self, store_reader: StoreReader) -> None:
-        """Read the abstentions that the refresh may have written, and drop the refresh if it is over."""
+        """Read the abstentions that the refresh may have written, and drop the refresh if it is over.
+
+        The actor calls this after the refresh has written to the store.
+        """
         self.abstains = StoreFacts(store_reader).abstentions
         if self.refresh is not None:
             self.refresh.has_written = False
@@ -153,8 +158,8 @@ class Admission:
             case RegisterStore():
                 return self._register(source, message)
             case Begin() if self.is_admitted:
-                # A member that knows another store of this node refuses.
-                # Then this may be the directory of another cluster.
+                # An admitted store asks once more, only to be refused by members that know another store of this
+                # node. That would show that this may be the directory of another cluster.
                 return Effects(send=(Send(ACCEPTORS, RegisterStore(self._store_id)),))
             # The other messages only serve the admission.
             case _ if self.is_admitted:
@@ -173,7 +178,10 @@ class Admission:
                 assert_never(message)
 
     def _is_admissible(self) -> bool:
-        """Return whether enough members have registered this store, and the store may join or found a cluster."""
+        """Return whether enough members have registered this store, and the store may join or found a cluster.
+
+        It may join if an admitted member of a founded cluster has registered it, which is an invitation.
+        """
         has_id = bool(self._context.cluster_id.expected)
         may_found = self._has_listened and not has_id and not self._context.rivals
         return self._quorum.admits(self.answered_by) and (self._is_invited or may_found)
@@ -194,6 +202,7 @@ class Admission:
         # A store cannot vouch for itself, and only members are admitted.
         if source == self._node or source not in self._quorum.members:
             return NOTHING
+        # "introduced" is the name under which a registered store is kept on disk.
         known = self._known.setdefault(f"{source}/introduced", message.store_id)
         if known != message.store_id:
             return sending(source, StoreMismatch(ACCEPTOR_STORE, known, message.store_id))
@@ -258,7 +267,7 @@ class GuardedRoleGroup(RoleGroup):
         if self._abstains:
             return NOTHING
         if self._admission.is_admitted:
-            # No admission is taken back, so later messages need not come here.
+            # No admission is taken back, so this object's handle() becomes the plain one, which spares the checks.
             self.handle = super().handle  # type: ignore[method-assign]
             return self.handle(source, message)
         if isinstance(message, Probe) and len(self._probes) < _MAX_PROBES:

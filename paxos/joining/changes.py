@@ -26,7 +26,7 @@ class DecisionWatch:
     handles = (Executed,)
 
     def handle(self, source: str, message: Executed) -> Effects:
-        """Report the decision. The node reads it from the store, after this cycle."""
+        """Report the decision. The node reads it from the store, once the actor has written it."""
         return sending_local(MembersDecided())
 
 
@@ -68,6 +68,7 @@ def objection(group: str, command: Command, context: NodeContext, store_reader: 
     number = members_number(group)
     members = context.membership
     wanted = decode_members(command.value)
+    # Number 0 decides no members but the cluster's id, which no client may propose.
     if group == FOUNDING:
         return "only a leader draws the cluster's id"
     if wanted is None or wanted.number != number:

@@ -12,6 +12,9 @@ its disk. If a new acceptor took that id, the former clients would trust the new
 So each id goes back to votes in the actor's own cluster. To *found* a cluster is to decide its id, which only the first
 members do. A node that cannot found a cluster, such as a node without an acceptor, takes the first id that it hears.
 That is why an ordinary frame of a log store proves nothing.
+
+A *frame* is what one actor publishes at a time, and its *envelope* names the sender's store and cluster. An acceptor's
+store is *admitted* once it may vote.
 """
 
 from redpaxos.paxos.batch import decode_batch

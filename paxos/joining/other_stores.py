@@ -133,6 +133,7 @@ class CheckAnswers:
         # There is no acceptor to wait for, or the asking store is that very acceptor.
         if acceptor is None or asker.node == self._node:
             return self._confirm(asker.node, check.number)
+        # The asker's marks of the acceptor become doubts, and the check is answered once those are gone.
         doubted = self._others.take_marks(asker.node, (row for row in check.recorded if row.store == acceptor.name))
         self._deferred[asker.name] = _DeferredCheck(asker.node, check.number, frozenset(acceptor.doubts.values()))
         return doubted + self.answer_deferred(acceptor)

@@ -37,8 +37,9 @@ class OwnStore:
     def has_reached(self, teller: Witness, teller_incarnation: int, recorded: Iterable[Marked]) -> bool:
         """Return whether this store has reached every mark of it that the store `teller` has recorded.
 
-        If not, the teller becomes the accuser, and stop_if_accused() raises. But a teller with this node's name may be
-        the other store of a clone, so that teller is believed only in a life in which it has answered a check.
+        If not, the teller becomes the accuser, and stop_if_accused() raises. But a teller with this node's name may
+        belong to a twin's process. So it is believed only in a life in which it has answered this actor's question
+        about its own marks, or if there is no other member to tell.
         """
         own_marks = (mark for row in recorded if row.store == self.name for mark in row.marks)
         if not any(map(self.lineage.lacks, own_marks)):

@@ -31,7 +31,10 @@ def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
 
 
 def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreReader], asked: Membership) -> str:
-    """Object to correcting the first members of the store `name` to `asked`, once the node has taken part."""
+    """Object to correcting the first members of the store `name` to `asked`, once the node has taken part.
+
+    Until then an operator may mend a typo in --members by a restart. A new store has no members to correct.
+    """
     facts = StoreFacts(stores[name])
     is_used = any(map(_is_used, stores.values()))
     # An admission counts only among the members that it was for.

@@ -12,6 +12,9 @@ truncated have no votes. So this node's replica needs a snapshot of those slots 
 A member is *doubted* while its store may be an old copy (lineage.py). After a removal, the remaining members copy each
 other's votes in the same way, which is a *refresh*. An acceptor *abstains* from a group if it cannot know what may be
 chosen there. A *group* is the log or one decree.
+
+A *cycle* is one round of the actor: it handles the waiting messages, writes once, and then sends. A store is *admitted*
+once it may vote.
 """
 
 from collections.abc import Iterable
@@ -195,6 +198,7 @@ class StateTransfer:
             if state.group == LOG:
                 self._truncated_slot = max(self._truncated_slot, state.truncated_end)
         effects = Effects(persist=tuple(self._new_records(page)), timers=(CancelTimer(STATE_LOST),))
+        # A member's last page points back to the start.
         if page.next != _START:
             self._next_requests[source] = page.next
             self._page_count += 1
@@ -210,9 +214,8 @@ class StateTransfer:
     def _take_back_doubted(self) -> None:
         """Ask the doubted members for their last page again.
 
-        The member that has just sent its last page may know that their stores are old copies.
-
-        This happens once for each member that ends. Under load there are always doubts, and the transfer has to end.
+        The member that has just sent its last page may know that their stores are old copies. This happens only once
+        for each member that ends, because under load there are always doubts, and the transfer has to end.
         """
         self._sources += sorted(self.answered_by & self._doubted)
         self.answered_by -= self._doubted
@@ -270,7 +273,10 @@ class StateTransfer:
                 )
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
-        """Return the records for what is new or higher than known. A promise is at least as high as every vote."""
+        """Yield the records for what the page has that is new, or higher than in this store.
+
+        The promise is raised to the highest vote too, because a vote is also a promise of its ballot.
+        """
         states = {state.group: state for state in page.groups}
         votes: dict[str, list[GroupVote]] = {group: [] for group in states}
         for vote in page.votes:
@@ -294,6 +300,7 @@ class StateTransfer:
         """Yield a record for each received vote that has a higher ballot than this store's vote in that slot."""
         if not received:
             return
+        # END_SLOT only serves as a limit that no size reaches.
         own_votes = self._store_reader.votes(group, received[0].slot, received[-1].slot, limit_bytes=END_SLOT)
         known = {vote.slot: vote for vote in own_votes}
         for vote in received:

@@ -7,6 +7,8 @@ original look like an old copy.
 A question counts only when Redis has delivered it back to the actor, so that an outage of Redis hides no twin. If two
 twins search at the same time, the twin with the lower incarnation prolongs its search, until the other twin has
 finished and can answer.
+
+An *incarnation* is the number of one opening of the store, so twins that started apart have different ones.
 """
 
 import math

@@ -5,6 +5,8 @@
 - An envelope names its sender and holds letters, each a message of one group. So many groups share a frame.
 
 Everything is typed and bounded. A frame that does not decode is refused as a whole.
+
+An *incarnation* is one run of a sender. A *release* numbers the formats that it speaks (storage/releases.py).
 """
 
 import hashlib

@@ -1,6 +1,9 @@
 """Messages by which stores find old copies and twins (paxos/joining/lineage.py). Release 4 added them.
 
 They travel in frames of their own, which have no sequence number. Each may be repeated.
+
+A *mark* names a point in the history of a store's synced writes. An *old copy* is a store that lacks a mark which
+others know of it. A *twin* is another process on a copy of the same store.
 """
 
 from typing import Annotated

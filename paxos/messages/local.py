@@ -200,8 +200,9 @@ class Withdrawn(LocalMessage, frozen=True):
 class JsonRequest(LocalMessage, frozen=True):
     """The actor passes on a request from the JSON channel `propose`, which every proposer hears.
 
-    `command` is None if the request only asks for a decision. An `eager` node acts at once, another one only if the
-    decree stays undecided. The nodes with `answers` reply: the leader, or all of them while there is none.
+    `command` is None if the request only asks for a decision. `eager` is true on the leader, which proposes a decree at
+    once. Other nodes do so only if the decree stays undecided. `answers` is true on the nodes that reply: the leader,
+    or all of them while there is none.
     """
 
     command: Command | None

@@ -5,6 +5,9 @@ Messages between the roles of one actor are in paxos/messages/local.py.
 
 `gc=False` is safe here and on every other frozen struct that holds only plain values: these never form reference
 cycles.
+
+An *incarnation* is one run of a node, from the opening of its stores to its end. A client names the one that it asks,
+so that a restarted node does not carry out a request again.
 """
 
 from enum import IntEnum

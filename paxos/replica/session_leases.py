@@ -9,6 +9,9 @@ last confirmed keep-alive, even if the leader changes (docs/design.md#sessions).
 efficient fault-tolerant mechanism for distributed file cache consistency" (1989).
 
 A session's `ends_at` is its end by the log's clock, which only the log changes (sessions.py).
+
+The *log's clock* counts the milliseconds for which any node has led. A *cycle* is one round of the actor: it handles
+the waiting messages, writes once, and then sends.
 """
 
 import heapq
@@ -55,7 +58,11 @@ class SessionLeases:
         return bool(self._just_renewed) or self._known_count < self._sessions.opened_count
 
     def find_expired(self, now: int, clock: int) -> list[ExpireSession]:
-        """Return the sessions to end, at `now` of this node's clock and `clock` of the log's clock."""
+        """Return the sessions to end, at `now` of this node's clock and `clock` of the log's clock.
+
+        It first notes the renewals and the sessions that are new since the last call, and then checks those that are
+        due.
+        """
         if self._started_at < 0:
             self._started_at = now
         self._renewed_at.update(dict.fromkeys(self._just_renewed, now))

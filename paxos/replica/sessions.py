@@ -91,7 +91,7 @@ class Sessions:
     """All sessions, the same on every replica after the same slot."""
 
     def __init__(self, ended: Callable[[int], None] = lambda number: None) -> None:
-        """`ended` is called with the number of each session that ends, in order."""
+        """`ended` is called with the number of each session that ends, in order. By default nothing is done."""
         self._ended = ended
         # The log's clock in milliseconds; never runs backwards.
         self.clock = 0
@@ -203,6 +203,7 @@ class Sessions:
             results.clear()
             session.result_bytes = 0
         elif first_unanswered - session.first_unanswered <= len(results):
+            # The settled numbers are fewer than the results, so those are visited; otherwise the results are.
             for number in range(session.first_unanswered, first_unanswered):
                 if number in results:
                     session.result_bytes -= RESULT_BYTES + len(results.pop(number) or b"")

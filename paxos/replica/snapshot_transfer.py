@@ -254,8 +254,9 @@ class SnapshotTransfer:
             self._content = b""
         copier = self._copier
         if copier is None or not self._is_next(page, copier):
+            # A page that is not the next one is dropped. After a repeated request it is probably a second answer, so
+            # the source was only slow, and gets more time.
             if self._asked_twice:
-                # The answer to the first request was only slow.
                 self._asked_twice = False
                 self._retry_factor = min(2 * self._retry_factor, _MAX_RETRY_FACTOR)
             return NOTHING
@@ -280,7 +281,11 @@ class SnapshotTransfer:
         return self._complete()
 
     def _complete(self) -> Effects:
-        """Store the last part once the log on disk has reached the snapshot's slot."""
+        """Store the last part once the log on disk has reached the snapshot's slot.
+
+        That part makes the snapshot usable, and a restart takes no snapshot that is ahead of its log. The log also has
+        to reach the slot at which ids last expired, which the replica's horizon names (purge.py).
+        """
         part = self._last
         if part is None or self._replica.next_slot < max(part.slot, self._replica.horizon.end_slot):
             return NOTHING

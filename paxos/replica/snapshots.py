@@ -2,6 +2,10 @@
 
 The machines live in memory. From time to time the replica saves a snapshot of them, part by part while it goes on
 executing. So a restart executes only the log after the snapshot, and the log before it can be truncated.
+
+The *executor* holds the machines and sessions. A snapshot's *origin* names the store and the machines that it belongs
+to. A *position* is a slot at which the log may be truncated. A *cycle* is one round of the actor: it handles the
+waiting messages, writes once, and then sends.
 """
 
 from msgspec import Struct
@@ -85,8 +89,8 @@ class Snapshots:
     def begin_saving(self, executor: Executor, end_slot: int) -> Effects:
         """Start to save the state before `end_slot`, unless a snapshot is under way or a machine has many leftovers.
 
-        A snapshot that failed its test does not prevent the next one: there may only have been too little memory for
-        the test.
+        Leftovers are removed state that a snapshot would have to free all at once. Each saved snapshot is tested. One
+        that failed does not prevent the next: there may only have been too little memory for the test.
         """
         is_being_written = self._snapshot_writer is not None or self.has_just_saved
         if is_being_written or self._store_reader.snapshot_file.is_syncing:

@@ -56,10 +56,12 @@ class Truncation:
     def handle(self, source: str, message: TruncationMessage) -> Effects:
         """Note the snapshots of other nodes, and truncate the log when the replica has a new position."""
         if isinstance(message, SnapshotSaved):
+            # A member relies only on members, since other nodes may leave at any time.
             counts = source in self._members or self._node not in self._members
             if counts and source != self._node:
                 self._saved_slots[source] = message.saved_slot
             return NOTHING
+        # A slot was executed. Truncation is considered only once for each new position.
         if self._snapshots.log_positions[-1] == self._last_position:
             return NOTHING
         self._last_position = self._snapshots.log_positions[-1]

@@ -17,6 +17,9 @@ The *founder* is the first leader of a new cluster. It lets commands wait for th
 The founder draws as soon as all members offer ID_RELEASE, and names the lowest offer. After an election time-out, as
 many members as may begin a cluster are enough. If the founder hears a node older than ID_RELEASE, it stops waiting,
 because that node could not follow.
+
+To *turn* is to begin to run as the later release. To *draw* an id is to make a random one and have it decided. A
+*round* is one request for all nodes' reports, and the wait until the leader may ask again.
 """
 
 from collections.abc import Callable
@@ -94,6 +97,7 @@ class ClusterUpgrade:
                     self._leaving_until = self._time.milliseconds + _LEAVING_MILLISECONDS
                 return NOTHING
             case Begin():
+                # The record lets this store found a cluster after a restart too.
                 return Effects(persist=(PeerStore(FOUNDER, ""),)) if self._is_new_store else NOTHING
             case Elected():
                 return self._elected(message)

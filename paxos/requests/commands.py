@@ -6,6 +6,9 @@ the JSON channel, and keeps each until it is executed, so that few are lost when
 
 An executed command is an *entry* of the log. A *trimmed* entry has only a digest in place of its value, and later its
 id *expires* and may be used again. The store's *horizon* says how far both have got (retention.py).
+
+A client numbers each sending of a request, its *attempt*. A *sweep* is the regular look at all waiting commands. A
+*term* is one node's time as leader.
 """
 
 from collections import OrderedDict
@@ -39,7 +42,6 @@ from redpaxos.paxos.values import Command, Entry
 
 CommandMessage = Expired | FindLeader | Submit | JsonRequest | Elected | Deposed | Following | Executed | Withdrawn
 
-# A sweep is the regular look at all waiting commands, which ends those that have waited too long.
 SWEEP = "sweep"
 _SWEEPS_PER_PATIENCE = 4
 _WAITING_FOR_LEADER_COUNT = 1000
@@ -185,9 +187,10 @@ class CommandHandler:
         return self.leader in ("", self._node)
 
     def _entry(self, command: Command) -> Entry | None:
-        """Return the entry with the command's id, unless that has expired.
+        """Return the entry with the command's id, unless that id has expired.
 
-        A trimmed entry of this very command gets its value back.
+        If the entry is trimmed and its digest is that of this command, the result has the command's value again. So the
+        client sees that its own value was chosen.
         """
         if not command.id:
             return None
@@ -285,7 +288,10 @@ class CommandHandler:
         return Effects(send=tuple(sends))
 
     def _executed(self, message: Executed) -> Effects:
-        """Answer the requests for a slot's entries, and remember values without id that no request has here."""
+        """Answer the requests for a slot's entries, and remember values without id that no request has here.
+
+        Such a value's proposal may still arrive on the JSON channel, and must not be kept for a second execution.
+        """
         sends: list[Send] = []
         for entry in message.entries:
             request = self._waiting.find(Command(entry.id, entry.value)) if self._waiting.by_key else None
@@ -308,7 +314,10 @@ class CommandHandler:
         return Effects(timers=(StartTimer(SWEEP, self._settings.patience_seconds / _SWEEPS_PER_PATIENCE),))
 
     def _sweep(self) -> Effects:
-        """Answer requests that were executed unnoticed, and end those that have waited too long."""
+        """Answer requests that were executed unnoticed, and end those that have waited too long.
+
+        If the proposer has such a command, it is asked to withdraw it. Only then is the command known to be not done.
+        """
         self._is_sweep_planned = False
         self._give_up_reason = OVERLOADED if self._next_slot > self._swept_slot else NO_QUORUM
         self._swept_slot = self._next_slot

@@ -7,6 +7,8 @@ tests/properties/test_decree_fast_path.py compares both paths.
 
 A decree has only slot 0, and its entry has revision 1. The *budget* limits the bytes of all requests that wait for
 decrees on this node.
+
+A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
 """
 
 from typing import Protocol
@@ -193,6 +195,7 @@ class DecreeFastPath(RoleGroup):
             raise InvariantViolation(
                 f"{self._group}: not all roles would have proposed what was proposed at {self._ballot.shown}"
             )
+        # Each retry has lengthened the next wait, which the roles have to know too.
         for _ in range(self._retry_count):
             role_group.handle(self._context.node, Expired(RETRY))
         for acceptor, vote in self._votes.items():

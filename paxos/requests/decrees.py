@@ -7,6 +7,9 @@ Acceptors list the decrees: any quorum of them has a vote for every decided decr
 
 The decision is the group's only entry, with revision 1. A *forgotten* decree has lost that entry on purpose, and is
 never decided again. The *patience* is the time after which waiting requests fail.
+
+Every node hears a request on the JSON channel. The leader of the log is *eager*, and proposes at once. The other nodes
+*defer* the proposal for a while, so that they do not compete. A *query* only asks for the decision.
 """
 
 from typing import assert_never, get_args
@@ -188,9 +191,10 @@ class DecreeHandler:
         return sending_local(FindDecision())
 
     def _json_request(self, message: JsonRequest) -> Effects:
-        """Take a request from the JSON channel.
+        """Take a request from the JSON channel, which every node receives.
 
-        Every node receives it. The `eager` node acts at once, and the others only if that one fails.
+        While the decree is open, only the leader (`eager`) proposes at once. The others defer the proposal, and all do
+        if there is no leader. Any other request is answered by the leader, or without one by all (`answers`).
         """
         if not message.eager and message.command is not None:
             is_open = self._winner() is None and not self._is_forgotten
@@ -204,7 +208,7 @@ class DecreeHandler:
         return self._propose(WaitingRequest(JSON_CHANNEL, 0, message.command.id, message.command), message.command)
 
     def _defer(self, command: Command) -> Effects:
-        """Keep a proposal for a while; repeated and further proposals do not restart the timer."""
+        """Keep a proposal, to propose it here if no decision comes soon. Only the first one starts the timer."""
         request = WaitingRequest(JSON_CHANNEL, 0, command.id, command)
         if command in self._deferred or len(self._deferred) >= _DEFERRED_COUNT:
             return NOTHING
@@ -337,9 +341,11 @@ def learned_at_once(group: str, source: str, message: Decided, store_reader: Sto
     Return None if the roles must handle the decision.
     """
     is_from_its_proposer = message.ballot.node == source and message.slot == 0
+    # Only the ballot's owner is believed, and a decree that is learned already must not be written again.
     if not is_from_its_proposer or store_reader.learned_end(group)[0] > 0:
         return None
     actions = decode_batch(message.value).actions
+    # Anything but one command is no usual decree, and is left to the roles.
     if len(actions) != 1 or not isinstance(actions[0], Command):
         return None
     learned = Learned(group, message.slot, message.ballot, message.value, first_revision=1, command_count=1, new_ids=())
@@ -372,6 +378,7 @@ class DecreeLister:
         while group.startswith(prefix) and len(decrees) < NAME_COUNT:
             decrees.append(self._listed(group))
             group = self._store_reader.next_group(group)
+        # The pages of so many acceptors together have every decided decree.
         count = max(self._quorum.prepare_count, self._quorum.accept_count)
         return sending(source, DecreesPage(message.number, tuple(decrees), count, self._quorum.fingerprint))
 

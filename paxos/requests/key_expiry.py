@@ -3,6 +3,8 @@
 A key's time starts at the first tick that a leader proposed after it had executed the write. That leader, and every
 later one, adds to the log's clock only time that has elapsed since the write was sent. So no key ends early, even if a
 deposed leader's write is chosen late.
+
+The *log's clock* counts the milliseconds for which any node has led. Replicas see it move only with a slot.
 """
 
 from typing import get_args
@@ -52,6 +54,7 @@ class KeyExpiry:
             return NOTHING
         if self._executor.end_slot < self._ready_slot or not self._is_due():
             return NOTHING
+        # If the last tick left keys over, the leader looks again soon, without waiting for a heartbeat.
         again = _SOON if self._store.lifetimes.is_behind else NOTHING
         # The last tick is not executed yet.
         if self._executor.tick_count < self._awaited_count:

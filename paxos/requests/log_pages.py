@@ -1,6 +1,9 @@
 """Reads pages of the log for clients: entries from a revision on, or whole slots from a slot on.
 
 One cycle reads a limited number of pages, and the next cycle goes on. So a leader's heartbeats go out in between.
+
+A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
+A *revision* is the number of an entry.
 """
 
 from collections import deque
@@ -103,6 +106,7 @@ class LogPageHandler:
                 return sending(source, LogStart(message.number, self._first_revision, self._end_revision))
             entries = entries_from(self.group, first_revision, self._settings.page_bytes, self._store_reader)
             page = LogPage(message.number, entries, self._end_revision)
+            # The store has an executed entry only after its cycle, so the page may still be empty.
             return sending(source, page) if entries else self._await_next(source, message)
         found = self._store_reader.learned(self.group, message.first_slot, self._settings.page_bytes)
         slots = tuple(chosen_slot(learned, self._store_reader) for learned in found)

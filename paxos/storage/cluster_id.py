@@ -4,6 +4,8 @@ A leader draws the id, and a quorum decides it like a decree (paxos/replica/upgr
 and every frame carries it. paxos/joining/peers.py and redpaxos/rpc/connection.py refuse the frames of other clusters.
 
 A cluster is *founded* once it has decided its id. A *rival* is a founded cluster of this name, but maybe another one.
+
+To *draw* an id is to make a random one. An *incarnation* is the number of one opening of a store.
 """
 
 import re

@@ -9,6 +9,8 @@ The numbers of all formats follow from the release, so a node can name the relea
     3         12             15, 16                           7
     4         13             17, 18                           8
     5         14             19, 20                           9
+
+To *turn* is to begin to run as a later release.
 """
 
 from collections.abc import Iterable

@@ -4,6 +4,8 @@ A claim to a key is another key: that key, CLAIM_MARK, and a revision. Clients o
 themselves, and the store counts them like its own. So the keys say everything, and a snapshot needs nothing more.
 
 A client that waits is known only to the node that it has asked. So no key is kept back for a client that has died.
+
+A *watch* is such a client's waiting question, and to *rouse* it is to have it asked again (history.py).
 """
 
 from collections import defaultdict
@@ -66,7 +68,10 @@ class FreeKeys:
         self._searches: dict[tuple[str, str | None], _Search] = {}
 
     def find(self, claim: ClaimFree) -> list[tuple[Item, Item | None]]:
-        """Return the items that this command would claim, each with its attachment. They fill at most a page."""
+        """Return the items that this command would claim, each with its attachment. They fill at most a page.
+
+        An attachment is the key that the item's creating command appended to the prefix `claim.attached`, if any.
+        """
         found: list[tuple[Item, Item | None]] = []
         size = 0
         for key in self._search(claim.free):
@@ -97,6 +102,7 @@ class FreeKeys:
         """Return the first free keys of a range, and remember how far the search came."""
         search = self._resume(free)
         self._searches[free.first, free.end] = search
+        # The range that was searched longest ago makes room.
         if len(self._searches) > _RANGE_COUNT:
             del self._searches[next(iter(self._searches))]
         unsearched = self._items.keys.between(free.first, free.end, search.last)
@@ -167,6 +173,7 @@ class SparingWatches(Watches):
         """Return the watches that the changes since the last call concern."""
         first = self._revision + 1
         roused: list[Watch] = []
+        # The watches that compete for the free keys of each range.
         rivals: defaultdict[Free, list[FreeWatch]] = defaultdict(list)
         for watch in super().roused():
             if isinstance(watch, FreeWatch):

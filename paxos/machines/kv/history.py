@@ -2,6 +2,9 @@
 
 A watch is a question that waits for changes. Watches are grouped so that a change only costs the watches that it
 concerns.
+
+A *waiter* is a function that answers a question, or returns b"" while there is nothing to say. A `Watch` is one. To
+*rouse* it is to have it called again.
 """
 
 from bisect import bisect_left, bisect_right
@@ -59,6 +62,7 @@ class History:
 
         Millions of keys may be removed at once, so a Change is made only for the deletions that stay in the history.
         """
+        # Deletions in the middle that would leave no trace in the history are left out from the start.
         keys = removed.without(self.most_count, self.most_count + self._traceless_count(removed))
         lengths = list(accumulate(map(len, keys), initial=0))
         places = range(len(lengths))
@@ -173,8 +177,10 @@ class Watch:
 
         `revision` is that of the first such change since the last call.
         """
+        # No change before this one concerns a watch that was caught up, so it need not read those.
         if self._is_caught_up:
             self._skip_to(revision)
+        # A watch that begins at a later revision has still missed nothing.
         self._is_caught_up = self._is_caught_up and revision < self.question.first_revision
         return not self._is_caught_up
 

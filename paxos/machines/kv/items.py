@@ -3,6 +3,8 @@
 A key exists if it is among the sorted keys. Very many keys leave these quickly, but freeing their items takes seconds.
 So such items stay as leftovers, which no command, question or snapshot sees, and are freed in slices. Each replica does
 that at its own pace.
+
+An *ephemeral* key is removed when its session ends. `Runs` are removed keys, in sorted lists (keys.py).
 """
 
 from collections import defaultdict, deque
@@ -56,7 +58,7 @@ class Items:
         """Create the item's key, or replace its item."""
         if item.version == 1:
             self.keys.add(item.key)
-            # In the place of its leftover, the key would come too early in snapshots.
+            # Snapshots list keys in the order of their creation, so a new key must not take the place of its leftover.
             self.by_key.pop(item.key, None)
         self.by_key[item.key] = item
         if self._leftovers:

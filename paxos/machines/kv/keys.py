@@ -2,6 +2,9 @@
 
 New keys are often in order already, as numbers and dates are; then many cost little more than one. At most 1024 keys
 wait unsorted, so a read in order never has to sort millions.
+
+The sorted keys are kept in short lists, the *parts*, so that an insertion moves few keys. A *bound* separates two
+neighbouring parts, and a *place* is an index.
 """
 
 import sys
@@ -151,7 +154,7 @@ class SortedKeys:
             yield key
 
     def backwards(self, first: str, end: str | None, after: str | None = None) -> Iterator[str]:
-        """Return the keys that between() returns, from the last to the first."""
+        """Return the keys that between() returns, from the last to the first; so `after` is a lower limit here too."""
         self._sort()
         end = _end_of(first) if end is None else end
         place = len(self._bounds) if end is None else bisect_left(self._bounds, end)

@@ -2,6 +2,8 @@
 
 A *tick* is an action in the log, which the leader proposes (paxos/requests/key_expiry.py). A key's time waits for a
 tick to start it, and a later tick ends it. A *place* is a key behind a number, so that keys sort by that number.
+
+The *log's clock* counts the milliseconds for which any node has led, and is the same on every replica.
 """
 
 from collections.abc import Iterable
@@ -64,7 +66,11 @@ class Lifetimes:
         return 0 if self._waiting else int(next(self._running.between("", None))[:_NUMBER_LENGTH], 16)
 
     def tick(self, revision: int, clock: int) -> list[str]:
-        """Start the times of writes up to this revision, and return keys whose time is over."""
+        """Start the times of writes up to this revision, and return keys whose time is over.
+
+        A tick handles only so many keys, so that it stays short. Each write since the last one allows one more, so that
+        ticks keep up with writes.
+        """
         count = _TICK_COUNT + self.write_count
         self.write_count = 0
         started = _first(self._waiting, revision, count)

@@ -7,6 +7,7 @@
 - A transaction checks its conditions, and then carries out one of two lists of operations as a whole.
 - Results are bounded. A result that would be larger is cut, and says so.
 - A *claim* is an ephemeral key that holds another key for one session (claims.py).
+- A *tick* is an action in the log that starts and ends times to live (lifetimes.py).
 - *Leftovers* are the items of removed keys whose memory is not freed yet (items.py).
 """
 
@@ -229,6 +230,7 @@ class KeyValue:
         except _DECODING_ERRORS:
             asked = None
         if isinstance(asked, Free):
+            # The watch gets a function, because a restore replaces `_free_keys`.
             return FreeWatch(self._history, asked, lambda: self._free_keys)
         return Watch(self._history, asked) if isinstance(asked, Changes) else partial(self.query, question)
 
@@ -237,9 +239,10 @@ class KeyValue:
         return SparingWatches(self._history, self.waiter)
 
     def digest(self) -> int:
-        """Return a checksum of the latest changes and of the store's size.
+        """Return a checksum of the latest changes and of the store's size, by which replicas compare their state.
 
-        Earlier digests covered the earlier changes.
+        Earlier digests covered the earlier changes. Lifetimes count by their number and their next end, if there are
+        any.
         """
         latest = self._history.changes[-_DIGESTED_COUNT:]
         if self._history.kept_bytes > _DIGESTED_BYTES:
@@ -280,7 +283,10 @@ class KeyValue:
             self._session_keys.add(item)
 
     def _carry_out(self, command: KeyValueCommand | None) -> bytes:
-        """Execute one decoded command, at one revision, and return its encoded result."""
+        """Execute one decoded command, at one revision, and return its encoded result.
+
+        A command of a later release than the cluster's is refused like bytes that are none, as older replicas would do.
+        """
         kinds = map(type, command.then + command.otherwise) if type(command) is Transaction else (type(command),)
         is_too_new = self._later_kinds and not self._later_kinds.isdisjoint(kinds)
         if command is None or is_too_new:
@@ -347,6 +353,7 @@ class KeyValue:
     def _load(self, command: Restore) -> Written | Malformed:
         """Carry out the next step of restoring a backup. A step that is repeated changes nothing."""
         is_blank = self.restoration is None and not self._items.keys
+        # The first step empties what removed keys left behind, and lets revisions go on from the backup's.
         if is_blank and command.step == 0:
             self._items = Items()
             self.lifetimes = Lifetimes()
@@ -366,7 +373,10 @@ class KeyValue:
         return Written(self._latest_revision)
 
     def _transact(self, command: Transaction) -> Branch:
-        """Carry out the operations that the conditions choose. Reads beyond the size limit return no items."""
+        """Carry out the operations that the conditions choose. Reads beyond the size limit return no items.
+
+        Results of writes lose their `previous` item, which that limit does not count.
+        """
         succeeded = all(holds(condition, self._items.find(condition.key)) for condition in command.conditions)
         budget = _BRANCH_BYTES
         results: list[Written | Deleted | Found] = []
