@@ -31,8 +31,9 @@ def environment_of(cluster: Cluster) -> dict[str, str]:
     login = cluster.servers
     if isinstance(login, WithLogin):
         variables |= {"REDPAXOS_LOGIN_FILE": login.file, "REDPAXOS_LOGIN_COMMAND": shlex.join(login.command)}
+    # The command inherits this variable. It has to name the file that this process has read, from any directory.
+    # Without the variable the command reads no configuration file, and is given none.
     if os.environ.get("REDPAXOS_CONFIG") and os.path.isfile(cluster.config_file):
-        # Otherwise the command reads no configuration file, and its other options stay as they are.
         variables["REDPAXOS_CONFIG"] = os.path.abspath(cluster.config_file)
     return variables
 

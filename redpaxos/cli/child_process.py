@@ -98,7 +98,7 @@ class Supervised:
         deadline = time.monotonic() + seconds
         pause = _POLL_SECONDS
         while running := self._running():
-            # A command that is still shutting down may need the processes that it started.
+            # Stop what the command has left only once it has ended: while it shuts down, it may need those processes.
             self._stop_all([] if self._child.returncode is None else running)
             left = deadline - time.monotonic()
             if left <= 0:
@@ -108,6 +108,7 @@ class Supervised:
                     )
                 return None
             if self._child.returncode is None:
+                # The next turn of the loop notices that the time is over.
                 with suppress(subprocess.TimeoutExpired):
                     self._child.wait(left)
             else:
@@ -142,7 +143,7 @@ class Supervised:
         return children - self._other_children - {command_pid}
 
     def _stop_all(self, running: Iterable[int]) -> None:
-        """Send the stop signal to these processes, if they have to stop."""
+        """Send the stop signal, if there is one yet, to these processes. Warn of those that may not be signalled."""
         if self._stop_signal:
             for process in running:
                 self._send(process, self._stop_signal)
@@ -190,7 +191,7 @@ class Supervised:
             # When the command has ended, wait() stops what it left with SIGTERM: background jobs of a shell ignore
             # Ctrl-C.
             self._stop_signal = signal.SIGTERM
-            self._sent.add((self._child.pid, signal.SIGTERM))  # The command itself has had its signal.
+            self._sent.add((self._child.pid, signal.SIGTERM))  # So the command gets no SIGTERM on top of it.
 
     def _say_once(self, line: str) -> None:
         if line not in self._printed:

@@ -67,7 +67,7 @@ class OneLineGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command, or name the groups that have one of this name."""
+        """Find the command. For an unknown name, suggest subcommands of that name, or ours for etcdctl's command."""
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:
@@ -83,10 +83,10 @@ class OneLineGroup(click.Group):
             raise click.UsageError(f"No such command {args[0]!r}. Did you mean {similar}?", ctx) from error
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command, and return the exit code of what it raises."""
+        """Run the command, and return its exit code: the one that it returns, or the one for what it raises."""
         try:
             result = super().invoke(ctx)
-            sys.stdout.flush()
+            sys.stdout.flush()  # So that a closed pipe shows here, and not when Python exits.
         except KeyboardInterrupt:
             return ExitCode.INTERRUPTED
         except BrokenPipeError:
@@ -137,6 +137,7 @@ def open_closed_streams() -> None:
     fill_standard_descriptors()
     for descriptor, name in enumerate(("stdin", "stdout", "stderr")):
         if getattr(sys, name) is None:
+            # Python has None for a stream that was closed at its start. Only descriptor 0 is read.
             setattr(sys, name, os.fdopen(descriptor, "w" if descriptor else "r", closefd=False))
 
 

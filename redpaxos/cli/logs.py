@@ -11,9 +11,9 @@ from redpaxos.text import printable
 
 _LINE = "%(asctime)s %(levelname)s %(message)s"
 _BURST_SECONDS = 10.0
-# So many different troubles are counted at a time. Others are written each time.
+# At most this many different warnings are folded at a time. Further ones are written each time.
 _TROUBLE_COUNT = 100
-# Each client draws a name, so a thousand of them with a wrong secret would be a thousand troubles.
+# Warnings are compared without clients' random names, or a thousand clients with a wrong secret would fill the log.
 _CLIENT_NAME = re.compile(r"client-[0-9a-f]+")
 
 
@@ -65,7 +65,7 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
     def emit(self, record: logging.LogRecord) -> None:
         try:
             self._write_or_count(record)
-        except Exception:
+        except Exception:  # As in every handler: a line that cannot be logged must not fail its caller.
             self.handleError(record)
 
     def _write_or_count(self, record: logging.LogRecord) -> None:

@@ -87,6 +87,7 @@ class Cluster(NamedTuple):
             transport.close()
             raise NotDoneError(self._with_advice(error)) from error
         except BaseException:
+            # No client owns the transport yet, so it has to be closed here, also after Ctrl-C.
             transport.close()
             raise
 
@@ -246,6 +247,7 @@ def with_cluster(command: Command) -> Command:
     @config_option
     @functools.wraps(command)
     def wrapped(*args: Any, cluster_name: str, cluster_id: str, redis: tuple[str, ...], **options: Any) -> Any:
+        """Take the cluster's options out of the arguments, and call the command with one Cluster in their place."""
         secret_file = options.pop("secret_file")
         second_secret_file = options.pop("second_secret_file")
         cluster = Cluster(
@@ -281,7 +283,7 @@ def config_option(command: Command) -> Command:
     return env_option(
         "--config",
         type=FilePath(),
-        is_eager=True,
+        is_eager=True,  # click handles it before the other options, whose defaults the file sets.
         expose_value=False,
         callback=_load_config,
         metavar="FILE",

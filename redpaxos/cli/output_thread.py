@@ -33,7 +33,7 @@ def write_in_background() -> None:
         try:
             stream.flush()
             file = BackgroundFile(stream.fileno())
-        except (OSError, ValueError):
+        except (OSError, ValueError):  # The stream has no file, or is closed.
             continue
         setattr(sys, name, io.TextIOWrapper(file, stream.encoding, "backslashreplace", write_through=True))
         atexit.register(file.finish)
@@ -64,7 +64,7 @@ class BackgroundFile(io.RawIOBase):
         return True
 
     def write(self, part: "ReadableBuffer", /) -> int:
-        """Take a part for the thread, or drop it."""
+        """Queue the bytes for the thread, or drop them if too much waits. Either way they count as written."""
         text = bytes(part)
         if self._waiting.qsize() >= _WAITING_COUNT:
             self._dropped_count += 1

@@ -1,6 +1,9 @@
 """Print the slots of the log for `redpaxos log slots`: one line for each action in a slot, as text or as JSON.
 
 As text, operations of the key-value store look like arguments of `redpaxos kv`; as JSON, like operations of `kv txn`.
+
+A client's operations belong to its *session*. The log does not name a session's number where it is opened: the nth
+session that is opened has the number n. The *machine* of an operation is the state machine that executes it.
 """
 
 import base64
@@ -69,6 +72,8 @@ class SlotPrinter:
                 case Operations():
                     yield from _operations(action)
                 case DigestRequest():
+                    # In an audit, the replicas compare digests of their state. The finding is the digest that most of
+                    # them had.
                     yield {"kind": "audit"}
                 case MajorityDigest(audited_slot, digest):
                     yield {"kind": "finding", "audited_slot": audited_slot, "digest": digest}

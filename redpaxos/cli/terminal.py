@@ -34,6 +34,7 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
             try:
                 overview = observer.overview(client, timeout)
             except NotDoneError as error:
+                # The view goes on, with the error in place of the verdict, until the cluster answers again.
                 overview = {
                     "cluster": cluster,
                     "well": False,
@@ -65,7 +66,7 @@ def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableTy
 
 
 def _table(found: dict[str, Any], *, is_small: bool) -> Table:
-    """Draw a table. On a small screen it leaves room for the locks, which come last."""
+    """Draw one table of the overview. On a small screen, cut it short to leave room for the locks, which come last."""
     places = [place for place, column in enumerate(found["columns"]) if not (is_small and column in _WIDE_COLUMNS)]
     table = Table(*(found["columns"][place] for place in places), box=None, pad_edge=False, header_style="dim")
     is_of_leader_changes = "why" in found["columns"]

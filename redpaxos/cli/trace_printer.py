@@ -101,7 +101,10 @@ def _selected(
 
 
 def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder) -> None:
-    """Collect events, and print them as a ladder when it is full, at a pause, and at the end."""
+    """Collect events, and print them as a ladder when it is full, at a pause, and at the end.
+
+    None among the events only gives a chance to notice a pause.
+    """
     rows: list[ProtocolEvent] = []
 
     def draw() -> None:
@@ -119,6 +122,7 @@ def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder
                 rows.append(event)
                 if len(rows) >= _ROW_COUNT:
                     draw()
+            # abs(), because the wall clock may have been set back since the last event.
             elif rows and abs(time.time() - rows[-1].time) > _PAUSE_SECONDS:
                 draw()
     finally:
@@ -151,7 +155,7 @@ class _Notices:
         listener = self._listener
         stats = self._transport.stats()
         problems = {kind: f"skipping frames ({example}){_advice(kind)}" for kind, example in listener.refusals.items()}
-        # That audience has each node that was heard.
+        # The audience EVERYONE is the set of all nodes that were heard so far.
         has_heard_nothing = not problems and not listener.decoder.audiences[EVERYONE]
         if not stats.connected:
             problems["connection"] = f"{stats.problem}; trying again"

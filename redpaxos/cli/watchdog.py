@@ -52,7 +52,8 @@ class Watchdog:
         with suppress(FileNotFoundError):  # The command has not touched the file yet, or there is no watchdog.
             touched_at = os.stat(self._file).st_mtime
             if touched_at != self._touched_at:
-                # The wall clock may have been set since, but the sign came between the last look and this one.
+                # The file's time is by the wall clock, which may have been set since. So the sign is kept between the
+                # last look and this one, when it must have come.
                 age_seconds = time.time() - touched_at
                 self._last_sign = min(now, max(self._last_look, now - age_seconds))
                 self._touched_at = touched_at

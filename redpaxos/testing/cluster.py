@@ -84,6 +84,7 @@ class LocalCluster:
         self._links: dict[str | Client, _Link] = {member: _Link(self._open) for member in self.members}
         self._answers: dict[str, SimpleQueue[bytes]] = {"chosen": SimpleQueue(), "rejected": SimpleQueue()}
         self._held = ExitStack()  # All that close() has to close or stop.
+        # If the start fails, stop what has started. pop_all() cancels that after a success.
         with ExitStack() as undo:
             undo.callback(self.close)
             try:
@@ -152,7 +153,7 @@ class LocalCluster:
         running = self._nodes.pop(self._member(node), None)
         if running is not None:
             running.stop()
-            running.release_stores()
+            running.release_stores()  # Waits until they are closed, so that start() can open them again.
             running.wait(0)  # Raises if the node has failed.
 
     def start(self, node: str) -> None:
@@ -171,7 +172,8 @@ class LocalCluster:
 
     def _start_cluster(self) -> None:
         """Listen to the JSON channels, start all nodes, and wait until they have a leader."""
-        # The check of one node's configuration refuses a bad name or bad members before anything is opened.
+        # Checking one node's configuration refuses a bad name or bad members before anything is opened. Without any
+        # member, "n1" stands in, so that the check can refuse that too.
         NodeConfig(next(iter(self.members), "n1"), self.name, self.members).checked()
         self._transport = self._held.enter_context(closing(self._open()))
         for kind in self._answers:

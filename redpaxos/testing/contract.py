@@ -82,6 +82,7 @@ class TransportContract:
         inbox = Inbox()
         transport = make()
         transport.subscribe("mine", inbox.deliver)
+        # A publisher is heard in order, so a wrong delivery would come before the right one.
         for channel in ("min", "mine2", "Mine", "", "other"):
             transport.publish(channel, b"not for me")
         transport.publish("mine", b"for me")
@@ -180,6 +181,7 @@ class TransportContract:
         senders = [make() for _ in range(4)]
 
         def deliver(channel: str, payload: bytes) -> None:
+            # The lock is taken only while another call of this function runs.
             if not inside.acquire(blocking=False):
                 overlaps.append(payload)
                 return
@@ -202,6 +204,7 @@ class TransportContract:
         here = make()
         there = make()
         here.subscribe("ping", lambda _, payload: here.publish("pong", payload))
+        # Each round trip shortens the payload by one byte, and the empty one ends the game.
         there.subscribe("pong", lambda _, payload: there.publish("ping", payload[1:]) if payload else None)
         here.subscribe("pong", inbox.deliver)
         there.publish("ping", b"12345")

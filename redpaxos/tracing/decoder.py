@@ -4,6 +4,9 @@ From release 4 on, a node hands its proposals to its own acceptor and gets the a
 decoder infers them from the node's next step: a promise when the node leads with the ballot, and a vote when it says
 that the value is chosen. Once that acceptor has promised a higher ballot, only the votes that it reports with the
 promise are inferred.
+
+A frame decodes to an *envelope* of *letters*, each a message with its *group*: the log, or one decree. A leader's
+*partners* are the acceptors to which it sends a lone proposal first.
 """
 
 from collections.abc import Iterator
@@ -66,10 +69,12 @@ class EventDecoder:
         # The same frame may be heard again, for example over another server.
         if not self._duplicates.is_fresh(f"{channel} {envelope.store_id}", envelope.incarnation, envelope.sequence):
             return []
+        # A node has an acceptor if that sent the frame, or if the node has handed the same messages to it.
         has_acceptor = envelope.store == "acceptor" or _is_handed_over(target)
         self._note_node(envelope.source, ACCEPTORS if has_acceptor else LEARNERS)
         events: list[ProtocolEvent] = []
         for letter in envelope.letters:
+            # What follows a slash in the target only picks one actor or channel of the receiver.
             event = self._event(time, envelope.source, target.partition("/")[0], letter)
             if event is not None:
                 events.extend(self._infer(event, envelope, target))
@@ -145,7 +150,10 @@ class EventDecoder:
             self._unheard.pop((group, event.ballot, None), None)
 
     def _take_unheard(self, event: ProtocolEvent, slot: int | None) -> Iterator[ProtocolEvent]:
-        """Yield the own acceptor's unheard vote in a slot, or for None its promise, unless a promise forbids it."""
+        """Yield the unheard vote of the sender's own acceptor in this slot, or its promise if `slot` is None.
+
+        Yield nothing if the sender has no acceptor, or that has promised a higher ballot and so may have refused.
+        """
         answer = self._unheard.pop((event.group, event.ballot, slot), None)
         if answer is None or event.source not in self.audiences[ACCEPTORS]:
             return

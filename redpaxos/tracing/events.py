@@ -126,6 +126,7 @@ def draw_events(events: Sequence[ProtocolEvent], audiences: Mapping[str, Collect
     rows: list[Row] = []
     actors: set[str] = set()
     for event in events:
+        # A message to the sender alone has no arrow, and is drawn as an event at that node.
         targets = tuple(sorted(set(audiences.get(event.target, (event.target,))) - {event.source}))
         label = event.label(names_group=names_group)
         rows.append(Arrow(event.source, targets, label) if targets else ActorEvent(event.source, label))

@@ -107,6 +107,7 @@ class _Ladder:
         return "".join(line)
 
     def rails(self) -> str:
+        """Return a row that has only the vertical lines."""
         return "".join(self._rails())
 
     def line(self, row: Row) -> str:
@@ -282,6 +283,7 @@ def _fields(message: Message) -> list[str]:
         value = getattr(message, name)
         if isinstance(value, Ballot):
             words.append(describe_ballot(value))
+        # END_SLOT stands for no limit, and so counts as empty.
         elif value not in ((), b"", "", END_SLOT):
             words.append(f"{name} {value}")
     return words

@@ -67,6 +67,7 @@ class Listener:
             return
         for node in self.decoder.audiences[EVERYONE] - self._followed:
             self._followed.add(node)
+            # What is sent to the node, and to its proposer or learner alone. Then its proposals to the other acceptors.
             self._follow(node, node + LEARNER_SUFFIX)
             self._transport.subscribe(self._channels.outgoing(OTHER_ACCEPTORS, node), self._deliver)
             # A leader sends a lone proposal only to some acceptors, its partners, each on a channel for that pair.
@@ -80,7 +81,7 @@ class Listener:
 
     def _deliver(self, channel: str, frame: bytes) -> None:
         """Queue a frame between nodes for the reader, or count it as dropped if too much waits."""
-        # A channel is named `redpaxos:{CLUSTER.0}:TARGET:from:SENDER`.
+        # A channel is named `redpaxos:{CLUSTER.0}:TARGET:from:SENDER`. The frames of clients have no steps of Paxos.
         is_to_or_from_client = f"}}:{CLIENT_PREFIX}" in channel or f":from:{CLIENT_PREFIX}" in channel
         if is_to_or_from_client:
             return

@@ -84,6 +84,7 @@ def backup(
             header, summary = take_backup(
                 client, cluster.name, target, needs_quorum=require_quorum, force=force, timeout=timeout
             )
+    # If the backup itself has gone to standard output, the report must not follow it there.
     with redirect_stdout(sys.stderr if file == "-" else sys.stdout):
         _report("saved", header, summary, as_json=as_json)
 
@@ -162,8 +163,9 @@ def _cleaning_up_at_signals() -> Iterator[None]:
         received.append(number)
         # A second signal must not interrupt the clean-up.
         if len(received) == 1:
-            sys.exit(128 + number)
+            sys.exit(128 + number)  # The shell's exit code for this signal.
 
+    # Python lets only the main thread set the handlers of signals.
     is_main = threading.current_thread() is threading.main_thread()
     handled = [number for number in _STOP_SIGNALS if is_main and signal.getsignal(number) == signal.SIG_DFL]
     try:
@@ -174,6 +176,7 @@ def _cleaning_up_at_signals() -> Iterator[None]:
         for number in handled:
             signal.signal(number, signal.SIG_DFL)
         if received:
+            # The clean-up is over, so the signal may now end the process in its usual way.
             signal.raise_signal(received[0])
 
 

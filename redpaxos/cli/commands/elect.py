@@ -41,7 +41,7 @@ def elect(
     from redpaxos.locks import Claim
 
     campaigns = holder is not None
-    if listen == campaigns:
+    if listen == campaigns:  # Both are given, or neither.
         raise click.UsageError("use either HOLDER, to campaign under that name, or --listen")
     with _ended_by_sigterm(), cluster.connect() as client:
         if holder is None:

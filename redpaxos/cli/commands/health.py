@@ -35,7 +35,8 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_well = seconds is not None and not verdict.is_half_restored
         if is_well or verdict.well:
-            # The read's result leads. The notes name missing nodes, and warn if one more loss would stop the cluster.
+            # The read's result comes first. Then come the missing nodes, and a warning if one more loss would stop the
+            # cluster.
             notes = (line, *verdict.absences(), verdict.last_reserve())
             line = "; ".join(filter(None, notes))
         else:

@@ -161,7 +161,7 @@ def cas(
 ) -> int:
     """Write VALUE to KEY if the key is still at --revision (compare and set). Exits with 3 if it is not."""
     writes = value is not None
-    if delete == writes:
+    if delete == writes:  # Both are given, or neither.
         raise click.UsageError("use either VALUE or --delete")
     if delete and ttl is not None:
         raise click.UsageError("--ttl goes with a VALUE, not with --delete")
@@ -205,7 +205,7 @@ def delete(*, key: str, prefix: bool, previous: bool, cluster: Cluster, timeout:
 @click.argument("transaction")
 @client_options()
 def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) -> int:
-    """See _TXN_HELP."""
+    """Run `kv txn`. Its help text is _TXN_HELP."""
     conditions, then, otherwise = _parse(text_of(transaction, sys.stdin.buffer, name="TRANSACTION"))
     with cluster.connect() as client:
         branch = client.kv.txn(conditions, then, otherwise, timeout=timeout)

@@ -81,6 +81,7 @@ class RunCommand(click.Command):
     def _split(self, ctx: click.Context, args: list[str]) -> tuple[list[str], list[str]]:
         """Return the options with which the arguments begin, and the rest."""
         options: list[click.Parameter] = [each for each in self.params if isinstance(each, click.Option)]
+        # A nameless command with the same options only lends its parser, which stops at the first other word.
         parser = click.Command(None, params=options).make_parser(ctx)
         parser.allow_interspersed_args = False
         _, rest, _ = parser.parse_args(list(args))
@@ -198,7 +199,8 @@ def run(
 
 def _acquire(held: "Lock", wait: float, timeout: float) -> bool:
     """Wait for the lock for at most `wait` seconds, and print who holds it."""
-    claims = held.claims(timeout=timeout) if wait else []  # The holder comes first, and then those who wait.
+    # A claim is a place in the lock's queue: the holder's comes first, and then those of the waiting processes.
+    claims = held.claims(timeout=timeout) if wait else []
     if claims:
         say(f"waiting for lock {held.name}, held by {claims[0].holder}")
     is_acquired = held.acquire(wait, timeout=timeout)
@@ -215,7 +217,7 @@ def run_held(
     While the command runs, this process asks the cluster again and again whether it still holds the lock.
     Raises NotDoneError if the command was not started, and LockLostError if it had to be stopped.
     """
-    watchdog = watchdog or Watchdog()  # Without a time, a watchdog never stops the command.
+    watchdog = watchdog or Watchdog()  # A watchdog without seconds never stops the command.
     # When the last question that confirmed the lock was sent. The lock cannot expire before `ttl` has passed since.
     confirmed_at = time.monotonic()
     if not held.holds(timeout=ttl * _ASK_SHARE):
@@ -232,6 +234,7 @@ def run_held(
             ask_at = confirmed_at + ttl * _ASK_SHARE
             stop_at = confirmed_at + ttl * _STOP_SHARE
             kill_at = confirmed_at + ttl * _KILL_SHARE
+            # Wait until the command ends, the next question is due, or the watchdog's time is over.
             code = command.wait(min(ask_at - time.monotonic(), watchdog.seconds_left()))
             if code is not None:
                 break

@@ -95,7 +95,7 @@ def slots(*, from_slot: int, follow: bool, node: str, cluster: Cluster, timeout:
 
     printer = SlotPrinter(from_slot, as_json=as_json)
     with cluster.connect() as client:
-        if from_slot > 0:  # The first slot cannot lie beyond the end, so that needs no question.
+        if from_slot > 0:  # Slot 0 cannot lie beyond the end, so no node is asked for the end.
             end = client.end_slot(node=node, timeout=timeout)
             if from_slot > end:
                 where = f" on {node}" if node else ""
@@ -125,7 +125,7 @@ def _print_log(client: "Client", from_revision: int, *, node: str, follow: bool,
     """Print the entries from a revision on; with `follow`, also new ones as they come."""
     from redpaxos.paxos.groups import LOG
 
-    if from_revision > 1:  # The first revision cannot lie beyond the end, so that needs no question.
+    if from_revision > 1:  # Revision 1 cannot lie beyond the end, so no node is asked for the end.
         end = client.end_revision(node=node, timeout=timeout)
         if from_revision > end:
             where = f" on {node}" if node else ""

@@ -33,7 +33,10 @@ _SIGNAL_SECONDS = 0.5
 
 
 def imported_machines(context: click.Context, parameter: click.Parameter, value: str) -> "Machines":
-    """Import the classes in `votes=tally:Votes,…` from the Python path or the current directory."""
+    """Import the state machines that --machines names, as in `votes=tally:Votes,…`.
+
+    Their modules may be on the Python path or in the current directory.
+    """
     if not value.strip():
         return ()
     from redpaxos.node.options import load_machines
@@ -161,7 +164,7 @@ def run(
     try:
         _await_end(running, as_json=as_json or log_format == "json")
     except NodeFailedError as error:
-        # The cause chooses the exit code: a refused change of members is a definite no.
+        # Raise the cause itself, because it chooses the exit code: a refused change of members is a definite no.
         raise running.failure or error from None
     _log.info("node %s has stopped", node_name, extra={"event": "stopped"})
     return ExitCode.DONE

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from redpaxos.simulation.runs.simulation import Result
     from redpaxos.simulation.scenarios.plan import Plan
 
+# A scheduler decides when the messages of a run arrive. A campaign is a range of seeds, each of which is one run.
 _SCHEDULERS = ("walk", "rounds")
 _FILE = click.Path(dir_okay=False, path_type=Path)
 
@@ -228,6 +229,7 @@ def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
         task = bars.add_task(label, total=campaign.run_count, completed=campaign.summary.run_count, rate="")
 
         def advance(part: "Totals") -> None:
+            # In runs a second. rich keeps the speed of a finished bar apart, and knows none at the start.
             speed = bars.tasks[task].finished_speed or bars.tasks[task].speed or 0.0
             bars.update(
                 task, advance=part.run_count, rate=f"{speed:.0f} runs/s, {len(campaign.summary.violations)} violations"

@@ -137,6 +137,7 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
     from redpaxos.admin.report import until_complete
 
     with cluster.connect() as client:
+        # Each actor of the node answers by itself. This waits until all have, or the time is over.
         own = until_complete(name, client.reports(node=name, timeout=_CHECK_SECONDS))
         # The verdict compares the node with the others. A node that does not answer needs no comparison.
         others = client.status(timeout=_OTHERS_SECONDS) if own else []

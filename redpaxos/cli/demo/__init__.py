@@ -60,7 +60,7 @@ def _make_stage(*, in_process: bool) -> Stage:
 
 
 def _keep(stage: Stage, narrator: Narrator) -> None:
-    """Keep the cluster running for the user until Ctrl-C."""
+    """Keep the stage, which is the demo's cluster, running for the user until Ctrl-C."""
     narrator.next_commands("The cluster keeps running. Try it in another terminal:", stage.invitation(program()))
     narrator.say("Ctrl-C stops it and removes its data.")
     try:

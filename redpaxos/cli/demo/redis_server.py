@@ -59,13 +59,15 @@ class EmbeddedServer:
         from redis.backoff import NoBackoff
         from redis.retry import Retry
 
-        return Redis(unix_socket_path=str(self.socket), retry=Retry(NoBackoff(), 0))
+        # No retries, so that a server that does not answer shows at once.
+        return Redis(unix_socket_path=str(self.socket), retry=Retry(NoBackoff(), retries=0))
 
     def start(self) -> None:
         """Start the server, and wait until it answers.
 
         Raises ServerError if there is no server program, or it does not start.
         """
+        # Port 0 turns TCP off. The empty --save and --appendonly no keep the data off the disk.
         command = [find_server(), "--port", "0", "--unixsocket", str(self.socket), "--unixsocketperm", "700"]
         command += ["--dir", self._directory.name, "--save", "", "--appendonly", "no", "--daemonize", "no"]
         with self._log.open("wb") as log:
@@ -84,6 +86,7 @@ class EmbeddedServer:
         try:
             self.start()
         except BaseException:
+            # __exit__ will not run, and even after Ctrl-C no server or directory may be left.
             self.close()
             raise
         return self

@@ -2,6 +2,9 @@
 
 The demo prints each line only after the event has happened, and raises DemoError if anything contradicts what Paxos
 guarantees. Every wait is for a condition, with a deadline.
+
+The *stage* is the cluster that the demo runs on, and the *narrator* prints. A *decree* is a name whose value is decided
+once.
 """
 
 import json
@@ -65,7 +68,8 @@ class Story:
         winner = self._decide_colour()
         self._fill_log()
         self._lose_server()
-        self._bring_back(self._lose_leader())
+        killed = self._lose_leader()
+        self._bring_back(killed)
         self._compare(winner)
         took = time.monotonic() - began
         self._narrator.verdict(
@@ -75,6 +79,7 @@ class Story:
     # ---- chapters ----------------------------------------------------------------------------------------------------
 
     def _start_nodes(self) -> None:
+        """Start the three nodes, and print which of them wins the election."""
         for node in NODES:
             self._narrator.about(node, f"{self._stage.start(node)}, with its own disk")
         began = time.monotonic()
@@ -113,7 +118,7 @@ class Story:
         """Kill one of two servers, and check that more values are chosen."""
         before = self._await_leader(among=NODES)
         how = self._stage.kill_server()
-        if not how:
+        if not how:  # The stage has only one server, so this chapter is left out.
             return
         began = time.monotonic()
         self._narrator.chapter("A Redis dies, and nobody notices")
@@ -125,7 +130,7 @@ class Story:
         self._narrator.event(after.leader, f"{leads}; both values were chosen {took:.2f} s after the kill")
 
     def _lose_leader(self) -> str:
-        """Kill the leader, and check that the other two nodes choose more values."""
+        """Kill the leader, and check that the other two nodes choose more values. Return the killed node's name."""
         self._narrator.chapter("The leader dies, and nobody waits for it")
         self._narrator.say("Two of three nodes are a majority, and that is enough:")
         leader = self._await_leader(among=NODES).leader
@@ -185,6 +190,7 @@ class Story:
         self._proposed += sorted(ids)
 
         def chosen() -> list[Message]:
+            """Return the announcements of all these values in the log's order, or none while one is missing."""
             found = {
                 message["id"]: message for message in self._heard if message["group"] == LOG and message["id"] in ids
             }
@@ -206,6 +212,7 @@ class Story:
         deadline = time.monotonic() + _DEADLINE_SECONDS
         while time.monotonic() < deadline:
             with ThreadPoolExecutor(len(proposals)) as people:
+                # Each person publishes on a thread of its own, and the barrier lets all begin together.
                 people.map(partial(self._publish, threading.Barrier(len(proposals))), proposals.values())
             if heard := self._poll(look, _AGAIN_SECONDS):
                 return heard
@@ -248,7 +255,10 @@ class Story:
         return found
 
     def _poll(self, look: Callable[[], Found], seconds: float, nodes: Sequence[str] = ()) -> Found:
-        """Return what `look` finds, as soon as that is something or the time is over."""
+        """Return what `look` finds, as soon as that is something or the time is over.
+
+        Raises DemoError if one of the `nodes` has ended meanwhile.
+        """
         deadline = time.monotonic() + seconds
         while True:
             found = look()

@@ -4,6 +4,9 @@ They come from all writes to disks and from all messages. They share no code wit
 encoding of batches.
 
 A *group* is one sequence of slots: the log, or a decree.
+
+A slot's value is a *batch* of actions. A `Trim` among them drops the oldest entries of the log, and lets old ids
+*expire*.
 """
 
 from collections.abc import Callable
@@ -92,6 +95,7 @@ class Group:
             return False
         if len(found.actions) != len(chosen.actions) + 1:
             return False
+        # The commands whose entries are still kept must be whole. The others may have a digest for their value.
         untrimmed = self.entries[self.first_revision - 1 :]
         kept = {Command(entry.id, entry.value) for entry in untrimmed if entry.slot == number}
         return kept <= set(found.actions) and all(map(_is_same_or_trimmed, chosen.actions, found.actions))
@@ -124,6 +128,8 @@ class Group:
             if not isinstance(command, Command):
                 continue
             revision = len(self.entries) + 1
+            # The id is in the log already, and has not expired. A new or empty id gives 0, which is below every
+            # revision.
             if self.revisions.get(command.id, 0) >= self.first_id_revision:
                 continue
             if command.id:

@@ -49,7 +49,8 @@ def judge(told: list[RecordedRequest], log: Group, machines: Machines) -> Incons
 def histories(told: list[RecordedRequest], log: Group) -> Iterator[tuple[Model[Any], list[Operation]]]:
     """Yield the histories of the log, of decrees and of the key-value store, each with its model."""
     plain = [one for one in told if one.request.verb not in MACHINE_VERBS]
-    # The model knows no id that is used again. The invariants "one log" and "outcomes" check such a log alone.
+    # This is false if an id has expired and was used again, which the model does not allow. Then only the invariants
+    # "one log" and "outcomes" check the log.
     if len(log.revisions) == sum(1 for entry in log.entries if entry.id):
         yield AppendOnlyLog(), log_history([one for one in plain if not one.request.key], log)
     yield Decree(), [operation for one in plain if one.request.key for operation in decree_history(one)]
@@ -90,13 +91,17 @@ def decree_history(one: RecordedRequest) -> list[Operation]:
         return [_operation(one, ("query",), RecordedOutcome.DONE, _token(entries[0]))]
     if verb == "query" and one.outcome is OutcomeKind.UNDECIDED:
         return [_operation(one, ("query",), RecordedOutcome.DONE)]
+    # A read that found the value counts as a query. An empty one proves nothing, as its replica may be behind.
     if verb == "read" and entries:
         return [_operation(one, ("query",), RecordedOutcome.DONE, _token(entries[0]))]
     return []
 
 
 def _merge_proposal(proposals: dict[str, Operation], operations: list[Operation], one: RecordedRequest) -> None:
-    """Merge a request into the one proposal that has its id."""
+    """Merge a request into the one proposal that has its id, and add its answer to `operations`.
+
+    The proposal keeps the earliest invocation and the earliest answer of all its requests.
+    """
     token = one.request.id
     asked = ("propose", token)
     known = proposals.get(token)

@@ -33,6 +33,9 @@ other copy (lives.py), its votes count, and no violation after that is held agai
 
 A *group* is the log or one decree. A disk's *key* is its store's id, with a suffix for each copy. A node is *on an old
 log* if its log's store was replaced by an old copy that it could not detect.
+
+An *incarnation* is one start of a node. A *mark* names a store's latest write; a *witness* of a copy has recorded a
+mark that the copy lacks. The cluster *turns* to a release when its nodes begin to speak as that release.
 """
 
 import copy
@@ -130,7 +133,7 @@ class Invariants:
             self.is_excused = self.lives.is_unwitnessed
 
     def _fail_now(self, invariant: str, text: str) -> None:
-        """Call the present `fail`, because a simulation replaces that method when all disks are emptied."""
+        """Call whatever `fail` is by now: a simulation replaces that method when all disks are emptied."""
         self.fail(invariant, text)
 
     @property
@@ -199,6 +202,7 @@ class Invariants:
     def _remember(self, disk: Disk, record: PeerStore) -> None:
         """Note another store that a disk has registered, or a membership, which is kept in the same kind of record."""
         self._remembered.add((disk.key, record.store_id))
+        # In the record of a membership, `store_id` holds the encoded members.
         if not record.store.startswith("/members/"):
             return
         membership = decode_members(record.store_id)
@@ -207,13 +211,12 @@ class Invariants:
             self._numbers[disk.key] = membership.number
 
     def opened(self, disk: Disk, storage: Storage) -> None:
-        """Check that an opened store has its promises.
-
-        A log that was replaced by an old copy may have forgotten rounds.
-        """
+        """Check that a store that is opened still has all its synced writes and its promises."""
         self.lives.opened(disk, storage)
         if disk.inconsistency:
             self.fail("synced is on disk", disk.inconsistency)
+        # An old copy has forgotten its latest rounds. So the facts forget them too, and using them again is no
+        # violation.
         if disk.is_rolled_back:
             self._rolled_back_nodes.add(disk.node)
             for (store_id, group), used in self._rounds.items():
@@ -358,6 +361,7 @@ class Invariants:
             return
         slot = group.slot(number)
         values = slot.values.setdefault(ballot, set())
+        # `askers` has the disk of each ballot's proposer.
         if values and self.lives.is_behind(self.lives.askers.get((group.name, ballot), "")):
             # A reverted leader cannot know what it has proposed, nor can an acceptor that was cut off. Its value must
             # not be chosen.

@@ -50,13 +50,17 @@ class LeaseChecker:
             return f"session {session} is reported alive, but its client sent no such operation"
         valid_until = sent_at + (self._reference.expiry_seconds[session] - _TICK_SECONDS) * self._shortest_second
         self._valid_until[session] = max(valid_until, self._valid_until.get(session, 0.0))
+        # A session that has not expired passes here; check_expired() judges it when it does.
         expired_at = self._expired_at.get(session, valid_until)
         if expired_at < valid_until:
             return f"session {session} is reported alive until {valid_until:.4f}, but expired at {expired_at:.4f}"
         return ""
 
     def check_expired(self) -> str:
-        """Return what is wrong with the keys and sessions that have just expired, or an empty string."""
+        """Return what is wrong with the keys and sessions that have just expired, or an empty string.
+
+        The reference replica, which executes the chosen log, lists them. This empties its lists.
+        """
         while self._reference.ephemeral.expired:
             write = self._reference.ephemeral.expired.pop()
             seconds = self._now() - self._command_sent_at[write.command]

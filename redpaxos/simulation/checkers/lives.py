@@ -112,12 +112,13 @@ class Lives:
         return self.is_behind(disk.key) or any(history.is_outlived_by(other.recorded) for other in self._disks.values())
 
     def answered(self, key: str, ballot: Hashable, question: Hashable, quorum: Quorum) -> None:
-        """Note an acceptor's promise, vote or confirmation at a ballot.
+        """Note a promise, vote or confirmation at a ballot, and whether it completes a quorum without a witness.
 
         Answers to the same question may form a quorum.
         """
         if (history := self._disks.get(key)) is None:
             return
+        # The answer involves two disks, the acceptor's and the proposer's. Either may be a copy that is behind.
         behind = tuple(self._disks[each] for each in (key, self.askers.get(ballot, "")) if self.is_behind(each))
         answers = self._answers.setdefault((ballot, question), {})
         was_sound = history.node in answers and answers[history.node].is_sound
@@ -131,7 +132,10 @@ class Lives:
                     self.is_unwitnessed = True
 
     def counted(self, ballot: Hashable, question: Hashable, names: Collection[str]) -> Collection[str]:
-        """Return these acceptors without those that were behind, unless a quorum had no witness."""
+        """Return the acceptors whose answers count: those that gave one while no disk involved was behind.
+
+        Once a quorum had no witness, all count, because the nodes could not tell them apart.
+        """
         if self.is_unwitnessed:
             return names
         answers = self._answers.get((ballot, question), {})

@@ -1,6 +1,9 @@
 """Compare every payload that is published in a simulated run with the facts.
 
 The *facts* are what invariants.py has seen written to the disks. A *group* is the log or one decree.
+
+A *frame* is a payload between nodes or clients. It decodes to an *envelope* of *letters*, each a message with its
+group. An *incarnation* is one start of a node.
 """
 
 from collections import defaultdict
@@ -109,6 +112,7 @@ class MessageChecker:
         """
         place = int(len(payload) * drawn)
         bad = payload[:place]
+        # Every frame begins with these two bytes. Without a signature, a flipped bit could go unnoticed.
         is_signed_frame = self._codec.is_signed and payload.startswith(b"rp")
         if is_signed_frame and place < len(payload):
             # The later digits of the random number choose the bit.
@@ -264,6 +268,7 @@ class MessageChecker:
 
     def _check_promise(self, envelope: Envelope, group: str, message: Promise) -> None:
         """Check that the promise and its votes are on disk, and that no vote below the ballot is missing."""
+        # All promises at one ballot count together, so their class stands for the question that they answer.
         self._invariants.answered(envelope.store_id, group, message.ballot, Promise)
         facts = self._invariants.acceptor(envelope.store_id, group)
         if facts.promised < message.ballot:

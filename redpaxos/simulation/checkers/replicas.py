@@ -1,4 +1,7 @@
-"""Check that all replicas of the log have the same state: the invariants "one state" and "ephemeral"."""
+"""Check that all replicas of the log have the same state: the invariants "one state" and "ephemeral".
+
+The *reference replica* is the checkers' own execution of the chosen log. An *ephemeral* key ends with its session.
+"""
 
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
@@ -16,6 +19,7 @@ from redpaxos.simulation.checkers.reference_replica import (
 )
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 
+# The query for all keys that may be ephemeral.
 _EPHEMERAL = encode(Range(PREFIX))
 
 
@@ -47,6 +51,7 @@ class ReplicaChecker:
             return self._fail(
                 "one state", f"before slot {slot} {node} has the digest {executor.digest}, {first} had {digest}"
             )
+        # A replica has a digest of its whole state only after a slot that asked for one.
         if digest_after := executor.digest_after(slot - 1):
             digest, first = self._state_digests.setdefault(slot, (digest_after, node))
             if digest != digest_after:

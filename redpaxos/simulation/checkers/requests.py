@@ -1,6 +1,8 @@
 """Check the requests of clients: the log executes only what clients sent, and nodes tell clients the truth.
 
 These are the invariants "validity", "fencing" and "outcomes" of invariants.py.
+
+A *group* is the log or one decree. Its *reference* replica is the checkers' own execution of what is chosen.
 """
 
 from collections.abc import Callable
@@ -141,7 +143,7 @@ class RequestChecker:
             self._fail("outcomes", f"{told}, expected {render(right)}")
 
     def _check_not_done(self, group: Group, command_id: str) -> None:
-        """Check an executed command: at least one request for it must not have been answered with NOT_DONE."""
+        """Check a command that was executed: it is a violation if every request for it was answered with NOT_DONE."""
         counts = self._request_counts.get((group.name, command_id))
         if counts is not None and counts.not_done_count >= counts.request_count:
             self._fail("outcomes", f"all clients were told that {command_id} is not done, but {group.name} has it")

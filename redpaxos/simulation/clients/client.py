@@ -106,8 +106,12 @@ class SimulatedClient:
         self._run_pass()
 
     def cut_off_unless_protected(self) -> None:
-        """Lose all that the client sends from now on, unless its requests carry the id of its cluster."""
+        """Lose all that the client sends from now on, unless its requests carry the id of its cluster.
+
+        This precedes the emptying of all disks. Only by that id can the next cluster refuse the client's requests.
+        """
         if not self.engine.connection.cluster_id:
+            # The network drops what an endpoint sends after its death.
             self._endpoint.died_at = -math.inf
 
     def _deliver(self, channel: str, payload: bytes) -> None:
@@ -164,6 +168,7 @@ class SimulatedClient:
         record.responded = self._world.moment()
         record.chosen_through = self.invariants.group(LOG).chosen_through
         self._world.note(self.name, f"was told {outcome.name} for {request.verb} {request.key} {request.id}")
+        # The checker then makes sure that the command never appears in the log or decree.
         if outcome is OutcomeKind.NOT_DONE and request.verb in ("propose", "decide", "members"):
             self.invariants.requests.note_not_done(group_of(request), request.id)
         ask_count = self._ask_counts.pop((group_of(request), request.id), 0)
@@ -187,7 +192,9 @@ class SimulatedClient:
                 self.invariants.requests.note_operation(request.key, request.value)
                 reply: Reply[bytes] = Reply()
                 engine.sessions.submit(
-                    self._plan.expiry_seconds, PendingOperation(request.key, request.value, bytes, reply, timeout)
+                    # `bytes` decodes the result, and so leaves it as it is.
+                    self._plan.expiry_seconds,
+                    PendingOperation(request.key, request.value, bytes, reply, timeout),
                 )
                 await engine.loop.wait(reply)
                 record.body = reply.take()
@@ -207,7 +214,7 @@ class SimulatedClient:
                     self.invariants.requests.note_command(group, command)
                 record.entries = (await engine.carry_out(group, request.id, command, timeout),)
                 if request.verb == "forget":
-                    # Once only, so that some actors miss it.
+                    # This is sent only once on purpose, so that some actors miss it.
                     engine.connection.send(EVERYONE, LOG, ForgetDecrees(number=0, names=(request.key,)))
 
     def _publish_json(self, request: Request) -> None:

@@ -61,6 +61,7 @@ class MembershipChanger:
         if any(node.membership.number > members.number for node in self._nodes.values()):
             then()
             return
+        # Successive changes go through different proposers.
         proposer = proposers[members.number % len(proposers)]
         self._propose(
             members.without(name, members.number + 1),
@@ -84,6 +85,7 @@ class MembershipChanger:
             _TIMEOUT_SECONDS,
             until_done=True,
         )
+        # The client has this one request, which it repeats until it is done.
         client = SimulatedClient(
             ClientPlan(name, (request,), proposer), self._world, self._network, self._codec, self._invariants
         )

@@ -128,6 +128,8 @@ def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordere
         nearby = look_nearby(model, part, result.culprit)
         if nearby is not None:
             return nearby
+        # Stuck means that every order was tried. Otherwise the search has only paused, and goes on while steps are
+        # left.
         if isinstance(result, Stuck):
             return Broken(model, part, result.culprit)
         if budget.left < 0:

@@ -131,9 +131,9 @@ def _key_section(
     verdict: Linearizable | Inconclusive,
     culprit: tuple[str, int] | None,
 ) -> tuple[bool, str]:
-    """Return whether the culprit is on this key, and a section with the operations.
+    """Return whether the culprit is on this key, and the HTML section that draws the key's operations.
 
-    With a culprit, it has only the last ones.
+    If the culprit is among them, only those that ended shortly before it are drawn with it.
     """
     found = next((operation for operation in operations if (operation.client, operation.invoked) == culprit), None)
     shown = operations if found is None else _shortly_before(found, operations)
@@ -328,6 +328,7 @@ def _columns(operations: Sequence[Operation]) -> dict[_Event, float]:
         x = max([x, *label_ends])
         columns[event] = x
         x += _STEP
+    # A drawing that is narrower than the page is stretched to fill it.
     stretch = max(1.0, (_PAGE - _GUTTER) / max(columns.values()))
     return {event: _GUTTER + stretch * x for event, x in columns.items()}
 
@@ -346,6 +347,7 @@ def _instants(bars: Sequence[_Bar]) -> list[float]:
     earliest = [max(bar.left for bar in bars[: index + 1]) for index in range(len(bars))]
     latest = [min(bar.right for bar in bars[index:]) for index in range(len(bars))]
     instants: list[float] = []
+    # Bars with the same bounds share the space between these bounds evenly.
     for (left, right), group in groupby(zip(earliest, latest, strict=True)):
         count = len(list(group))
         instants += [left + (right - left) * (place + 1) / (count + 1) for place in range(count)]

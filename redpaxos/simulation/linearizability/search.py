@@ -139,7 +139,10 @@ class Timeline:
         return next((call.last_moment for call in islice(calls, start, None) if call.is_unplaced(moment, placed)), None)
 
     def is_supplied(self, need: Hashable, moment: int, placed: int, used: int, deadline: int) -> bool:
-        """Return whether an operation that is not placed yet may show this by the deadline."""
+        """Return whether an operation that is not placed yet may show `need` by the moment `deadline`.
+
+        That may be a call that is running, one that is invoked in time, or an unknown operation that is not used yet.
+        """
         if any(call.shows in (need, ANYTHING) and not placed & call.bit for call in self.moments[moment].under_way):
             return True
         for invocations in (self._supplied_at.get(need, ()), self._supplied_at.get(ANYTHING, ())):
@@ -150,7 +153,7 @@ class Timeline:
         return any(group.next_unused(used, unknown_count) for group in self.groups_that_show(need))
 
     def _lay_out(self, operations: Sequence[Operation]) -> None:
-        """Process all invocations and responses in order."""
+        """Go through all invocations and responses in order of time, and fill the moments and the tables of calls."""
         events = _events(operations)
         responses = [index for _, is_response, index in events if is_response]
         last_moments = {index: moment for moment, index in enumerate(responses)}
@@ -295,6 +298,7 @@ class Search:
         start = WalkPosition(moment=0, placed=0, used=0, state=self._model.initial(), before=None, trail=())
         # The node with the latest response and, among these, with the most placed calls.
         self._furthest = start
+        # The stack: for each node of the present walk, its successors that are not tried yet.
         self._untried: list[Iterator[WalkPosition]] = [iter((start,))]
 
     def run(self, patience: int = sys.maxsize) -> Ordered | Stuck | OutOfSteps:
@@ -335,6 +339,7 @@ class Search:
             bit = moment.call.bit
             if not placed & bit:
                 break
+            # The response is passed, so a later call may use its bit.
             placed &= ~bit
             index += 1
         return WalkPosition(index, placed, used, state, before, trail)
@@ -358,6 +363,7 @@ class Search:
         due = moment.call
         lowest = _lowest_number(node, moment)
         after = self._model.step(node.state, due.input, due.output)
+        # Calls with a number take effect in rising order, so of those only the lowest may be placed now.
         is_next = due.number is None or due.number == lowest
         if after is not None and is_next:
             yield from self._place(node, due, after)
@@ -444,6 +450,7 @@ class Search:
             return timeline.unknown_groups
         helpers: dict[int, EquivalentCalls] = {}
         wanted = [call.needs for call in stuck]
+        # The list grows while the loop runs, and so follows chains of helpers.
         for need in wanted:
             if need is ANYTHING:
                 return timeline.unknown_groups

@@ -80,7 +80,7 @@ def shrink(broken: Broken, step_budget: int) -> Contradiction:
 def _cut_end(broken: Broken, budget: Budget) -> list[Operation]:
     """Return the operations up to the first response that makes an order impossible.
 
-    The search was often stuck at that one.
+    The culprit's response is tried first, because it often is that one.
     """
     ends = _ends(broken.operations)
     # A bisection: the history has an order up to `ends[fine]`, and none up to `ends[bad]`.
@@ -149,7 +149,7 @@ def _leave_out(model: Model[Any], region: list[Operation], budget: Budget) -> Br
 def _name_culprit(model: Model[Any], region: list[Operation], step_budget: int) -> Contradiction:
     """Return the contradiction with its culprit.
 
-    That is an operation that responds last, and without which, or without whose answer, there is an order.
+    The culprit is one of the operations that respond last. The region has an order without it, or without its answer.
     """
     last = max(region, key=lambda operation: -1 if operation.responded is None else operation.responded)
     for culprit in [operation for operation in region if operation.responded == last.responded]:

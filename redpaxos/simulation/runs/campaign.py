@@ -74,7 +74,7 @@ class Campaign(Struct):
         return range(self.next_seed, self.first_seed + self.run_count)
 
     def go_on(self, jobs: int) -> Iterator[Totals]:
-        """Run the remaining seeds. Yield the summary of each part after it was added."""
+        """Run the remaining seeds in `jobs` processes, in parts of a few seeds. Yield each part's sums once added."""
         seeds = self.seeds
         parts = (
             partial(run_seeds, seeds[at : at + SEEDS_PER_PART], self.scheduler)
@@ -153,6 +153,7 @@ def side_by_side(parts: Iterable[Callable[[], T]], jobs: int) -> Generator[tuple
                 running |= {pool.submit(part): index for index, part in islice(left, 1)}
                 yield running.pop(ended), ended.result()
         except BaseException:
+            # After Ctrl-C, an error or the close of this generator, the pool would wait for the parts that still run.
             for worker in set(active_children()).difference(others):
                 worker.terminate()
             raise
@@ -177,7 +178,7 @@ def core_count() -> int:
 
 def _start_worker() -> None:
     """Leave Ctrl-C to the parent, which breaks off the worker's part with SIGTERM. End with a parent that is killed."""
-    # With SIG_IGN, the worker's own children would ignore Ctrl-C too.
+    # The handler does nothing on purpose. With SIG_IGN, the worker's own children would ignore Ctrl-C too.
     signal.signal(signal.SIGINT, lambda *_: None)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     threading.Thread(target=_end_with_parent, daemon=True).start()

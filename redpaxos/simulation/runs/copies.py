@@ -5,6 +5,9 @@ the release that knows old copies, and is dropped if the calm comes first.
 
 The *calm* is the last part of a run, in which no fault begins. The *nemesis* is the name under which the trace shows
 faults.
+
+A *clone* is a second process on a copy of a node's disks. A cluster *turns* to a release when its nodes begin to speak
+as that release. A *founder* starts a cluster of its own, under the same name.
 """
 
 from collections.abc import Callable
@@ -78,7 +81,10 @@ class Copies:
         return partial(self._revert, node, disks, fault.amount, resume)
 
     def _once_turned(self, fault: Fault, act: Callable[[], None]) -> None:
-        """Call `act` as soon as all running nodes have turned to the release that knows old copies."""
+        """Call `act` as soon as all running nodes have turned to the release that detects old copies.
+
+        If the calm begins first, the fault is dropped.
+        """
         if self._world.now >= self._calm_at:
             return
         stores = [store for node in self._nodes.values() if node.is_up for store in node.stores.values()]
@@ -106,12 +112,14 @@ class Copies:
         clone.disks = disks
         end = min(self._world.now + life_seconds, self._calm_at)
         node.cloned_until = max(node.cloned_until, end)
+        # This starts the clone.
         clone.become_member(node.membership)
         self._world.at(end, clone.crash)
 
     def _start_founder(self, fault: Fault) -> None:
         """Start a node on empty disks that is its own only member. Whatever it decided would break the invariants."""
         founder = SimulatedNode(NodePlan("founder", release=RELEASE), self._cluster)
+        # This starts the node.
         founder.become_member(first_members((founder.name,)))
         self._world.at(min(self._world.now + fault.seconds, self._calm_at), founder.crash)
 

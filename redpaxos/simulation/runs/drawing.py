@@ -5,6 +5,9 @@ elections are only counted. So are repetitions in the calm, which is long if the
 
 The *calm* is the last part of a run, without faults. In the trace, `who` is "a -> b" for a delivery, "a -x b" for a
 lost message, "nemesis" for a fault, or a name for an event of that node or client.
+
+A *ladder* has a column for each node or client, and an arrow for each message. *Chatter* is the messages that only find
+a node or a leader. A *group* is the log or one decree.
 """
 
 from collections.abc import Iterator
@@ -35,6 +38,7 @@ def picture(result: Result, *, row_limit: int = 400) -> str:
     shown = (
         [Remark(f"{left_out} earlier rows are not drawn"), *builder.rows[-row_limit:]] if left_out > 0 else builder.rows
     )
+    # The columns: the nodes that occur, in the plan's order, and then all others as they occur.
     named = {name: None for row in shown for name in _actors(row)}
     actors = [node.name for node in result.plan.nodes if node.name in named]
     actors += [name for name in named if name not in actors]
@@ -84,6 +88,7 @@ class _LadderBuilder:
         for row in rows:
             if self._is_calm and row in self._calm_rows:
                 self._repeated_count += 1
+            # _extend_arrow() merges an arrow into the row of the same message if it can. All else gets a new row.
             elif not (isinstance(row, Arrow) and self._extend_arrow(row, id(what))):
                 self.rows.append(row)
             if self._is_calm:

@@ -115,6 +115,7 @@ class Nemesis:
     def _inject(self, fault: Fault) -> None:
         """Cause a fault now, on the present leader if it is aimed at the leader."""
         if LEADER in fault.targets:
+            # Before any node has led, the first one stands in.
             leader = self.leader() or next(iter(self._nodes))
             others = [name for name in fault.targets if name not in (LEADER, leader)]
             fault = replace(fault, targets=(leader, *others))
@@ -185,7 +186,7 @@ class Nemesis:
             self._restart_later(node, fault)
 
     def _copy(self, fault: Fault) -> None:
-        """Call the present `copy`, which is set only after the handlers were listed."""
+        """Pass the fault to `copy`, which is still a placeholder when the table of handlers is made."""
         self.copy(fault)
 
     def _show_wrong_disk(self, fault: Fault) -> None:
@@ -246,6 +247,7 @@ class Nemesis:
             again(node)
 
     def _lose_snapshot(self, fault: Fault) -> None:
+        """Crash each target, delete the snapshot of its state machines, and restart it later."""
         for node in self._strike(fault):
             node.crash()
             node.disks["log"].lose_snapshot()
@@ -265,6 +267,7 @@ class Nemesis:
         lost = leaving[0].name if leaving else ""
         latest = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
         others = [self._nodes[name] for name in latest.members if name != lost]
+        # Only one member may be missing at a time, so the others must all be there, and no earlier change may be open.
         is_whole = all(node.is_up and node.is_admitted and node.membership == latest for node in others)
         are_earlier_changes_over = self._joined_names <= {*latest.members} and lost in latest.members
         may_replace = are_earlier_changes_over and is_whole
@@ -292,7 +295,7 @@ class Nemesis:
     # ---- the network -------------------------------------------------------------------------------------------------
 
     def _cut(self, fault: Fault) -> None:
-        """Cut the links of a partition, and plan how it changes and ends."""
+        """Cut the links of a partition, and plan how it changes and ends. fault_kinds.py describes the kinds."""
         self._record_fault(fault)
         pairs = cut_links(fault)
         self._change(pairs, by=1)
@@ -389,7 +392,7 @@ class Nemesis:
     def must_progress(self) -> bool:
         """Return whether the core must make progress.
 
-        A disk that was lost before the core was admitted may prevent it.
+        It need not if a disk was lost and the core is still not admitted, because that loss may prevent the admission.
         """
         return not self._has_lost_disk or self._is_core_admitted()
 

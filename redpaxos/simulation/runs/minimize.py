@@ -11,6 +11,9 @@ mistakes also show there, with another seed, and take far fewer messages.
 
 A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
 calm, and have to make progress there. A *delivery* is one message on one link: its sender, receiver, kind and number.
+
+A *pass* tries to remove one sort of thing, such as faults or nodes. The passes call `fails` for its effect: it keeps a
+plan that still fails as `best`.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
@@ -76,12 +79,14 @@ class Minimizer:
     def minimize(self) -> Result:
         """Return the smallest failing run that was found."""
         failing = self.best
+        # Only missing progress needs the calm to show.
         plan = failing.plan if self._invariant == "progress" else replace(failing.plan, calm_seconds=0.0)
         plain = (
             result
             for plain in plain_plans(plan)
             for result in self._failing(plain, max(1, self._limit // _BUDGET_PART))
         )
+        # Begin with a few plain clusters that fail alike or, if none does, with the failing plan itself.
         starts = list(islice(plain, _CANDIDATE_COUNT)) or [self._simplify_plan(failing)]
         # A run that is small after one round of passes usually becomes the smallest.
         begun = sorted((self._run_passes(start) for start in sorted(starts, key=size)), key=size)
@@ -186,7 +191,7 @@ class Minimizer:
                 self.fails(with_nodes(self.best.plan, nodes))
 
     def _reset_settings(self) -> None:
-        """Replace settings by harmless ones, one after the other."""
+        """Replace the plan's links, clocks, limits and settings by harmless ones, wherever the violation remains."""
         fair = LinkPlan()
         if not self.fails(replace(self.best.plan, links=fair)):
             for name in LinkPlan.__struct_fields__:
@@ -206,7 +211,7 @@ def size(result: Result) -> tuple[int, int]:
 
 
 def minimal_subset(items: Sequence[Item], fails: Callable[[list[Item]], bool]) -> list[Item]:
-    """Return a part of the items that still fails. Removing any single one of them was tried and did not fail."""
+    """Return a part of the items that still fails. Try to remove all, then halves, and in the end single items."""
     kept = list(items)
     size = len(kept)
     while size:

@@ -6,6 +6,9 @@ and many nodes act at the same time on different information. Charron-Bost and S
 in distributed systems with benign faults" (2009).
 
 The *calm* is the last part of a run, in which nothing is lost and the cluster has to make progress.
+
+A *cycle* is one turn of an actor: it takes its messages, writes, and sends. A *duel* is a plan in which several
+proposers compete.
 """
 
 from collections.abc import Iterable
@@ -50,6 +53,7 @@ class RoundNetwork(Network):
         """Deliver a packet early in the next round, unless its target does not hear the sender in this round."""
         source = packet.source.name
         link, delivery = self._next_delivery(source, target.name, packet.kind)
+        # From 0 to 1: how late in the next round's first part the packet arrives. So packets come in any order.
         place = link.chance()
         number = int(self.world.now / self._rounds.seconds)
         # A shrunk plan lists the only deliveries that may arrive.

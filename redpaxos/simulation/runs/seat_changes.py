@@ -45,6 +45,7 @@ class SeatChanges:
             self.is_over = all(self._nodes[name].is_admitted for name in members.members)
         elif self._world.now >= self._waiting[0].at and self._begin(self._waiting[0], members):
             del self._waiting[0]
+            # The change calls this method again when it has ended.
             return
         if not self.is_over:
             self._world.after(_LOOK_SECONDS, self._go_on)
@@ -64,6 +65,7 @@ class SeatChanges:
             # The minimizer has removed something from the plan that this change needs, so skip the change.
             self._world.after(0.0, self._go_on)
             return True
+        # The change can be made, but has to wait until enough of the others are up and may vote.
         needed_count = members.quorum.accept_count if needs_quorum_of_others else len(others) // 2 + 1
         voting = [other for other in others if other.is_up and other.is_admitted and other.has_state]
         if len(voting) < needed_count:
@@ -83,6 +85,7 @@ class SeatChanges:
         With an `amount`, another process starts on the old disks after `seconds`, unaware of the change.
         """
         node.crash()
+        # `old` is that other process. The node itself stays down until it is a member again.
         old = SimulatedNode(node.plan, self._cluster)
         node.is_absent = True
         old.membership = node.membership
@@ -92,7 +95,10 @@ class SeatChanges:
             self._world.after(fault.seconds, partial(old.become_member, old.membership))
 
     def _remove(self, node: SimulatedNode, fault: Fault, decide: Callable[[], None]) -> None:
-        """Remove a node that goes on meanwhile. With an `amount`, it is lost before, and comes back after `seconds`."""
+        """Have a node removed by calling `decide`. The node runs meanwhile, unless the fault has an `amount`.
+
+        With an `amount`, the node crashes first, and starts again after `seconds`.
+        """
         if fault.amount:
             node.crash()
             node.is_absent = True

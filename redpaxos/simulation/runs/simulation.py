@@ -8,6 +8,8 @@ acceptors and a proposer are up and well connected, and all other nodes are down
 bound of virtual time.
 
 The *prober* is the client whose requests, the *probes*, show that progress.
+
+The *nemesis* causes the faults. A *change of seats* removes a member, or lets one come back on empty disks.
 """
 
 from collections import Counter
@@ -126,7 +128,7 @@ class Simulation:
         self.prober = SimulatedClient(self._probe(), self.world, self.network, self.cluster.codec, self.invariants)
 
     def _watch(self) -> None:
-        """Let new checkers watch the nodes."""
+        """Make new checkers, and hook them into the disks, the replicas and the network."""
         cluster = self.cluster
         self.invariants = Invariants(
             cluster.quorum, self._machines, lambda: self.world.now, shortest_second_of(self.plan)
@@ -158,10 +160,12 @@ class Simulation:
             return self._run()
         with temporary_disks(self.world) as (directory, make_disk):
             self.cluster.make_disk = make_disk
+            # The directory's name is random, and the trace must be the same in each run.
             self.cluster.error_text = lambda error: str(error).replace(f"{directory}/", "")
             return self._run()
 
     def _run(self) -> Result:
+        """Run the chaos and then the calm, each with its lowered limits, and check the answers that clients got."""
         with overridden(self.plan.limits):
             self._begin()
             self._until(self.plan.chaos_seconds, is_over=lambda: False)
@@ -240,6 +244,7 @@ class Simulation:
     def _is_complete(self, node: SimulatedNode) -> bool:
         """Return whether a node has learned every chosen slot of the log; True if the node keeps no log."""
         store = node.stores.get("log")
+        # An absent node is no member, and so need not learn anything.
         if node.is_absent or store is None:
             return True
         if not node.is_up or not node.has_state:

@@ -135,7 +135,10 @@ def _machines(make: Callable[[], object]) -> dict[str, Callable[[], Machine]]:
 
 
 def _encoded(make: Callable[[], object], requests: Iterable[Request], *, is_read: bool) -> list[bytes]:
-    """Return the requests as bytes: a function gets a proxy that only records its calls."""
+    """Return the requests as bytes. A function is called with a proxy, which only encodes the calls of its methods.
+
+    Raises ValueError if a method that reads is among the commands, or one that writes among the questions.
+    """
     bodies: list[bytes] = []
 
     def record(method: Method, body: bytes) -> None:

@@ -51,7 +51,8 @@ COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 `amount` is how long a reverted node is down, or how long a clone runs.
 """
 
-# The short paths that frames take under a stable leader; CONSEQUENCES describes each.
+# The short paths that frames take under a stable leader. Usually an actor takes frames in a cycle: a batch with one
+# write. Its lane carries out a lone frame at once. Partners are the acceptors that a leader asks first.
 IN_LANE = "frame in a lane"
 OWN_VOTE = "own vote in the lane"
 VISIT = "visit"

@@ -15,6 +15,7 @@ from typing import Any
 Limit = tuple[str, str, int]
 """A module, the name of its constant, and the value for the run."""
 
+# For each constant, by module and name, the values to draw from.
 _SMALL_VALUES = {
     ("redpaxos.paxos.consensus.acceptor", "_PAGE_BYTES"): (1, 100),
     ("redpaxos.paxos.consensus.acceptor", "_WATERMARK_STRIDE"): (1, 3),
@@ -26,8 +27,8 @@ _SMALL_VALUES = {
 }
 
 
-# With a horizon below the leader's window, a learner drops votes, and the leader has to send its proposals again.
-# With one message a cycle, a node cannot process all that it receives, whether a cycle takes a round or the node's lag.
+# These two may prevent progress. A learner drops votes beyond its horizon, so with a low one the leader has to send its
+# proposals again. An actor that takes one message in each cycle cannot keep up, if a cycle takes time.
 _ONLY_IN_CHAOS = {"_HORIZON_SLOTS", "_CYCLE_MESSAGE_COUNT"}
 
 

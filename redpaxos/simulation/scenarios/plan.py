@@ -159,15 +159,16 @@ class Plan(Struct, frozen=True):
     heard: tuple[Delivery, ...] | None = None
     # Whether the nodes have production stores on real files; see redpaxos/simulation/world/real_stores.py.
     has_real_stores: bool = False
-    # Whether every quorum has a member that had the time to record the later life of each copy. Then no violation is
-    # excused.
+    # Whether every quorum has a witness: a member that can recognise each old copy of a disk. Otherwise a violation
+    # that such a copy causes is excused.
     has_witnesses: bool = False
     # Whether the cluster has its id before the run begins, and has turned to this release. Its acceptors have to be
     # admitted.
     is_founded: bool = False
-    # Whether the transport offers lone frames to the actors' lanes. A user's transport does not.
+    # Whether the transport offers a frame that comes alone to its actor's lane, a short path past the mailbox. A user's
+    # transport does not.
     offers_frames: bool = True
-    # The chance that an actor is busy when a frame comes, so that the frame neither visits it nor takes its lane.
+    # The chance that an actor is busy when a frame comes, so that the frame has to wait in the mailbox.
     busy_chance: float = 0.0
 
 

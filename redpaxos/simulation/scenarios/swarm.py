@@ -78,6 +78,7 @@ def draw(seed: int) -> Plan:
     """Return the plan of this seed. One plan in five has a sequential caller."""
     chance = Random(f"one caller {seed}")
     drawn = chance.random()
+    # Each threshold ends one share of the seeds. The first two shares get no additions.
     if drawn < 0.03:
         plan = draw_copy_under_caller(seed, chance)
     elif drawn < 0.1:
@@ -105,6 +106,7 @@ def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
     members = tuple(node.name for node in nodes)
     plan = sequential(_draw_for(chance, seed, nodes, members), chance)
     with_copy = copying(plan, chance) if has_copies else plan
+    # copying() puts off the requests itself, unless it returns the plan unchanged.
     return after_the_turn(plan) if with_copy is plan else with_copy
 
 
@@ -132,7 +134,7 @@ def _draw_kind(seed: int) -> Plan:
 
 
 def with_priorities(plan: Plan, chance: Random) -> Plan:
-    """Draw priorities and an early leadership transfer.
+    """Draw priorities, and lower the shortest wait before a node of higher priority offers to lead.
 
     One node may get priority 0, if another proposer of the core can lead.
     """
@@ -197,6 +199,7 @@ def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...]]:
     else:
         for number in range(1, chance.randint(2, 6) + 1):
             roles[f"n{number}"] = tuple(sorted(chance.sample(ROLES, chance.randint(1, 3))))
+        # Every cluster needs an acceptor and a proposer.
         roles["n1"] = tuple(sorted({*roles["n1"], "acceptor"}))
         roles["n2"] = tuple(sorted({*roles["n2"], "proposer"}))
     drifts = chance.random() < 0.3
@@ -242,7 +245,8 @@ def _draw_settings(chance: Random, seed: int) -> Settings:
         value_bytes=chance.choice((16, 1024)) if tight else 1024 * 1024,
         page_bytes=chance.choice((1, 64, 512)) if tight else 256 * 1024,
         snapshot_bytes=chance.choice((1, 300, 16 * 1024 * 1024)),
-        # Replicas compare their digests many times in a run, or never.
+        # Replicas compare their digests many times in a run, or never. This and the next setting have random streams of
+        # their own, which leave all other draws unchanged.
         audit_seconds=Random(f"audits {seed}").choice((0.05, 0.2, 3600.0, 3600.0)),
         # Behind snapshots, almost none of the log is kept, or everything.
         kept_log_bytes=Random(f"truncation {seed}").choice((1, 200, 2000, 64 * 1024 * 1024, 64 * 1024 * 1024)),
@@ -315,6 +319,7 @@ def _draw_fault(chance: Random, kind: str, names: list[str], chaos_seconds: floa
         targets = chance.sample(names, chance.choice((1, 1, 1, chance.randint(1, len(names)), len(names))))
     else:
         targets = [chance.choice(names)]
+    # LEADER stands for the node that leads when the fault strikes. A partition centres on its first target.
     strikes_only_some = 0 < len(targets) < len(names)
     if strikes_only_some and chance.random() < 0.4:
         targets[0] = LEADER

@@ -198,6 +198,7 @@ def draw_sequential_caller(chance: Random, start: float, end: float) -> ClientPl
     timeout = chance.choice((0.3, 1.0))
     requests = []
     for number in range(count):
+        # All requests of a burst are due at the same time, and so follow each other without a pause.
         first_of_burst = number - number % burst_count
         at = start + (end - start) * first_of_burst / count
         if chance.random() < _SEQUENTIAL_READ_SHARE:
@@ -259,6 +260,7 @@ def with_fresh_values(plan: Plan) -> Plan:
         range(_FIRST_VALUE, max(_LAST_VALUE + 1, _FIRST_VALUE + len(proposals))), len(proposals)
     )
     new = dict(zip(proposals, numbers, strict=True))
+    # The requests are visited in the same order again, so each takes its own key from here.
     left = iter(keys)
     clients = tuple(
         replace(client, requests=tuple(_with_value(request, new.get(next(left))) for request in client.requests))

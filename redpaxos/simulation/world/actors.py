@@ -4,6 +4,8 @@ Usually a frame waits in a mailbox until the actor runs a cycle. There are three
 is offered to the actor's lane, which carries it out without a cycle. A frame for the node's other actor makes a visit:
 the sender runs that actor's cycle. And the leader's lane lets the node's own acceptor vote at once. All three happen
 in the middle of the caller's step, so a power cut there ends both actors.
+
+In a *cycle* an actor takes its waiting messages, writes once, and sends. An *incarnation* is one start of a node.
 """
 
 from collections.abc import Callable
@@ -89,6 +91,7 @@ class Entrances:
         """Let frames visit an actor that has started, and take its lane. Count how often they take each short path."""
         actor = simulated_actor.actor
         mailbox = simulated_actor.wiring.mailbox
+        # These two methods return whether they took the frame, so `bool` counts the successes.
         self._count_calls(actor, "take_in_lane", IN_LANE, bool)
         if mailbox.visit is not None:
             self._count_calls(mailbox, "visit", VISIT, bool)
@@ -99,7 +102,7 @@ class Entrances:
         mailbox.let_in()
 
     def _count_calls(self, owner: object, method: str, consequence: str, counts: Callable[[Any], bool]) -> None:
-        """Count a consequence for each call of this method whose result `counts`."""
+        """Wrap a method of `owner`, so that the run's statistics count each call whose result passes `counts`."""
         call = getattr(owner, method)
 
         def counted(*arguments: object) -> object:
@@ -129,7 +132,8 @@ class Entrances:
         self._observe(endpoint, channel, encode(proposal, channel))
         answer = mailbox.vote_beside(channel, proposal)
         if answer is None:
-            # The proposal is handed over next, and the trace shows it then.
+            # The acceptor has declined, so take back the line of the trace. The proposal is handed over next, and the
+            # trace shows it then.
             self._world.trace.notes.pop()
             return None
         self._world.fired[OWN_VOTE] += 1

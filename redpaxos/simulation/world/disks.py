@@ -50,7 +50,7 @@ class Disk:
         self.next_fault = ""
         # How long a sync takes.
         self.sync_seconds = 0.0
-        # Called with `sync_seconds` after each sync that takes time.
+        # Called with `sync_seconds` after each sync that takes time. A placeholder, until the node opens the disk.
         self.on_slow_sync: Callable[[float], None] = lambda seconds: None
         # The disk has an old copy of its content, and the guard beside it detects that.
         self.is_old_copy = False
@@ -62,7 +62,7 @@ class Disk:
         self.inconsistency = ""
         # How often it was opened. An old copy does not reset this, unlike the boot count.
         self.opening_count = 0
-        # Called when `next_fault` has happened.
+        # Called when `next_fault` has happened. A placeholder, until such a fault is planned.
         self.on_fault: Callable[[str], None] = lambda fault: None
         self._batches: list[tuple[Record, ...]] = []
         # Batches before this index are on disk.
@@ -179,6 +179,7 @@ class SimulatedStorage(MemoryStorage):
         nonce = zlib.crc32(f"{disk.key} {disk.opening_count}".encode())
         super().__init__(disk.cluster, disk.node, disk.store_id, disk.boot_count, disk.snapshot_file, nonce=nonce)
         self.disk = disk
+        # Replay the journal into memory alone. This class's write() would append it to the disk again.
         for records in batches:
             super().write(records, sync=True)
 

@@ -72,9 +72,9 @@ class FileSystem:
         return left
 
     def _after_power_loss(self, name: str, synced: bytes, content: bytes, chance: Random, kept: float) -> bytes:
-        """Return the file after a power failure.
+        """Return the content of a file after a power failure.
 
-        A random part of the changed sectors is written, the others are old or zero.
+        Each sector is written with the chance `kept`, perhaps only in part. The rest is as last synced, or zero.
         """
         torn = 0.0 if name.endswith("-guard") else _TORN_CHANCE
         sectors: list[bytes] = []

@@ -33,6 +33,7 @@ def save_memory(root: object, outside: tuple[type, ...]) -> Callable[[], None] |
         restorers += _restorers(found)
         # Of a function only the closure is followed, because its globals would lead to the whole program.
         waiting += (found.__closure__ or ()) if isinstance(found, FunctionType) else gc.get_referents(found)
+        # An object's attributes are restored through their dictionary.
         if hasattr(found, "__dict__"):
             waiting.append(vars(found))
 

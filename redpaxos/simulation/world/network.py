@@ -6,6 +6,9 @@ link loses what is sent during the cut; payloads already on their way arrive. If
 its next incarnation gets them.
 
 A run has two parts: the *chaos*, with faults, and then the *calm*, without any.
+
+An *incarnation* is one start of a node. A *delivery* is one payload on one link. `world.fired` counts faults for the
+run's statistics.
 """
 
 import math
@@ -107,6 +110,7 @@ class Network:
     def __init__(self, world: World, links: LinkPlan, heard: Iterable[Delivery] | None = None) -> None:
         self.world = world
         self.quality = LinkQuality(links)
+        # A placeholder, which a simulation replaces by its checker of messages.
         self.inspect: Inspect = lambda endpoint, channel, payload: payload
         self._server_count = links.server_count
         # The faults of single servers, if there are several. All other faults strike all servers alike.
@@ -115,6 +119,7 @@ class Network:
         self.is_down = False
         # When a frozen Redis server continues. Payloads that are published during the freeze leave the server then.
         self.frozen_until = 0.0
+        # Cuts the payload short. A simulation replaces it by a function that may also flip a bit.
         self.corrupt: Corrupt = lambda channel, payload, drawn: payload[: int(len(payload) * drawn)]
         # The server was killed then: payloads sent before this time are lost unless they have arrived.
         self.killed_at = -1.0
@@ -178,6 +183,7 @@ class Network:
         elif fate != "lost":
             for endpoint, deliver in self._route(channel):
                 self._carry(packet, endpoint, deliver)
+        # The sender gets an error even if the payload is delivered, as when a server's reply is lost.
         if fate:
             raise TransportError(f"a simulated error; the payload was {fate}")
 
@@ -251,6 +257,7 @@ class Network:
         # Further decisions use their later digits: `number * prime % 1` is another number from 0 to 1.
         fate = link.chance()
         pace = link.chance()
+        # These cheap tests only spare most deliveries the call of _is_lost(), which decides.
         has_link_faults = self.cuts or self._unsubscribed_until > self.world.now
         may_be_lost = has_link_faults or fate < plan.loss or self._heard is not None
         if may_be_lost and self._is_lost(target, delivery, fate):
@@ -305,6 +312,7 @@ class Network:
             world.fired["late message"] += 1
             delay += plan.late_seconds * (drawn * 1_000_003 % 1)
         due = delay + max(packet.sent, self.frozen_until)
+        # A payload that would overtake an earlier one does so only if the plan reorders. Otherwise it waits.
         if due >= link.last_due:
             link.last_due = due
         elif plan.reorders:
@@ -332,9 +340,9 @@ class Network:
         world.at(due, arrive)
 
     def _is_new(self, paths: Paths, packet: Packet, deliver: Deliver) -> bool:
-        """Return False for a copy over another server.
+        """Return False if the subscriber has got this packet over another server already.
 
-        A node's actors share `paths` here, and one must not use up the other's copies.
+        A node's actors share `paths` here. The id of `deliver` keeps them apart, so that each gets the packet once.
         """
         return paths.is_new(packet.server, packet.channel, b"%d:%b" % (id(deliver), packet.payload), self.world.now)
 

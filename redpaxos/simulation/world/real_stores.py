@@ -151,9 +151,13 @@ class RealStoreDisk(Disk):
         self.sync()
 
     def lose_power(self, chance: Random) -> int:
-        """Lose, tear and reorder unsynced writes. Return 0, since `open` finds out how many are lost."""
+        """Lose, tear and reorder unsynced writes. Return 0, since only the next `open` finds out how many are lost.
+
+        The node's `chance` is not used: this disk has a random stream of its own.
+        """
         self.next_fault = ""
         if self._storage is not None:
+            # Kept for restore_old_copy(), which needs a guard that is newer than the backup.
             self._guard = beside(self._path, "-guard").read_bytes()
             self._replace_files(self._file_system.after_failure(self._path.parent, self._chance))
         return 0
@@ -165,7 +169,7 @@ class RealStoreDisk(Disk):
             self._storage = None
 
     def _kill_process(self) -> None:
-        """Leave the files as they are, like a process that is killed."""
+        """If the store is still open, close it but keep the files as they were before, as when a process is killed."""
         if self._storage is not None:
             self._replace_files(read_files(self._path.parent))
 

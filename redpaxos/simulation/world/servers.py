@@ -1,4 +1,7 @@
-"""Simulate several Redis servers, among which each endpoint chooses with the production code of transport/paths.py."""
+"""Simulate several Redis servers, among which each endpoint chooses with the production code of transport/paths.py.
+
+An endpoint's `paths` is that code's object: it knows which servers are up, and which payloads to send again.
+"""
 
 import math
 from collections.abc import Callable

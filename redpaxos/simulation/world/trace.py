@@ -58,7 +58,7 @@ def render(what: object) -> str:
 
 
 def kind_of(what: object) -> str:
-    """Return the kinds of message in an envelope, joined with `+`, or the channel of a text."""
+    """Return the kinds of message in an envelope, joined with `+`. For a text `CHANNEL: …`, return the channel."""
     if isinstance(what, Envelope):
         return "+".join({type(letter.message).__name__: None for letter in what.letters})
     return str(what).partition(":")[0]

@@ -55,6 +55,7 @@ class Decree(Model[Winner]):
         return input[0] == "query" or (output is not UNKNOWN and output != input[1])
 
     def needs(self, input: Input, output: Heard) -> Hashable:
+        # No other operation can help a query that found the decree undecided, and one without an answer needs no help.
         return NOTHING if output is None or output is UNKNOWN else output
 
     def shows(self, input: Input) -> Hashable:

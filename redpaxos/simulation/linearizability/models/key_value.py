@@ -47,7 +47,7 @@ class Number(NamedTuple):
         return number == self.told if self.exact else number > self.told and number not in self.ruled_out
 
     def is_not(self, number: int) -> "Number | None":
-        """Return what is known if this is not the given number, or None if it must be that."""
+        """Return this number with the given one ruled out, or None if it is known to be exactly that."""
         if not self.may_be(number):
             return self
         return None if self.exact else self._replace(ruled_out=self.ruled_out | {number})
@@ -109,6 +109,7 @@ class KeyValueModel(Model[KeyState]):
                 return _write(state, value, output) if state.value == expected else None
             case ("delete",):
                 if state.value is None:
+                    # There was no key to delete, which fits unless the answer says true or names a revision.
                     may_have_missed = output is None or output is False or output is UNKNOWN
                     return state if may_have_missed else None
                 return None if output is False else _write(state, None, output)
@@ -303,7 +304,10 @@ def _told_revisions(operation: Operation) -> Iterator[Scalar]:
 
 
 def _traits(operation: Operation, told: set[Scalar]) -> set[Hashable] | None:
-    """Return the values and revisions that concern an operation, or None if it saw that something was not there."""
+    """Return the values and revisions that an operation writes or sees. `told` has the revisions that answers name.
+
+    Return None if the operation saw that something was not there, or depends on a value that it does not name.
+    """
     traits: set[Hashable] = {("revision", revision) for revision in _told_revisions(operation)}
     output = operation.output
     match operation.input:

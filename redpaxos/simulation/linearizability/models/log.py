@@ -96,7 +96,10 @@ class AppendOnlyLog(Model[Entries]):
         raise refuse(self, input, output, _USAGE)
 
     def _propose(self, state: Entries, value: Scalar, output: Heard) -> Entries | None:
-        """Return the log with the value appended, or None if any answer of the history contradicts that."""
+        """Return the log with the value appended, or None if any answer of the history contradicts that.
+
+        Answers of later operations count too, which ends a hopeless order early.
+        """
         revision = state.length + 1
         if output is not UNKNOWN and output != revision:
             return None

@@ -65,5 +65,6 @@ def _request(chance: Random, at: float, name: str) -> Request:
     add = Add("sum", chance.randint(-9, 9))
     claim = ClaimFree(free, name.encode())
     create = CompareAndSet(key, 0, b"")
+    # What is listed twice is twice as likely. `free` is the only query; all others are commands.
     asked = chance.choice((add, add, claim, claim, create, create, Delete(key + CLAIM_MARK, prefix=True), free))
     return Request(at, "ask" if asked is free else "call", KEY_VALUE, name, encode(asked), timeout=1.0)

@@ -124,8 +124,8 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         seconds=chance.choice((0.0, 0.1)),
         amount=chance.choice((0.0, 1.0)),
     )
-    # After a frame of the former cluster, a founder waits until that has been silent, and then for its next request to
-    # be registered.
+    # A new node that hears a frame of the former cluster waits until that cluster has been silent for long, and then
+    # until it next asks to register its store. The calm has to last that much longer.
     wait_seconds = RIVAL_TIMEOUTS * plan.settings.election_timeout_seconds + 2 * plan.settings.backoff_cap_seconds
     longer_seconds = (
         wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
@@ -160,7 +160,8 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
             Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), seconds=healed_at - TURN_SECONDS)
         )
         faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), seconds=9.0))
-    # With these, a machine that is reverted with its memory overtakes the counts without a restart.
+    # These requests make a voter that is reverted with its memory write more often than its original had, without a
+    # restart.
     burst = tuple(Request(reverted_at + 0.1, "decide", f"e{step}", f"e{step}", b"3", timeout=0.1) for step in range(40))
     clients = (
         _writer(voters[0], split_at),
@@ -192,7 +193,7 @@ def _healthy(plan: Plan, chance: Random) -> Plan:
 
 
 def _writer(node: str, until: float) -> ClientPlan:
-    """Return a client that has a decree decided five times a second, so that the stores move on."""
+    """Return a client that has a decree decided five times a second, so that stores get ahead of their copies."""
     steps = range(round((until - TURN_SECONDS) * 5))
     return ClientPlan(
         "c0",

@@ -61,12 +61,14 @@ def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
     owner = first_ballot_owner(names)
     count = chance.randint(5, 20)
     first_at = chance.uniform(0.4, 0.7)
+    # How long the owner has for its first proposals, before it forgets them.
     seconds = 0.03
     again_at = first_at + seconds + chance.uniform(0.1, 0.6)
     paused = chance.choice([name for name in names if name != owner])
     pause_seconds = again_at - first_at + chance.uniform(-0.02, 0.06)
     faults = [
         Fault(first_at - 0.01, "pause", (paused,), seconds=pause_seconds),
+        # A patchwork cuts random links, so each proposal reaches other acceptors.
         Fault(first_at - 0.01, "patchwork", names, seconds=seconds + 0.01, amount=chance.choice((0.005, 0.02))),
         Fault(first_at + seconds, "old log", (owner,), seconds=0.0),
         Fault(

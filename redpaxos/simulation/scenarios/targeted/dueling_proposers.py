@@ -7,6 +7,9 @@ contested slots for each step.
 
 A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
 calm, and have to make progress there. The *store* is the key-value store.
+
+A *patchwork* is the fault that cuts random links, and others every `amount` seconds. A `clock_rate` above 1 is a slow
+clock.
 """
 
 from random import Random
@@ -96,7 +99,7 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
         for number in (1, 2, 3, 4)
     ]
     links = LinkPlan(delay_seconds=0.001, spread_seconds=0.004, reorders=True)
-    # These clocks stay slow in the calm, which was measured for clocks that are about right.
+    # The slow clocks stay slow in the calm, whose length assumed clocks that are about right. So it gets longer.
     longer_seconds = CATCH_UP_ASKS * settings.ask_seconds * (max(node.clock_rate for node in slow) - 1.0)
     return replace(duel, nodes=slow, faults=tuple(alone), links=links, calm_seconds=duel.calm_seconds + longer_seconds)
 
@@ -190,6 +193,7 @@ def _with_duel_faults(plan: Plan, chance: Random, chaos_seconds: float) -> Plan:
         if chance.random() < 0.2
     ]
     faults += [_draw_fault(chance, kind, names, chaos_seconds) for kind in kinds]
+    # The core is a bare quorum of the members, and all nodes that are no members.
     members = plan.members[: majority(plan.members).accept_count]
     core = tuple(name for name in names if name in members or name not in plan.members)
     links = LinkPlan(

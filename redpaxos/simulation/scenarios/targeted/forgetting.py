@@ -4,6 +4,9 @@ Where logs are truncated, nodes are down so long that they need the state of ano
 
 A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
 calm, and have to make progress there.
+
+To *truncate* is to drop the slots that a snapshot covers. To *trim* is to forget the oldest entries that clients
+proposed.
 """
 
 from random import Random
@@ -124,6 +127,7 @@ def forgetting(plan: Plan, chance: Random) -> Plan:
         else:
             verb = chance.choice(("decide", "forget"))
             requests.append(Request(at, verb, f"brief-{number % 2}", f"brief-{place}", b'"b%d"' % place, timeout=0.5))
+    # The leader looks more often for entries to trim, so that it happens within a short run.
     limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", chance.choice((1, 3))))
     clients = (*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3))
     return upgraded(replace(plan, settings=settings, limits=limits, clients=clients))

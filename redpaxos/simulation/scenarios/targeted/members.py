@@ -69,6 +69,7 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         # At least one other proposer must be left to have the change decided.
         candidates = [member for member in there if proposers - {member}]
         lost = [chance.choice(candidates)] if candidates and chance.random() < _LOSS_SHARE else []
+        # The new node has the roles of the member that it replaces, or of any member.
         roles[name] = roles[lost[0] if lost else chance.choice(there)]
         proposers = proposers.difference(lost) | ({name} if "proposer" in roles[name] else set())
         there = [*(member for member in there if member not in lost), name]
@@ -109,6 +110,7 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
     changes = list[Fault]()
     for at in sorted(chance.uniform(0.05, plan.chaos_seconds) for _ in range(chance.randint(1, 4))):
         gone = {*plan.members} - there
+        # A node that has changed before is more likely to be drawn again.
         name = chance.choice([*plan.members, *(fault.targets[0] for fault in changes)])
         # Another proposer must be left to have the change decided.
         other_proposers = proposers - gone - {name}

@@ -33,9 +33,10 @@ _AFTER_COPY_SECONDS = 0.4
 
 
 def with_other_ways(plan: Plan) -> Plan:
-    """Return the plan, perhaps with busy actors, a transport that offers no frames, or no partners.
+    """Return the plan, perhaps with lanes or partners turned off in part, so that frames take the usual ways.
 
-    It has its own random stream.
+    Actors may be busy, the transport may offer no frames to lanes, or the leader may ask all acceptors at once. A
+    separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"ways {plan.seed}")
     busy_chance = chance.choice((0.0, 0.0, 0.0, 0.1, 0.1, 0.5, 1.0))

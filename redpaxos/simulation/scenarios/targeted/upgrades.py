@@ -31,8 +31,8 @@ def upgrading(plan: Plan, chance: Random) -> Plan:
     faults = list(plan.faults)
     # The seed chooses one of the releases before this one.
     former = 1 + plan.seed % (RELEASE - 1)
-    # More than three members may be founded as this release without a silent one, which has to be upgraded before it
-    # takes part.
+    # The share of nodes that have this release from the start. It is 0 above three members: these could found the
+    # cluster as this release while one member is silent, and that one could not take part before its upgrade.
     new_share = 0.3 if len(plan.members) <= 3 else 0.0
     for node in plan.nodes:
         if node.comes_later or chance.random() < new_share:
