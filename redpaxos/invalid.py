@@ -70,7 +70,7 @@ def _why_no_struct(content: bytes, kind: type[Struct], dec_hook: Callable[[type,
                 msgspec.json.decode(found[name], type=field.type, dec_hook=dec_hook)
             except msgspec.ValidationError:
                 quoted = reprlib.repr(bytes(found[name]).decode())  # Short, and with control characters escaped.
-                return f"{name} cannot be {quoted[1:-1]}"
+                return f"{name} cannot be {quoted[1:-1]}"  # Without the quotes that repr() adds.
         elif field.required:
             return f"{name} is missing"
     for name in found:

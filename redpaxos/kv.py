@@ -297,6 +297,7 @@ class KeyValueStore(AdvisesOnNames):
         """
         self.session.await_room(timeout)
         reply = InterruptibleFuture[None]()
+        # An operation without a machine is a keep-alive, which has no result to decode.
         self.session.submit(PendingOperation(decode=lambda _: None, reply=reply))
         return reply
 
@@ -432,10 +433,11 @@ class KeyValueStore(AdvisesOnNames):
     def call(self, command: KeyValueCommand, timeout: float) -> KeyValueResult:
         """Have a command executed, and return its result."""
         reply: Reply[KeyValueResult] = Reply()
-        return self.session.thread.result_of(self._start(command, self.seconds(timeout), reply))
+        self._start(command, self.seconds(timeout), reply)
+        return self.session.thread.result_of(reply)
 
     def _start(self, command: KeyValueCommand, seconds: float, reply: R) -> R:
-        """Start a command, whose outcome `reply` gets. First wait until the cluster's release has the command."""
+        """Start a command, whose outcome `reply` gets. First wait until the cluster runs a version that has it."""
         body = encode_command(command)
         thread = self.session.thread
         release = thread.engine.connection.release

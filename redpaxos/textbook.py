@@ -108,7 +108,7 @@ class Recording:
     @property
     def events(self) -> list[ProtocolEvent]:
         """The events so far, in the order in which they were heard."""
-        while self._read(0.0):
+        while self._read(timeout=0.0):  # Take all frames that have arrived.
             pass
         return list(self._events)
 
@@ -147,7 +147,7 @@ class Recording:
         self._transport.close()
 
     def _read(self, timeout: float) -> bool:
-        """Take one frame, and return whether there was one."""
+        """Keep the events of the next frame, which is one published payload, and return whether there was one."""
         events = self._listener.take(timeout)
         self._events += [event for event in events or () if event.group == decree_group(_DECREE)]
         return events is not None

@@ -28,8 +28,9 @@ class Backlog:
         # Whether another scheduler has picked a listed job. That job stays due if the other scheduler cannot start it.
         self.has_met_another = False
         self._untried: deque[Due] = deque()
-        self._picked: dict[Due, str] = {}  # The batch, with the key of each pick; empty if none could be made.
-        # Waits until the jobs of the batch are read, and returns them. Before the first batch it returns an empty list.
+        self._picked: dict[Due, str] = {}  # The batch, with the key of each pick, or "" if it has none.
+        # Waits until the jobs of the batch are read, and returns them. `list` is a placeholder for no jobs, until
+        # start_picking() has made the first batch.
         self._await_read: Callable[[], list[Stored]] = list
         # The jobs that this scheduler could not start, each with a function that tells whether it can now.
         self._skipped: dict[Due, Callable[[], object]] = {}
@@ -68,6 +69,7 @@ class Backlog:
         await_picks = self._timetable().start_picking(offer, count)
 
         def finish() -> None:
+            # `tried_count` counts the offered jobs that the cluster has picked or passed over.
             self._picked, tried_count = await_picks()
             if tried_count > len(self._picked):
                 self.has_met_another = True

@@ -20,6 +20,7 @@ from redpaxos.apscheduler.timetable import Stored, Value
 _CLOCK_ERROR = timedelta(minutes=1)
 """If a reserved run is further in the future than this, the host that reserved the run had a wrong clock."""
 _ROUNDING = timedelta(milliseconds=1)
+"""Two times that differ by less count as the same time of a trigger."""
 
 
 def without_reserved_runs(job: Job, stored: Stored, set_at: float) -> Value | None:
@@ -34,6 +35,7 @@ def without_reserved_runs(job: Job, stored: Stored, set_at: float) -> Value | No
     if last_run is None or not _is_next_run_reserved(job, last_run, now):
         return Value.of(state, set_at)
     previous = last_run.astimezone(job.next_run_time.tzinfo)
+    # A "now" after the last run keeps the trigger from naming that run again.
     following = job.trigger.get_next_fire_time(previous, max(now, last_run + timedelta.resolution))
     return Value.of({**state, "next_run_time": following}) if following else None
 

@@ -74,13 +74,15 @@ class SchedulerHost:
         self._scheduler: Any = None
         self._alias = ""
         self._is_ending = False  # Whether the process ends, so that the pools will refuse further runs.
-        # The keys of the jobs that log_left() has logged, each with the revision that created the key.
+        # The keys of the jobs that log_left() has logged, each with the revision that created the key. So a job that
+        # is removed and added again is logged again.
         self._logged: dict[str, int] = {}
 
     def start(self, scheduler: Any, alias: str) -> None:
         """Begin to serve this scheduler, which knows the job store by this alias."""
         self._scheduler = scheduler
         self._alias = alias
+        # Only a host with a scheduler has work to do at a fork and at the end of the process.
         if scheduler is not None:
             _hosts.add(self)
 

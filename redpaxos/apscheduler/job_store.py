@@ -71,6 +71,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         """Return the job, or None if there is none or this process cannot read it."""
         with self._calling():
             job = self._host.restore(self._timetable().read(job_id).job)
+        # modify_job() begins with this call. By this record _keeps_schedule() sees what it has changed.
         self._looked_up = (job, job.trigger, job.next_run_time) if job else None
         return job
 
@@ -96,8 +97,10 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     def add_job(self, job: Job) -> None:
         """Add a job. Raises ConflictingIdError if the store has one with this id."""
         with self._calling():
+            # replace() fails if another scheduler has written since the read, and the loop then reads again.
             while (stored := self._timetable().read(job.id)).job is None:
-                if self._timetable().replace(stored, without_reserved_runs(job, stored, self._busy.since)):
+                value = without_reserved_runs(job, stored, set_at=self._busy.since)
+                if self._timetable().replace(stored, value):
                     return
             self._conflicting = job
             raise ConflictingIdError(job.id)

@@ -93,7 +93,7 @@ class Reservations:
             _log.error("no job is started until the cluster answers: %s", error)
             self._looking = Streak(_BREAK_SECONDS)
             self._is_cluster_away = True
-            with suppress(RedpaxosError):
+            with suppress(RedpaxosError):  # If the picks stay, any scheduler removes them once they are old.
                 self._backlog.clear()
 
     def next_look(self) -> datetime:
@@ -207,6 +207,7 @@ class Reservations:
             return None
         job = self._host.restore(item, ReservedJob)
         if job is None:
+            # This process cannot read the job. It tries the job again once it can.
             self._backlog.skip(due, lambda: self._host.restore(item))
             return None
         if not self._can_start(job, item):
@@ -219,6 +220,7 @@ class Reservations:
             self._backlog.refuse(job.id)
             return None
         job.set_at = value.set_at
+        # So the job's `fate` will tell whether the executor has taken the runs.
         self._host.watch_executor(job)
         if not job.run_times:
             return None
@@ -241,6 +243,7 @@ class Reservations:
         that starts during a burst would drop the waiting runs as late.
         """
         since = self._looking.since
+        # Only a scheduler that was still looking when this one began leaves no break between the two.
         others = [receipt.since for receipt in self._timetable().receipts() if receipt.until > since - _BREAK_SECONDS]
         self._looking.since = min([since, *others])
 
@@ -290,7 +293,7 @@ class Reservations:
             if job.fate is Fate.REFUSED:
                 self._backlog.refuse(job.id)
             else:
-                job.fate = Fate.TAKEN
+                job.fate = Fate.TAKEN  # The scheduler has handled the job, so _give_back() must leave it.
 
     def _give_back(self) -> None:
         """Undo the reservations whose runs no executor has got, and forget the other reservations."""

@@ -159,7 +159,8 @@ class Timetable:
             items = [next(iter(found.items), None) for found in results if not found.more]
             jobs = items[::2]
             last_runs = items[1::2]
-            return list(map(Stored, job_ids, jobs, last_runs)) or [self.read(job_ids[0])]
+            fitting = list(map(Stored, job_ids, jobs, last_runs))
+            return fitting or [self.read(job_ids[0])]  # If not even the first job has fitted, read it alone.
 
         return finish
 
@@ -181,7 +182,8 @@ class Timetable:
                 break
         # Only the key of a pick has a value: the time of the pick. A time in the future comes from a wrong clock.
         picks = [item for item in items if item.value]
-        self.drop_picks([pick.key for pick in picks if abs(time.time() - float(pick.value)) > _PICK_SECONDS])
+        stale_keys = [pick.key for pick in picks if abs(time.time() - float(pick.value)) > _PICK_SECONDS]
+        self.drop_picks(stale_keys)
         return [self._due_of(item) for item in items if not item.value]
 
     def start_picking(self, offer: Sequence[Due], count: int) -> Callable[[], tuple[dict[Due, str], int]]:

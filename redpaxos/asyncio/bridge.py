@@ -3,6 +3,9 @@
 The call runs in a greenlet, which has a stack of its own. Where the call would sleep until another thread settles a
 reply (redpaxos/rpc/futures.py), it switches back to the task. The task awaits the reply, so the event loop goes on, and
 then switches to the call again.
+
+A *reply* is the future of redpaxos: a result or an error that comes later. To *settle* a future is to give it that
+outcome.
 """
 
 import asyncio
@@ -103,7 +106,8 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
     loop_side = worker.parent
     assert loop_side is not None
     context = copy_context()
-    # A waiting greenlet must not refer to the loop, or a task without other references would never be collected.
+    # wait_for() calls this function in place of sleeping. A waiting greenlet must not refer to the loop, or a task
+    # without other references would never be collected.
     context.run(YIELD_TO_LOOP.set, lambda future, timeout: loop_side.switch((future, timeout)))
     context.run(ACQUIRING.set, None)  # The copy may name the lock of an outer call, which started this task.
     worker.gr_context = context
@@ -116,7 +120,7 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
             except BaseException as error:  # The task is cancelled, or its coroutine is closed.
                 if worker.parent is not getcurrent():
                     raise  # The collector runs on another thread, which cannot switch to the greenlet.
-                found = worker.throw(error)
+                found = worker.throw(error)  # The function gets the exception where it waits, and can clean up.
             else:
                 found = worker.switch()
         return cast(T, found)
@@ -168,7 +172,7 @@ class AsyncProxy(AsyncWrapper[S]):
     """
 
     def __getattr__(self, name: str) -> Callable[..., Coroutine[Any, Any, Any]]:
-        if name.startswith("_"):
+        if name.startswith("_"):  # Only public methods are passed on.
             raise AttributeError(name)
         method = getattr(self._wrapped, name)
         return lambda *args, **kwargs: run_in_greenlet(partial(method, *args, **kwargs))
@@ -202,8 +206,9 @@ class AsyncIteration(Generic[S, P, T]):
 async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = lambda _: None) -> T:
     """Call a function that blocks on a thread of its own, and return its result.
 
-    If the task is cancelled meanwhile, `discard` gets the result. The pool of asyncio.to_thread() will not do, because
-    it refuses work once the main thread has returned.
+    If the task is cancelled meanwhile, `discard` gets the result, which by default is just dropped.
+
+    The pool of asyncio.to_thread() will not do, because it refuses work once the main thread has returned.
     """
     reply: Reply[T] = Reply()
 
@@ -212,13 +217,13 @@ async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = 
             result = function()
             if not reply.finish(result):  # Only the first finish() counts, so the task was cancelled before.
                 discard(result)
-        except BaseException as error:
+        except BaseException as error:  # The task raises it. Without an outcome the task would wait for ever.
             reply.finish(error=error)
 
     start_thread("redpaxos-blocking", call)
     try:
         await _settled(reply, None)
-    except BaseException as error:
+    except BaseException as error:  # The task is cancelled, or its coroutine is closed.
         if not reply.finish(error=error):  # The function has ended just before the cancellation.
             _, its_error = reply.outcomes[0]
             if its_error is None:

@@ -99,13 +99,14 @@ class Leader(AsyncWrapper[locks.Leader]):
         try:
             await run_in_greenlet(self._wrapped.run)
         finally:
-            self._wrapped._end()  # noqa: SLF001 - its twin, whose greenlet cannot end if another thread ends this task.
+            # If another thread ends this task, the greenlet cannot run to its end. So end the campaign here too.
+            self._wrapped._end()  # noqa: SLF001 - the leader that this wraps.
 
     async def _await_work(self, term: locks.Term) -> None:
         """Await the user's work for one term. SystemExit and its like become an ordinary failure of the work."""
         try:
             await self._work(Term(term.token, term.guard, Event(term.stop)))
-        except (Exception, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):
+        except (Exception, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):  # These keep their meaning.
             raise
         except BaseException as error:  # It would end the campaign, and SystemExit the event loop too.
             raise RuntimeError(f"the work has raised {error!r}") from error
@@ -142,7 +143,7 @@ class Leader(AsyncWrapper[locks.Leader]):
                     wait_for(ended)
             raise
         if not task.cancelled():
-            task.result()
+            task.result()  # Raises what the work has raised.
         elif not term.stop.is_set():
             raise RuntimeError(
                 "the work was cancelled, though it still led: it may have awaited a task that was cancelled"

@@ -2,6 +2,8 @@
 
 A lock knows its caller by the task and by its *flows* (locks/callers.py): the task's `contextvars` context, and the
 contexts from which that was copied.
+
+A *block* is one `async with` statement, with what that statement has acquired.
 """
 
 import asyncio
@@ -205,17 +207,19 @@ class Lock(AsyncWrapper[locks.Lock]):
     async def __aenter__(self) -> Self:
         """Acquire the lock, and tie it to this `async with`, so that the end of the block releases it in any task."""
         lock = self._wrapped
-        block = lock._begin_block(self)  # noqa: SLF001 - its twin, as below.
+        block = lock._begin_block(self)  # noqa: SLF001 - the lock that this wraps, as below.
         try:
             if not await self.acquire():
                 raise lock._timeout_error()  # noqa: SLF001
             lock._fill_block(block)  # noqa: SLF001
         except BaseException:
+            # `__aexit__` will not be called, although the lock may have been acquired just before the exception.
             lock._cancel_block(block)  # noqa: SLF001
             raise
         return self
 
     @ends_block
     async def __aexit__(self, *error: Any, block: Block | None = None) -> None:
+        # The lock for threads releases what the block holds. Its waiting happens in a greenlet.
         end: Callable[..., None] = self._wrapped.__exit__
         await run_in_greenlet(partial(end, *error, block=block))

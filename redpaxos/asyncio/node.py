@@ -60,6 +60,7 @@ class Node(Generic[Connecting]):
 
         Returns False if the time is over, and raises NodeFailedError if the node has failed.
         """
+        # The node's own wait would block the event loop, so this only asks it, again and again.
         deadline = math.inf if timeout_seconds is None else time.monotonic() + timeout_seconds
         has_ended = self._node.wait(0.0)
         while not has_ended and time.monotonic() < deadline:

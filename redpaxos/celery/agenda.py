@@ -2,6 +2,9 @@
 
 Celery's own `tick()` does not: in version 5.5 it ends beat if a timetable raises an error, and waits for ever behind an
 expired task.
+
+*Beat* is the scheduler process of Celery, and a *tick* is one turn of its loop. An *entry* is one task of the schedule,
+and its *timetable* is the rule for when it runs, such as a crontab.
 """
 
 import heapq
@@ -38,6 +41,7 @@ class Agenda:
         for name, entry in schedule.items():
             is_due_now, seconds = self._ask(entry)
             if is_due_now:
+                # The time of its last run is in the past, so it is asked at once, and the oldest comes first.
                 self._push(name, min(begin, aware(entry.last_run_at).timestamp()))
             else:
                 self._push(name, begin + seconds)
@@ -61,6 +65,7 @@ class Agenda:
 
     def _ask(self, entry: Any) -> tuple[bool, float]:
         """Return whether the entry is due, and after how many seconds to ask again."""
+        # These two values stay if the timetable raises an error.
         is_due = False
         seconds = _FAILED_SECONDS
         with self._failures.contain(entry.name, "is not sent, because its time cannot be computed"):

@@ -7,6 +7,8 @@ broker. The row gets its `last_run_at` after that. Before each task, beat checks
 it has just read them.
 
 A *note* is a key in the cluster that says when a row was last sent. A *one-off* row is sent once, and is then *spent*.
+
+A *tick* is one turn of beat's loop. The *agenda* (agenda.py) says when beat next asks each task whether it is due.
 """
 
 import time
@@ -67,6 +69,7 @@ class DatabaseScheduler(Scheduler):
         """Send a task that is due, and show that in its row."""
         self._is_sent = False
         super().apply_entry(entry, producer)
+        # The call above has set the flag, by _note_sent() and _note_refused().
         if not self._is_sent:
             return
         if entry.row.is_one_off:

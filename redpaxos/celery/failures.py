@@ -1,4 +1,7 @@
-"""Keep the error of one task from stopping the others, and log it once."""
+"""Keep the error of one task from stopping the others, and log it once.
+
+*Beat* is the scheduler process of Celery, and a *tick* is one turn of its loop.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -85,6 +85,7 @@ class TaskNotes:
         current: dict[str, str] = {}
         changes: dict[str, bytes] = {}
         for name in list(schedule):
+            # The last line of the block puts the entry back, so an error leaves it out.
             entry = schedule.pop(name)
             key = self._key_of(name)
             key_of_timetables = self._key_of_timetables(name)
@@ -119,7 +120,7 @@ class TaskNotes:
 def _is_new(timetable: str, former: _Timetables | None, now: datetime) -> bool:
     """Return whether no host has had this timetable for a task lately."""
     if former is None:
-        return False  # Release 1 notes no timetables, so a task without any may have had this one.
+        return False  # Release 1 of redpaxos notes no timetables, so the task may have had this one.
     return timetable not in _recent(former, now)
 
 

@@ -79,6 +79,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         options = type(self)  # Read from the instance, an option that is a function would become a method.
         self._cluster = checked_cluster(options.once_cluster)
         self._rules = Rules(self.once_if_died, self.once_keep, self.once_wait, self.once_ttl)
+        # Makes a job's key from the arguments. None means that the id of the message is the key.
         self._key_of: Callable[..., Key] | None = None
         if options.once_key is not None:
             self._key_of = key_function(options.once_key, self.run)
@@ -98,7 +99,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         job_work = partial(_raising_retry, work)
         if not is_delivered:
             return Job(client_for_jobs(self._cluster), key, self._rules, self._codec).run(job_work)
-        request.is_once_running = True
+        request.is_once_running = True  # From here on, a call with this request is the task calling itself.
         return self._deliver(key, job_work)
 
     @cached_property
@@ -138,6 +139,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         request = self.request
         job = None
         began = time.monotonic()
+        # Only a message that is not acknowledged yet can go back. An eager task runs in its caller, without a broker.
         can_go_back = self.acks_late and not request.is_eager
         rules = replace(self._rules, wait=self._within_time_limit(self._rules.wait)) if can_go_back else self._rules
         try:
@@ -168,6 +170,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
             except Exception as backend_error:  # Each backend has errors of its own.
                 time.sleep(_PAUSE_SECONDS)
                 raise Reject(backend_error, requeue=True) from backend_error
+            # If the backend has an outcome by now, this delivery must not replace it, and is ignored below.
             if is_pending:
                 return self._stand_in(str(error))
         _log.warning("%s came again and is ignored: %s", printable(f"{self.name}[{self.request.id}]"), error)
@@ -222,7 +225,8 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         """Return whether an earlier delivery of this same message did the job, and not another message with its key."""
         if done.message:
             return done.message == ascii(self.request.id)
-        # Release 3 did not note the message. It is the same if the key is its id, and probably if it is redelivered.
+        # Release 3 of redpaxos did not note the message. The message is the same if the key is its id, and probably
+        # if it is redelivered.
         return self._key_of is None or bool((self.request.delivery_info or {}).get("redelivered"))
 
 

@@ -6,6 +6,9 @@
 The notes decide, not the tables: no database can refuse the write of a host that has lost the lock.
 
 A *timetable* is the rule for when a task runs, such as a crontab or an interval.
+
+*Beat* is the scheduler process of Celery, and an *entry* is its object for one task. A *note* is a key in the cluster.
+A *release* is a version of redpaxos.
 """
 
 from datetime import datetime, timedelta, tzinfo
@@ -111,7 +114,8 @@ class RowNotes:
         # The reading is written last, so that a beat that dies here leaves the next one the same view of the edits.
         changes = {} if reading == self._reading else {self._key_of_reading: msgspec.json.encode(reading)}
         self._reading = reading
-        return entries if self._write(notes) and self._notes.write(changes) else None
+        is_written = self._write(notes) and self._notes.write(changes)
+        return entries if is_written else None
 
     def write_sent(self, row: Row, now: datetime) -> bool:
         """Note that the row is sent. Returns False, and writes nothing, if the lock was lost."""
@@ -163,6 +167,7 @@ class RowNotes:
         row = entry.row
         is_enabled_again = self._is_enabled_again(row)
         known = None if is_enabled_again else self._known.get(row.id)
+        # Another start, or a change between one-off and repeated, counts as a new timetable too.
         timetable = digest((timetable_of(entry, zone), row.starts_at and row.starts_at.timestamp(), row.is_one_off))
         has_new_timetable = known is not None and known.timetable != timetable
         since = _counts_since(entry, known, now)

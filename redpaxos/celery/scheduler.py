@@ -43,6 +43,7 @@ import_module("redpaxos.client.environment")
 import_module("redpaxos.transport.open")
 import_module("redpaxos.transport.redis.threaded")
 
+# `redpaxos lock run` sets these for its command.
 _VARIABLES = ("REDPAXOS_LOCK", "REDPAXOS_LOCK_TOKEN", "REDPAXOS_CLUSTER", "REDPAXOS_REDIS")
 _RETRY_SECONDS = 10.0
 """How long a task waits after the broker was away, or has refused the task."""
@@ -77,7 +78,8 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
 
     Entry = TaskEntry
     _cluster: Client | None = None  # None until it is connected. Celery may close the scheduler before.
-    _agenda: Agenda | None = None  # None if the next tick has to plan again.
+    # When to ask each task next whether it is due. None if the next tick, a turn of beat's loop, has to plan again.
+    _agenda: Agenda | None = None
     _ticked_at: datetime  # When the last tick began, by which beat notices that the clock was put back.
     _reaches_broker = True  # Whether the last attempt to connect to the broker has worked.
     _is_published = False  # Whether the broker has taken the task that was sent last.
@@ -95,7 +97,8 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         self._cluster = redpaxos.connect(url)
         after_task_publish.connect(self._note_published, dispatch_uid=id(self))
         try:
-            self._open(Notes(self._cluster.kv, self._cluster.guard(lock, int(token)), lock))
+            guard = self._cluster.guard(lock, int(token))  # Lets a write succeed only while the lock is held.
+            self._open(Notes(self._cluster.kv, guard, lock))
             self.install_default_entries(self.schedule)
             self.update_from_dict(self.app.conf.beat_schedule)
             self._resume()
@@ -125,7 +128,8 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         self._ticked_at = self._now()
         if self._agenda is None or not self.schedules_equal(self.old_schedulers, self.schedule):
             self._agenda = self._new_agenda()
-        pause: float = min(self._agenda.send_next(self.schedule, self._ticked_at, self._send), self.max_interval)
+        seconds_to_next = self._agenda.send_next(self.schedule, self._ticked_at, self._send)
+        pause: float = min(seconds_to_next, self.max_interval)
         if pause > 0:
             # The broker may be gone when the next task is due, and only a new connection tells.
             self.connection.release()
@@ -204,6 +208,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     def _retry_later(self, entry: TaskEntry, error: Exception) -> SchedulingError:
         """Let a task that the broker has certainly not got be due again after a pause. Returns the error to log."""
         entry.retry_at = time.monotonic() + _RETRY_SECONDS
+        # _send() has replaced the entry by one for the next run. Putting it back keeps this run due.
         self.schedule[entry.name] = entry
         return SchedulingError(f"it was not sent, and is tried again in {_RETRY_SECONDS:.0f} s: {error}")
 

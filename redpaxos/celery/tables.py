@@ -2,6 +2,8 @@
 
 Every update is one statement that sets only beat's own columns. So a host that was frozen cannot undo an edit, or bring
 a row back.
+
+*Beat* is the scheduler process of Celery. A *one-off* row is sent once, and then disabled.
 """
 
 from collections.abc import Iterator
@@ -30,6 +32,7 @@ from redpaxos.celery.row_notes import Row
 from redpaxos.celery.timetables import aware, one_line
 
 _NEVER = datetime(1970, 1, 1, tzinfo=UTC)
+"""Stands for a time of an edit that is missing. It is earlier than any real one."""
 _DATABASE_ERRORS = (InterfaceError, InternalError, OperationalError, ProgrammingError)
 """The errors that the database has as a whole. Any other error comes from the values of a row."""
 _UNREADABLE = "is left out, because its row cannot be read"
@@ -84,6 +87,7 @@ def count_run(row: Row, sent_at: datetime) -> None:
 def disable_spent(row: Row, sent_at: datetime | None) -> bool:
     """Disable a one-off row that was sent. Returns False, and changes nothing, if the row was edited meanwhile."""
     unchanged = PeriodicTask.objects.filter(pk=row.id, **row.version)  # `version` has columns as they were read.
+    # RowNotes recognises a row that beat has disabled by this count and this time.
     return bool(unchanged.update(enabled=False, total_run_count=0, last_run_at=sent_at and _for_column(sent_at)))
 
 

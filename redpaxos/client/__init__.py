@@ -326,7 +326,7 @@ class Client:
         """
         present = RollCall()
         for _ in present.ask(self._thread, EVERYONE, checked_seconds("timeout", timeout)):
-            if present.is_complete:
+            if present.is_complete:  # Every known actor has reported, so the rest of the time is not needed.
                 break
         return [present.reports[actor] for actor in sorted(present.reports)]
 
@@ -350,7 +350,7 @@ class Client:
         that revision.
         """
         first = self._thread.run(trim_log, self._thread.engine, before, self._thread.seconds(timeout))
-        self._log_reader.trimmed_end = first
+        self._log_reader.trimmed_end = first  # So this client's reads see the trim even at a node that lags.
         return first
 
     def begin_log_at(self, revision: int, *, timeout: float = CLIENT_TIMEOUT) -> None:
@@ -359,7 +359,8 @@ class Client:
         Raises RejectedError if it has one.
         """
         begin = partial(trim_log, self._thread.engine, revision, self._thread.seconds(timeout), is_beginning=True)
-        self._log_reader.trimmed_end = self._thread.run(begin)
+        first_revision = self._thread.run(begin)
+        self._log_reader.trimmed_end = first_revision
 
     def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float = CLIENT_TIMEOUT) -> Iterator[str]:
         """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order.
@@ -386,7 +387,7 @@ class Client:
         # Names that are forgotten already are sent too, because an earlier call may not have reached every node.
         was_forgotten: dict[str, bool] = {}
         if prefix:
-
+            # Asks for a decree on which the acceptors differ. It uses this call's budget, not the `timeout` passed.
             def find(decree: str, **_: object) -> Decision:
                 return self.decision(decree, timeout=budget.left)
 
@@ -396,6 +397,7 @@ class Client:
                     budget.renew()
         else:
             try:
+                # Raises UndecidedError for a decree without a value, which must not be forgotten.
                 self.decision(name, timeout=budget.timeout)
                 was_forgotten[name] = False
             except ForgottenError:

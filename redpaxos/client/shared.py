@@ -87,7 +87,8 @@ def shared_client(
 ) -> Client:
     """Return this process's client of a cluster. Keep a reference to it for as long as you use any part of it.
 
-    It uses the Redis that the environment names, or else `server()`, for whose address and credentials `login` stands.
+    It uses the Redis that the environment names, or else `server()`. The default of `server` gives None, which means
+    the Redis on localhost. `login` stands for the address and credentials of `server()`, and tells clients apart.
     """
 
     def connect() -> _Entry:
@@ -110,6 +111,7 @@ def _find(source: Hashable, connect: Callable[[], _Entry]) -> Client:
     """Return this process's client that was made from `source`. Connect if there is none, or its files have changed."""
     key = os.getpid(), source
     known = _table.get(key)
+    # A changed file may have a new secret or address. A missing file, whose version is None, changes nothing.
     if known is not None and any(_version(path) not in (None, version) for path, version in known.files.items()):
         _table.pop(key, None)
     entry = _table.get(key)
@@ -137,7 +139,7 @@ def _add(key: tuple[int, Hashable], made: _Entry) -> _Entry:
 
 def _off_the_loop(connect: Callable[[], _Entry]) -> _Entry:
     """Connect. If a task of asyncio calls, connect on another thread, so that the event loop is not blocked."""
-    if YIELD_TO_LOOP.get() is None:
+    if YIELD_TO_LOOP.get() is None:  # Only a call that a task awaits has this variable set.
         return connect()
     reply: Reply[_Entry] = Reply()
     context = copy_context()  # A program's function may find its settings there.
@@ -146,7 +148,7 @@ def _off_the_loop(connect: Callable[[], _Entry]) -> _Entry:
     def call() -> None:
         try:
             reply.finish(context.run(connect))
-        except BaseException as error:
+        except BaseException as error:  # The caller raises it. Without an outcome the caller would wait for ever.
             reply.finish(error=error)
 
     start_thread("redpaxos-blocking", call)
@@ -175,8 +177,8 @@ def _close_when_idle(store: KeyValueStore) -> None:
     loop = thread.engine.loop
 
     async def close() -> None:
-        while thread.locks.kept:
+        while thread.locks.kept:  # The locks that the client holds or waits for.
             await loop.sleep(loop.now + _IDLE_CHECK_SECONDS)
         store.session.thread.close_soon()
 
-    thread.start(Reply(), close)
+    thread.start(Reply(), close)  # Nothing waits for this reply.

@@ -65,6 +65,7 @@ def begin_flow() -> None:
     """
     flows, tokens = _flows.get(_NO_FLOWS)
     try:
+        # This works only in the context that has made the token, which then has its flow already.
         _probe.reset(tokens[0])
         tokens[0] = _probe.set(None)  # A token works only once.
     except (IndexError, ValueError, RuntimeError):
@@ -106,7 +107,7 @@ class Block:
         """
         reference = vars(_next).pop("block", None)  # pop() is one step, so no second `__enter__` gets the same block.
         block: Block | None = None if reference is None else reference()
-        # A block of None was fetched from the class, for any object.
+        # An `__exit__` that was fetched from the class has None as its subject, and fits any object.
         if block is None or block.subject_id not in (id(subject), id(None)):
             return Block()
         block.subject_id = id(subject)
@@ -194,6 +195,7 @@ def _begin_async_exit(block: Block, method: Callable[..., Any], *error: object) 
         block.watch = ref(coroutine, block.note_end)
         return coroutine
     except BaseException:
+        # No coroutine will run, so give up what the statement holds now.
         block.note_end(None)
         raise
 
@@ -221,6 +223,6 @@ async def aenter_held(self: S) -> S:
     """Serve as `__aenter__`, as enter_held() serves as `__enter__`."""
     try:
         return enter_held(self)
-    except BaseException:
+    except BaseException:  # A signal handler may raise just before or after the `try` in enter_held().
         self._abandon()
         raise

@@ -171,7 +171,7 @@ def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = CL
     """
     # A claim that waits has a token too, so it is not enough that the claim exists: it has to be the first.
     first = store.ls(_prefix_of(name, LOCKS, "lock"), limit=1, timeout=timeout).items
-    if [claim.created for claim in first] != [token]:
+    if [claim.created for claim in first] != [token]:  # `first` has one claim, or none if the lock is free.
         raise LockLostError(f"lock {name!r} is not held with token {token}")
     return guard_for(first[0])
 
@@ -199,12 +199,12 @@ async def await_change(
             return
         if any(change.value is None or not only_removal for change in page.changes):  # A removal has no value.
             return
-        position = Changes(prefix, page.next_revision, page.next_skip)
+        position = Changes(prefix, page.next_revision, page.next_skip)  # Go on behind the changes of this page.
 
 
 async def read(engine: Engine, question: Get | Range, deadline: float) -> Found:
     """Read keys on the client's thread. The read is linearizable, because it decides who holds a lock."""
-    seconds = round(deadline - engine.loop.now, 3)
+    seconds = round(deadline - engine.loop.now, 3)  # Rounded, because an error names this time.
     body = await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", node="", timeout=seconds)
     return expect(decode_answer(body), Found)
 

@@ -145,7 +145,7 @@ class Holding(Event):
                 wait = max(0.0, deadline - time.monotonic())
                 # The last try is never taken back, or an event loop that is always slow would try for ever.
                 patience = wait or FOREVER_SECONDS
-        except BaseException:
+        except BaseException:  # Also Ctrl-C and a cancellation: a claim without a caller would block all others.
             self.give_up()
             raise
 
@@ -190,7 +190,7 @@ class Holding(Event):
     def watch(self) -> "Holding":
         """Have the client's thread set the event at a loss, even if no caller looks at the event. Returns the event."""
         if not self._is_watched and self.token:
-            self._thread.start(Reply(), self._watch)
+            self._thread.start(Reply(), self._watch)  # Nothing waits for this reply.
             self._is_watched = True
         return self
 
@@ -305,7 +305,7 @@ class Holding(Event):
                 self._limit_pick_up(pick_up_by, life)
             return claim
         finally:
-            if claim is None and not self._has_ended:
+            if claim is None and not self._has_ended:  # The try has failed, and may have left a waiting claim.
                 self._has_ended = True
                 self._remove_soon(self._removed, ROUND_TRIP_SECONDS)
 
@@ -316,20 +316,22 @@ class Holding(Event):
         opening = self._line.opening
         if opening is not None:
             guarded = replace(opening, conditions=(guard_for(claim), *opening.conditions))
-            self.opened = expect(await execute(operation(guarded), deadline), Branch)
+            outcome = await execute(operation(guarded), deadline)
+            self.opened = expect(outcome, Branch)
             if not self.opened.succeeded:
                 return None
         if life:
             # Written again with a time to live, the claim belongs to the session no more, and outlasts this process.
             expiring = Expiring(Put(claim.key, claim.value), float(life))
             limit = Transaction((guard_for(claim),), then=(expiring,), otherwise=())
-            if not expect(await execute(operation(limit), deadline), Branch).succeeded:
+            written = await execute(operation(limit), deadline)
+            if not expect(written, Branch).succeeded:
                 raise OutcomeUnknownError(PLACE_LOST, request_id="")
             self._session.ephemerals.discard(self._handover)
             # If the caller never gives the claim up, the client stops keeping track of it when its life is over.
             forget = partial(self._thread.locks.kept.pop, self, None)
             self._timers += (loop.at(loop.now + life, forget),)
-            return replace(claim, session=0)
+            return replace(claim, session=0)  # 0 stands for no session.
         if loop.now > self._session.heard_at(claim.session) + _FRESH_PART * self._ttl:
             # The answer was long on its way. Without a keep-alive, the claim might count as lost from the start.
             with suppress(NotDoneError):
@@ -349,6 +351,7 @@ class Holding(Event):
     def _take_back(self) -> None:
         """Remove a claim that its caller has not picked up in time. The caller then makes a new try."""
         if self.take(self._handover):
+            # The removal gets a reply of its own, because `_removed` is for the end of the whole holding.
             self._remove_soon(Reply(), ROUND_TRIP_SECONDS)
 
     # ---- on the client's thread: holding and leaving -----------------------------------------------------------------
@@ -358,7 +361,7 @@ class Holding(Event):
         assert self.claim is not None
         deadline = self._engine.loop.now + timeout
         try:
-            await self._requests.execute(PendingOperation(), deadline)
+            await self._requests.execute(PendingOperation(), deadline)  # An empty operation is a keep-alive.
         except OutcomeUnknownError:
             return False  # The session has ended.
         found = await read(self._engine, Get(self.claim.key), deadline)
@@ -387,7 +390,7 @@ class Holding(Event):
         if any(thread is self.acquired_on or not thread.daemon for thread in others):
             return
         has_time_limit = self.claim is not None and not self.claim.session
-        if has_time_limit and not self.is_in_block:
+        if has_time_limit and not self.is_in_block:  # Such a claim is meant to outlast its process.
             return
         self.set()
         self._end(ROUND_TRIP_SECONDS)
@@ -435,7 +438,7 @@ def _start(on_lost: Callable[[], object]) -> None:
     def call() -> None:
         try:
             on_lost()
-        except BaseException:
+        except BaseException:  # Even SystemExit could end only this thread, so it is logged too.
             log.exception("on_lost has failed")
 
     try:

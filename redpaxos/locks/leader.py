@@ -3,6 +3,9 @@
 The leader is the holder of the lock with the same name, and a candidate *campaigns* by waiting for that lock. The
 leader releases the lock only when its function has ended. So two functions overlap only if one does not stop in time
 after a loss.
+
+A *holding* (holding.py) is one acquisition of the lock, from the wait to the release. It is also the event of its loss,
+and so serves as a term's `stop`.
 """
 
 import inspect
@@ -138,13 +141,14 @@ class Leader:
         try:
             while not (self._stopped.is_set() or self._client.is_closing):
                 try:
-                    if self._campaign() and self._lead():
+                    if self._campaign() and self._lead():  # The work has finished, which ends the campaign.
                         return
                     reported = ""
                 except NotDoneError as error:
                     if str(error) != reported and not self._stopped.is_set():
                         reported = str(error)
                         log.warning("cannot campaign for %r, and keeps trying: %s", self.name, reported)
+                # Pause before the next campaign, and less with a short `ttl`. stop() ends the pause.
                 self._stopped.wait(min(_PAUSE_SECONDS, (1 - SURE_PART) * self._session.ttl))
         finally:
             self._end()
@@ -178,7 +182,8 @@ class Leader:
         holding = self._holding
         is_finished = False
         assert holding.claim is not None
-        term = Term(holding.claim.created, guard_for(holding.claim), holding.watch())
+        lost = holding.watch()  # From now on the client's thread looks out for a loss.
+        term = Term(holding.claim.created, guard_for(holding.claim), stop=lost)
         self._term = term
         try:
             if not (self._stopped.is_set() or term.stop.is_set()):

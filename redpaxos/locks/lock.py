@@ -189,6 +189,7 @@ class Lock(ClaimQueue):
             if self._is_reentrant:
                 self._enter_again(mine, caller)
                 return True
+            # The caller would wait for itself, unless the cluster says that it has lost the lock.
             if mine.holds(timeout):
                 if seconds <= 0 and not has_wait:
                     return False  # As `threading` answers a holder that does not block.
@@ -261,7 +262,7 @@ class Lock(ClaimQueue):
             if not self.acquire():
                 raise self._timeout_error()
             self._fill_block(block)
-        except BaseException:
+        except BaseException:  # Also Ctrl-C, which may come just after the lock was acquired.
             self._cancel_block(block)
             raise
         return self
@@ -404,7 +405,7 @@ class Lock(ClaimQueue):
             holding.table = self._holdings  # The client refers to a reentrant table only weakly.
             self._holdings[holding] = None  # After the owner is set, because other threads see the holding from now on.
             self._enter(holding)
-        except BaseException:
+        except BaseException:  # Also Ctrl-C: the caller will not release a lock whose acquire() has raised.
             self._drop(holding)
             raise
         return True
@@ -419,7 +420,8 @@ class Lock(ClaimQueue):
     def _enter(self, holding: Holding) -> None:
         """Add an entry for one acquire() to the holding. With `on_lost`, have the client's thread watch for a loss."""
         self._latest = holding
-        holding.entries[object()] = None if self._on_lost is None else self.callers.bind(self._on_lost)
+        entry = object()  # Only its identity matters.
+        holding.entries[entry] = None if self._on_lost is None else self.callers.bind(self._on_lost)
         if self._on_lost is not None:
             holding.watch()
 
@@ -477,8 +479,8 @@ class Lock(ClaimQueue):
         holding = self._own(block.caller)
         if holding is None:
             return  # acquire() has failed, or a program has replaced it.
-        entry = next(reversed(holding.entries), None)  # As _last_entry(), which would be a call for each lock.
-        if entry not in block.before:
+        entry = next(reversed(holding.entries), None)  # _last_entry(), inline to save a call in each `with`.
+        if entry not in block.before:  # An older entry belongs to an outer acquire() of this caller.
             block.held = holding
             block.end = partial(self._leave, holding, entry)
             holding.is_in_block = True

@@ -50,6 +50,6 @@ class Losses:
             return  # Another thread has just taken the event.
         event.holding = acquired
         acquired.early_event = event
-        acquired.future.wakers[event.set] = None
+        acquired.future.wakers[event.set] = None  # The keys of this dict, the wakers, are called at the loss.
         if acquired.watch().is_set():  # The loss may have come before the waker.
             event.set()

@@ -63,6 +63,7 @@ class ClaimRequests:
                 if loop.now >= deadline:
                     return None
                 await await_change(engine, obstacle, page.revision, deadline - loop.now, only_removal=True)
+                # Claims may have come behind this one, so the range ends just after this claim.
                 up_to_claim = replace(tail, end=appended_key(line.prefix, entered.revision + 1))
                 page = await read(engine, up_to_claim, min(end, loop.now + timeout))
             except NotDoneError as error:
@@ -71,7 +72,7 @@ class ClaimRequests:
                 if is_hopeless or loop.now >= deadline:
                     raise
                 await loop.sleep(loop.now + PAUSE_SECONDS)
-        raise OutcomeUnknownError(PLACE_LOST, request_id="")
+        raise OutcomeUnknownError(PLACE_LOST, request_id="")  # The claim is in the queue no more.
 
     async def search(self, command: ClaimFree, deadline: float) -> ClaimedKey | None:
         """Claim the first free key, and return it; None if none is free.
@@ -93,6 +94,7 @@ class ClaimRequests:
             session.withdraw(making)
             await loop.wait(making.reply)
         made, _error = making.reply.outcomes[0]
+        # A Branch is the result of queue_up(), and a Claimed that of search().
         if type(made) is Branch:
             key = appended_key(self._line.prefix, made.revision)
         elif type(made) is Claimed and made.keys:

@@ -70,6 +70,7 @@ def once(
         async def call_async(*args: P.args, **kwargs: P.kwargs) -> Any:
             from redpaxos.asyncio.bridge import run_in_greenlet
 
+            # Making the job may connect to the cluster. In a greenlet, that does not block the event loop.
             job = await run_in_greenlet(partial(job_for, key_of(*args, **kwargs)))
             return await job.run_async(partial(cast(Callable[..., Awaitable[Any]], function), *args, **kwargs))
 

@@ -138,7 +138,7 @@ class Job:
                         f"the function of {self._key!r} returned a coroutine: put `once` directly above the `async def`"
                     )
                 self._leave_work()
-            except BaseException as error:
+            except BaseException as error:  # Any end takes the token out, but only an Exception deletes the note.
                 if self._leave_work(error):
                     self._fail()
                 raise
@@ -156,7 +156,7 @@ class Job:
                 self._enter_work()
                 result = await work()
                 self._leave_work()
-            except BaseException as error:
+            except BaseException as error:  # Any end takes the token out, but only an Exception deletes the note.
                 if self._leave_work(error):
                     await run_in_greenlet(self._fail)
                 raise
@@ -186,6 +186,7 @@ class Job:
         note = self._note
         note.read()
         outdated = note.known if self._is_outdated(note.known) else None
+        # A failed start updates `known`, so each turn sees what the last holder of the lock has left.
         while not _is_done(note.known) or note.known == outdated:
             if not note.acquire(self._rules.wait):
                 raise NotDoneError(f"another caller still runs {self._key!r} after {self._rules.wait} s")
@@ -222,7 +223,8 @@ class Job:
                 )
             return False
         self._start = Note("started", self._note.token)
-        # The note must outlast any work. Its ttl only makes a cluster that is too old for `keep` refuse in time.
+        # The note must outlast any work. With `keep` it still gets a ttl, the longest there is. So a cluster that is
+        # too old for a ttl refuses before the work, and not when the result is stored.
         ttl = None if self._rules.keep is None else LONGEST_TTL_SECONDS
         is_started = self._note.replace(self._start, ttl)
         if is_started and has_died:

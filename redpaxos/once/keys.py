@@ -37,7 +37,7 @@ class Key(NamedTuple):
     """The name of a job."""
 
     text: str  # The same for equal arguments.
-    as_printed: str  # As Python prints the arguments. Release 3 uses this text as the key.
+    as_printed: str  # As Python prints the arguments. Release 3 of redpaxos uses this text as the key.
 
 
 def key_function(key: str | Callable[..., str], function: Callable[..., Any]) -> Callable[..., Key]:
@@ -57,7 +57,7 @@ def key_function(key: str | Callable[..., str], function: Callable[..., Any]) ->
         arguments = _by_name(signature, args, kwargs)
         formatter = _PlainFormatter()
         text = formatter.vformat(key, (), arguments)
-        return Key(_checked(text, [key, *formatter.values]), key.format_map(arguments))
+        return Key(_checked(text, [key, *formatter.values]), as_printed=key.format_map(arguments))
 
     return key_of
 
@@ -79,7 +79,7 @@ def _checking(make_text: Callable[..., str]) -> Callable[..., Key]:
 
     def key_of(*args: Any, **kwargs: Any) -> Key:
         text = make_text(*args, **kwargs)
-        return Key(_checked(text, [*args, *kwargs.values()]), f"{text}")
+        return Key(_checked(text, [*args, *kwargs.values()]), as_printed=f"{text}")
 
     return key_of
 
@@ -194,7 +194,7 @@ def _held_by(part: Any) -> list[Any]:
 def _flaw_in(text: str, parts: list[Any]) -> str:
     """Return what keeps the text from telling calls apart, or "" if nothing does. `parts` are the objects behind it."""
     numbers = {int(number, 0) for number in _NUMBER.findall(text)}  # With base 0, the prefix 0x means hexadecimal.
-    if not numbers.isdisjoint(map(id, parts)):
+    if not numbers.isdisjoint(map(id, parts)):  # An object's id() is its memory address.
         return _ADDRESS
     for flaw, pattern in _VAGUE.items():
         for found in set(pattern.findall(text)):

@@ -135,7 +135,7 @@ class LockedNote:
                 began = time.monotonic()
                 if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT)):
                     return False
-                holding.is_in_block = True
+                holding.is_in_block = True  # Tells the holding that a `with` will give it up.
                 wait = max(0.0, wait - (time.monotonic() - began))
         return bool(self.token)
 
@@ -216,7 +216,7 @@ def _decode(item: Item) -> Note:
     """Return the note under a key. Raises RejectedError if the key has a value of another program."""
     with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return msgspec.json.decode(item.value, type=Note)
-    if done := _WITH_ANY_RESULT.fullmatch(item.value):
+    if done := _WITH_ANY_RESULT.fullmatch(item.value):  # A note of release 3 that is no JSON.
         return Note("done", int(done[1]), msgspec.Raw(done[2]))
     found = reprlib.repr(item.value)
     raise RejectedError(f"the key {item.key!r} has a value that `once` did not write, {found}: choose another key")

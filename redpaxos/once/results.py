@@ -112,7 +112,8 @@ def codec_of(function: Callable[..., Any]) -> ResultCodec:
 def result_classes(function: Callable[..., Any], is_allowed: Callable[[type], bool] = lambda _: False) -> list[type]:
     """Return the classes in a function's return annotation.
 
-    Raises RejectedError for a class whose values cannot be stored, unless `is_allowed` accepts the class.
+    Raises RejectedError for a class whose values cannot be stored, unless `is_allowed` accepts the class. By
+    default it accepts none.
     """
     named = [part for part in _types_in(_return_annotation(function)) if isinstance(getattr(part, "cls", None), type)]
     for part in named:
@@ -151,7 +152,7 @@ def _types_in(annotation: Any) -> list[Any]:
 
 def _inside(part: Any) -> tuple[Any, ...]:
     """Return what one of msgspec's descriptions holds. A description is a Struct, and may hold tuples of others."""
-    if isinstance(part, Field) and not part.required:
+    if isinstance(part, Field) and not part.required:  # A result need not have a value of this field's type.
         return ()
     if isinstance(part, msgspec.Struct):
         return astuple(part)

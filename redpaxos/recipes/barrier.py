@@ -48,11 +48,12 @@ class Barrier:
         `ttl` seconds, or did not answer when `timeout` ended.
         """
         deadline = Deadline(self._store, timeout)
-        # A caller that loses its place takes no second one, because it could then be counted twice.
+        # The holding keeps the place, and the line says which key to write. A caller that loses its place takes no
+        # second one, because it could then be counted twice.
         line = Line(self._places, b"%d" % self.parties, lookahead=0, is_placed_once=True)
         place = Holding(self._store.session, line, f"the place in {self.name!r}")
         try:
-            place.acquire(wait=0.0, timeout=deadline.answer_seconds())
+            place.acquire(wait=0.0, timeout=deadline.answer_seconds())  # Writes the key, and waits for no other.
             has_passed = self._has_passed(place, deadline)
             self._tidy_up(place)
         except (NotDoneError, OutcomeUnknownError) as error:
@@ -86,6 +87,7 @@ class Barrier:
         # The gate is read first: a place that is still there afterwards was there when the gate was moved.
         found = self._store.ls(self._gate, timeout=deadline.answer_seconds())
         items = list(self._store.items(self._places, timeout=deadline.answer_seconds()))
+        # A missing gate stands for one that no place has passed.
         gate = found.items[0] if found.items else Item(self._gate, b"0", revision=0, created=0, version=0)
         passed = int(gate.value)  # The revision of the last place that has passed. A place's token is its revision.
         if place.token not in (item.revision for item in items):  # The place has gone, as when its session has ended.

@@ -1,4 +1,8 @@
-"""Name the keys of a recipe, check its numbers, keep its time limit, and wait for a change to its keys."""
+"""Name the keys of a recipe, check its numbers, keep its time limit, and wait for a change to its keys.
+
+A key is *free* while no caller has claimed it, as a worker claims an item of a queue. A `Free` asks for such keys in a
+range.
+"""
 
 import reprlib
 import time

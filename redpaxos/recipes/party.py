@@ -37,6 +37,7 @@ class Party:
         self._what = f"the place in {name!r}"
         # All callers of this object share one place. Threads that join at the same time make one each, and the first
         # counts. The dict is a set that keeps its order, and each change to it is atomic, so it needs no lock.
+        # The first holding is a placeholder that is never acquired, so that _place() always finds one.
         self._places = {Holding(store.session, self._line, self._what): None}
         self._losses = Losses()
         self.name = name
@@ -62,7 +63,7 @@ class Party:
 
         Raises NotDoneError if there is no answer within `timeout` seconds.
         """
-        self._join(timeout, Block())
+        self._join(timeout, Block())  # A placeholder: no `with` will end this membership.
 
     def leave(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Stop being a member, if this object is one.
@@ -133,6 +134,6 @@ class Party:
                 place.give_up()
                 self._places.pop(place, None)
             block.end = self._place().give_up
-        except BaseException:
+        except BaseException:  # Also Ctrl-C: a caller whose join() has raised must not stay a member.
             place.give_up()
             raise

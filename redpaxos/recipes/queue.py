@@ -201,7 +201,7 @@ class Queue:
             try:
                 if holding.acquire(wait=0.0, timeout=deadline.answer_seconds(), patience=patience):
                     return self._item_of(holding)
-            except BaseException:
+            except BaseException:  # Also Ctrl-C: an item that no worker has got must become free again.
                 holding.give_up()
                 raise
             was_late |= holding.was_late
@@ -222,6 +222,7 @@ class Queue:
             # A worker that expects no item reads first, so an idle queue writes nothing to the log.
             if is_likely or deadline.has_free(free):
                 yield Line(self._order, value=b"", search=ClaimFree(free, holder_value(""), attached=self._values))
+            # get() asks for a further line only if the last one has claimed nothing.
             self._had_item = False
             if not deadline.left():
                 return

@@ -24,6 +24,7 @@ class _Side(Lock):
 
     def __init__(self, store: KeyValueStore, name: str, holder: str = "", **options: Unpack[LockOptions]) -> None:
         super().__init__(store, name, holder, **options)
+        # The obstacle is the claim ahead for whose removal a new claim waits: for a writer, the nearest of any kind.
         obstacle = _nearest_writer if self.MODE == ReadLock.MODE else nearest
         self.line = Line(self.line.prefix, self.MODE + self.line.value, obstacle)
 

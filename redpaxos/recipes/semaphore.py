@@ -40,6 +40,7 @@ class Semaphore(Lock):
     ) -> None:
         super().__init__(store, name, holder, **options)
         self.permits = checked_count("permits", permits)
+        # A line has the prefix and value of a new claim, and the rule for what is in its way.
         value = b"%d %b" % (permits, self.line.value)
         self.line = Line(self.line.prefix, value, partial(_obstacle, permits), lookahead=permits)
 

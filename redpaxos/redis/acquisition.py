@@ -86,7 +86,8 @@ class Acquisition:
             self._ends_at = self.began_at + life
         else:
             # Another process may release the lock by its token. This client must then stop keeping the claim alive.
-            holding.watch().future.wakers[partial(_give_up_if_removed, ref(holding))] = None
+            lost = holding.watch()
+            lost.future.wakers[partial(_give_up_if_removed, ref(holding))] = None  # Is called at the loss.
         return True
 
     def is_owned(self) -> bool:

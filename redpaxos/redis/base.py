@@ -128,14 +128,14 @@ class OnCluster:
         if token is None:
             # `redpaxos lock ls` shows the token, so the token names its process.
             token = f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(8)}"
-        new = Acquisition(to_bytes(token), current_flows()[0])
+        new = Acquisition(to_bytes(token), current_flows()[0])  # That flow stands for the calling thread or task.
         try:
             with _errors_of_redis():
                 is_acquired = self._bound(new).acquire(wait, self.timeout)
                 if not is_acquired:
                     new.forget()
             self.local.add(new)
-        except BaseException:
+        except BaseException:  # Also Ctrl-C and a cancellation, which may come when the lock is held already.
             new.abandon()
             self.local.add(new)
             raise

@@ -43,6 +43,7 @@ def login_of(server: Any) -> Hashable:
     if has_one_server:
         return pool.connection_class.__name__, _fingerprint(pool.connection_kwargs)
     with suppress(TransportUrlError):  # Connecting raises that again, unless the configuration file names the servers.
+        # A client without a single server, such as one of Sentinel, is known by all its addresses.
         addresses = [each for address in addresses_of_client(server) for each in (address, *address.sentinels)]
         return tuple((address.service, _fingerprint(address.settings)) for address in addresses)
     return type(server).__name__  # The address of this client cannot be read.

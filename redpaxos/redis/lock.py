@@ -1,4 +1,8 @@
-"""Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`; see docs/locks.md."""
+"""Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`; see docs/locks.md.
+
+An *acquisition* is one time of holding the lock, and the lock's `local` knows which one is the caller's. A *block* is
+one `with` statement on the lock.
+"""
 
 from types import TracebackType
 from typing import Literal, Self
@@ -60,6 +64,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
 
     def do_acquire(self, token: str | bytes) -> bool:
         """Acquire the lock for this token if it is free."""
+        # Not self.acquire(), which a subclass may have overridden.
         return Lock.acquire(self, blocking=False, token=token)
 
     def do_release(self, expected_token: str | bytes) -> None:
@@ -77,12 +82,13 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
     def __enter__(self) -> Self:
         """Acquire the lock, and tie the acquisition to this `with`. Raises LockError if the wait is over first."""
         block = Block.of(self)
-        before = self.local.own()
+        before = self.local.own()  # An acquisition other than this one will be the block's.
         try:
             if not self.acquire():
                 raise self._refusal()
             self._fill_block(block, before)
         except BaseException:
+            # `__exit__` will not be called, although the lock may have been acquired just before the exception.
             self._cancel_block(block, before)
             raise
         return self
@@ -107,4 +113,5 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
                 self.release()  # A subclass may have overridden it.
                 self._empty_block(block, held)
             else:
+                # release() would not find this acquisition, as when the block ends on another thread than it began on.
                 self._release_for_block(held)

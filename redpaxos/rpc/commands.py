@@ -7,6 +7,8 @@
 - A decree goes first to the *owner* of first ballots, the one proposer that may skip phase 1. Clients that want the
   same name decided meet there, so their proposers do not compete.
 - A *group* is one instance of the protocol: the log, or one decree. A *decree* is a name that gets one value, once.
+
+An *incarnation* is one run of a node, from its start to its end.
 """
 
 import json
@@ -129,7 +131,7 @@ class Commands:
             self._loop.cancel(asking)
             if command is not None and attempts.may_succeed_unseen:
                 self._remember_unknown(key)
-        self._unknown.pop(key, None)
+        self._unknown.pop(key, None)  # The entry settles the earlier calls with this id too.
         if group == LOG:  # Later reads of the log have to include the entry.
             self._reads.told_revision = max(self._reads.told_revision, entry.revision)
         return entry
@@ -164,12 +166,13 @@ class Commands:
                 message,
                 loop.now + patience,
                 group=group,
+                # Only a redirection ends this wait early. After any final answer, carry_out() cancels the task.
                 accept=lambda *_: attempts.is_redirected,
                 on_sent=partial(attempts.open.add, number),
             )
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
             is_busy = proposer == self._answered and loop.now - self._answered_at < _BUSY_SECONDS
-            if attempts.is_redirected:
+            if attempts.is_redirected:  # The proposer does not lead.
                 # Pause from the second redirection on, because two nodes may each take the other for the leader.
                 await loop.sleep(loop.now + pause * connection.random.uniform(0.5, 1.0))
                 pause = min(2 * pause, _LAST_PAUSE_SECONDS) if pause else _FIRST_PAUSE_SECONDS

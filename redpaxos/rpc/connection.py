@@ -3,6 +3,9 @@
 A *topic* is what a question has in common with its answers, such as a number. A task listens to its question's topic.
 
 A *release* is a version of redpaxos. A cluster runs as one release, and each frame says as which its sender speaks.
+
+A *frame* is one published payload: an *envelope* that names its sender, with *letters* in it. A letter is a message
+with its *group*, which is the log or one decree. An *incarnation* is one run of a sender.
 """
 
 import math
@@ -225,7 +228,7 @@ class Connection:
         except MalformedError as error:
             self.refused[error.kind] += 1
             return
-        stream = f"{channel}/{envelope.store_id}"
+        stream = f"{channel}/{envelope.store_id}"  # Frames are numbered apart for each channel and sender's store.
         if not self._duplicate_filter.is_fresh(stream, envelope.incarnation, envelope.sequence):
             return
         # A client that was given no cluster id trusts the first that it hears. Of any other cluster it drops the

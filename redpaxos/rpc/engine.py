@@ -1,4 +1,7 @@
-"""Put the parts of a client's engine together."""
+"""Put the parts of a client's engine together.
+
+The *engine* has all state of a client. A *pass* is one turn of its loop, which runs all tasks and timers that are due.
+"""
 
 from random import Random
 

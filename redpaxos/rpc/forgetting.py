@@ -56,6 +56,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
         raise RejectedError(f"the log cannot begin at revision {before}: its next entry will have {start.end_revision}")
     try:
         while start.first_revision < before:
+            # An answer tells where the log begins now, so ask until it shows the new beginning.
             start = await ask(before, is_beginning, sent.finish)
             await loop.sleep(min(deadline, loop.now + PAUSE_SECONDS))
     except NotDoneError as error:
@@ -125,6 +126,7 @@ def forget_decrees(
     budget = timeout if isinstance(timeout, TimeBudget) else TimeBudget(timeout)
     present = RollCall(reports)
     thread.require_release(TRIM_RELEASE, "forgetting a decree", budget.left)
+    # Voters are the members whose acceptor has reported, and is admitted to vote.
     if not present.voters or present.members - present.voters:
         missing = _shown(present.members - present.voters) if present.voters else "all"
         raise NotDoneError(f"every member has to be up to forget a decree, or it keeps the value; missing: {missing}")

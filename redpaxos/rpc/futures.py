@@ -103,7 +103,7 @@ class Bell:
         """Sleep until the bell rings, but at most `timeout` seconds, and return whether it has rung."""
         # Without a limit, gevent would take a wait for a real thread for a deadlock.
         seconds = FOREVER_SECONDS if timeout is None else min(max(0.0, timeout), FOREVER_SECONDS)
-        return self._silent.acquire(True, seconds)
+        return self._silent.acquire(True, seconds)  # True is `blocking`. Success leaves the bell silent again.
 
 
 class Reply(Generic[T]):
@@ -168,7 +168,7 @@ class InterruptibleFuture(Reply[T], Future[T]):
 
     def result(self, timeout: float | None = None) -> T:
         if not self.outcomes:
-            self.exception(timeout)
+            self.exception(timeout)  # Only to wait, or to raise TimeoutError.
         return self.take()
 
     def exception(self, timeout: float | None = None) -> BaseException | None:

@@ -45,6 +45,7 @@ class SessionHandle:
         check_size("operation", pending.body)
         thread = self.thread
         thread.posted_bytes += len(pending.body)  # await_room() counts these too.
+        # With `may_gather`, a busy client may hold the operation a millisecond, to send several together.
         if not thread.post(thread.engine.sessions.submit, self.ttl, pending, reply=pending.reply, may_gather=True):
             raise RejectedError(FORKED)  # post() fails only in a forked process.
 
@@ -57,6 +58,7 @@ class SessionHandle:
         sessions = thread.engine.sessions
         deadline = None
         while True:
+            # Count both what the client's thread has not taken yet, and what its sessions have under way.
             count = len(thread.inbox) + sessions.open_count
             size_bytes = thread.posted_bytes + sessions.open_bytes
             if count < _WAITING_COUNT and size_bytes < _WAITING_BYTES:
@@ -64,7 +66,7 @@ class SessionHandle:
             thread.check_process()
             if deadline is None:  # Only now, so that a call that finds room reads no clock.
                 deadline = time.monotonic() + timeout
-            if not can_wait():
+            if not can_wait():  # Then the operation is let in beyond the limit, on purpose.
                 return
             left = deadline - time.monotonic()
             if left <= 0:
@@ -122,7 +124,7 @@ class RollCall:
         self.reports: dict[tuple[str, str], RawReport] = {}  # By node and kind of actor.
         self.actors: set[tuple[str, str]] = set()  # Node and kind, of the nodes that have reported.
         self.members: set[str] = set()
-        self.voters: set[str] = set()  # The nodes whose acceptor has reported, and is admitted.
+        self.voters: set[str] = set()  # The nodes whose acceptor has reported, and is admitted to vote.
         for report in reports:
             self._note(report)
 

@@ -4,6 +4,9 @@ A client may have thousands of calls under way. If the leader is slow, all those
 search together: one call asks the proposers, and all calls that search at about that time share the answers.
 
 A *release* is a version of redpaxos. A cluster runs as an older release until its leader *turns* it to a newer one.
+
+An *incarnation* is one run of a node, from its start to its end. The *transferee* is the node that is to become the
+leader.
 """
 
 import math
@@ -50,7 +53,7 @@ _UPGRADE_SECONDS = 5.0
 """A cluster whose nodes are all up and new has turned to their release this long after it has a leader."""
 _TRANSFER_REPEAT_SECONDS = 0.3
 _TRANSFER_SECONDS = 5.0
-"""A leader whose transfer fails reports that sooner."""
+"""How long the client waits for one leader to hand over. A leader whose transfer fails reports that sooner."""
 
 
 def leads(proposer: ProposerId, leader: str) -> bool:

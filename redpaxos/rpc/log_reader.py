@@ -1,4 +1,8 @@
-"""Read the log page by page, from any node that has everything that this client was told of."""
+"""Read the log page by page, from any node that has everything that this client was told of.
+
+A *slot* is one place in the log as Paxos fills it, and may hold several actions. An *entry* is one value that a user
+has proposed, and *revisions* number the entries. `told_revision` is the highest revision that this client has seen.
+"""
 
 import secrets
 from collections.abc import Iterator
@@ -108,7 +112,7 @@ class LogReader:
         page = self._thread.run(self._reads.await_page, source, LOG, question, min(left, PAGE_SECONDS))
         if page is not None or budget is None:
             return
-        self._thread.post(self._reads.leave, source)
+        self._thread.post(self._reads.leave, source)  # So the next read looks for another node.
         if not left:
             problem = f"node {source} has not learned revision {self._reads.told_revision} within {budget.timeout} s"
             raise NotDoneError(f"{problem}, though another node has; try again")
@@ -152,6 +156,7 @@ class LogReader:
     def first_revision(self, *, node: str, timeout: float) -> int:
         """Return the first revision that is not trimmed."""
         try:
+            # Only the error matters: a trimmed log refuses revision 1, and says where it begins.
             self._entries(LOG, revision=1, node=node, timeout=timeout)
         except TrimmedError as error:
             return max(error.first_revision, self.trimmed_end)

@@ -2,6 +2,8 @@
 
 The loop's owner calls run_pass() whenever something has happened or is due, and passes the time. So the same code runs
 in real and in simulated time. A *task* is a coroutine that the loop runs, known by the reply that gets its result.
+
+A *pass* is one call of run_pass(). A reply calls its *wakers* when it gets its result.
 """
 
 import heapq
@@ -38,7 +40,7 @@ class Loop:
         self._tasks: dict[Reply[Any], Work[Any]] = {}
         self._ready: deque[Callable[[], object]] = deque()
         self.soon = self._ready.append  # Has a function called in this pass, after those that are ready now.
-        self._current: Reply[Any] = Reply()  # The task that is running, or ran last.
+        self._current: Reply[Any] = Reply()  # The task that is running, or ran last; at first a placeholder.
         self._timers: list[Timer] = []
         self._timer_limit = _SPARE_TIMER_COUNT  # With more timers than this, the cancelled ones are dropped.
         self._numbers = count()
@@ -100,7 +102,7 @@ class Loop:
 
     async def sleep(self, until: float) -> None:
         """Let other tasks run until then."""
-        await self.wait(Reply(), until)
+        await self.wait(Reply(), until)  # Nothing finishes this reply, so only the time ends the wait.
 
     def run_pass(self, now: float, acts: Iterable[Callable[[], object]] = ()) -> float:
         """Run the tasks that are ready, these functions, and the timers that are due.
@@ -125,7 +127,7 @@ class Loop:
                     continue  # The timer was cancelled.
             try:
                 act()
-            except BaseException as error:  # Not even SystemExit ends the thread.
+            except BaseException as error:  # Not even SystemExit may end the thread, which all calls need.
                 self.on_failure(error)
         return math.inf
 

@@ -35,7 +35,7 @@ _LAST_PATIENCE_SECONDS = 2.0
 _FIRST_PAUSE_SECONDS = 0.02
 _LAST_PAUSE_SECONDS = 2.0
 _WATCH_SECONDS = 2.0
-"""A node answers a query that waits sooner than this, also if nothing has changed."""
+"""How long a watch waits for one node. A node answers sooner than this, even if nothing has changed."""
 
 
 class Reads:
@@ -78,12 +78,14 @@ class Reads:
                 target = leader.node
             else:
                 target = node or await self._find_any(deadline, prefers_leader=has_failed)
-            answer = self._answer_in(await self._connection.ask(target, read, min(deadline, loop.now + patience)))
+            heard = await self._connection.ask(target, read, min(deadline, loop.now + patience))
+            answer = self._answer_in(heard)
             if answer is not None:
                 if answer.known:
                     return answer.body
                 was_declined = True
                 await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
+            # This node has not helped, so the next try searches again.
             leaders.doubt(leader)
             self.leave(target)
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
@@ -110,7 +112,8 @@ class Reads:
         while loop.now < deadline:
             search_until = min(deadline, loop.now + _WATCH_SECONDS)
             target = node or await self._find_any(search_until, prefers_leader=self._waits_at_leader)
-            answer = self._answer_in(await self._connection.ask(target, read, min(deadline, loop.now + _WATCH_SECONDS)))
+            heard = await self._connection.ask(target, read, min(deadline, loop.now + _WATCH_SECONDS))
+            answer = self._answer_in(heard)
             if answer is not None and answer.known:
                 return answer.body
             # A cluster of the same name with another id may have replaced this client's, as after a restore.
@@ -136,7 +139,8 @@ class Reads:
         read = Read(next(self._connection.numbers), machine, question, linearizable=False, waits=True)
         answer = None
         try:
-            answer = self._answer_in(await self._connection.ask(node, read, until))
+            heard = await self._connection.ask(node, read, until)
+            answer = self._answer_in(heard)
         finally:
             if answer is None and node:
                 # An empty query with the same number replaces this one, so that the node wakes a rival instead.

@@ -182,7 +182,7 @@ class ClientThread:
         try:
             self.start(task, work, *arguments)
             return self.result_of(task)
-        except BaseException:
+        except BaseException:  # Also Ctrl-C and a cancellation. Cancelling a task that has ended does nothing.
             self.post(self.engine.loop.cancel, task)
             raise
 
@@ -220,7 +220,7 @@ class ClientThread:
             connection.listen(topic, collect)
             try:
                 await connection.ask(target, message, deadline, repeat_seconds=_REPEAT_SECONDS, on_sent=sent.finish)
-                await loop.sleep(deadline)
+                await loop.sleep(deadline)  # ask() returns at the first answer, and collect() gets the others.
             finally:
                 connection.stop_listening(topic, collect)
             if timeout > 0 and not sent.done():
@@ -265,7 +265,7 @@ class ClientThread:
     def close_soon(self) -> None:
         """Have the client's thread close the client, after the unlocks that are under way."""
         self.is_closing = True
-        self.start(Reply(), self._close)
+        self.start(Reply(), self._close)  # Nothing waits for this reply; close() waits for `_ended`.
 
     # ---- on the client's thread --------------------------------------------------------------------------------------
 
@@ -284,7 +284,7 @@ class ClientThread:
             act, arguments, _reply = inbox.popleft()
             try:
                 act(*arguments)
-            except BaseException as error:
+            except BaseException as error:  # Not even SystemExit may end the thread, which all calls need.
                 loop.on_failure(error)
         due = loop.run_pass(loop.now)
         if self.is_closed:

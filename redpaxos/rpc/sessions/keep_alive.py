@@ -11,7 +11,7 @@ from redpaxos.rpc.loop import Loop, Timer, cancel_timer
 SURE_PART = 2 / 3
 """A client doubts its session when the cluster has confirmed nothing for this part of the session's `ttl`."""
 _LEAST_INTERVAL_SECONDS = 0.001
-"""However small a `ttl` is: a timer that is due at once, and starts itself again, would never end the loop's pass."""
+"""The interval for a tiny `ttl`. A timer that is due at once, and starts itself again, would block the loop."""
 
 
 class KeepAliveTimer:

@@ -8,6 +8,10 @@ knows that no node will execute it. An operation ends in one of three ways:
 - unknown: it has an open attempt, and the client waits no longer.
 
 Operations that are under way together may be executed in any order.
+
+The *window* has the operations that have not ended, and limits how many are under way. A *flush* sends the waiting ones
+that fit. A *pass* is one turn of the client's loop. A *keep-alive* is an empty operation that renews the session. A
+*nonce* is the number by which the client recognises the answer to its request for a session.
 """
 
 from collections.abc import Hashable
@@ -103,7 +107,7 @@ class ClientSession:
         pending.deadline = loop.now + pending.timeout
         self._window.waiting[pending] = None
         if pending.is_ephemeral:
-            self.ephemerals.add(pending.machine)
+            self.ephemerals.add(pending.machine)  # It is never removed, since any key of the machine may remain.
         if not self._is_flush_due:
             self._is_flush_due = True
             loop.soon(self._flush)
@@ -157,7 +161,8 @@ class ClientSession:
         elif self._keep_alive.is_in_doubt():
             self._confirm(self._leader)
         else:
-            self._send_operations(self._leader, window.admit(window.waiting, self._loop.now))
+            admitted = window.admit(window.waiting, self._loop.now)
+            self._send_operations(self._leader, admitted)
 
     def _confirm(self, leader: ProposerId) -> None:
         """Ask with a keep-alive whether the session has outlasted a silence, such as a pause of this process.
@@ -170,7 +175,8 @@ class ClientSession:
         if not is_asking:  # One unanswered keep-alive is enough, because the resend timer repeats it.
             keep_alive = PendingOperation(is_internal=True)
             window.waiting[keep_alive] = None
-            self._send_operations(leader, window.admit([keep_alive], self._loop.now))
+            admitted = window.admit([keep_alive], self._loop.now)
+            self._send_operations(leader, admitted)
 
     def _open(self, leader: ProposerId) -> None:
         """Ask the leader for a session. A repetition has the same nonce, so the answer to either request will do."""
