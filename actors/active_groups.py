@@ -65,6 +65,7 @@ class ActiveGroups:
         # A quarter of the room is freed, so that the next cycles need not search again.
         kept_count = _ROLE_GROUP_COUNT * 3 // 4
         kept_bytes = _DECREE_BYTES * 3 // 4
+        # A role group with a running timer waits for something, so it has to stay.
         busy = timers.groups()
         for group in [group for group in self._active_groups if group not in busy]:
             if len(self._active_groups) <= kept_count and self._all_bytes <= kept_bytes:

@@ -75,13 +75,15 @@ class FrameChecks:
 
     def is_fresh(self, channel: str, envelope: Envelope) -> bool:
         """Note the frame's number, and return False for a duplicate."""
-        # The filter may begin a new count here, which the known sender of this channel would not see.
+        # A known sender shares the filter's record of numbers, which the filter may replace here. So the sender is
+        # known no longer, until it has passed all checks again.
         self._known_senders.pop(channel, None)
         sender = (channel, envelope.store_id)
         if self.duplicate_filter.is_fresh(sender, envelope.incarnation, envelope.sequence):
             return True
         if envelope.mark is not None:
-            # A node repeats numbers if its machine was reverted. It learns that from the highest number that came here.
+            # A node repeats numbers if its machine was reverted to an earlier state. So the lineage tells it the
+            # highest number that came here, by which the node notices that.
             highest = self.duplicate_filter.highest(sender, envelope.incarnation)
             self._outbox.lineage_sends += self._lineage.note_repeated(channel, envelope, highest).send
         return False

@@ -1,4 +1,9 @@
-"""The actor of a learner: it learns and executes the log, and answers queries about it."""
+"""The actor of a learner: it learns and executes the log, and answers queries about it.
+
+A *group* is the log, or one *decree*, which decides a single value. The log's *replica* executes it, and has the state
+machines in memory. An *incarnation* is one start of a node. The *fast path* handles a message about a decree without
+making the decree's roles.
+"""
 
 import contextlib
 from collections.abc import Iterable
@@ -52,7 +57,10 @@ class LearnerActor(RoleActor):
         super().on_stop()
 
     def take_former_replica(self, group: str) -> Replica | None:
-        """Return the log's replica of the previous incarnation, once; None for a decree."""
+        """Return the log's replica that the previous incarnation has left in memory, once; None for a decree.
+
+        The new roles take over its state, which saves restoring that from disk.
+        """
         if group != LOG:
             return None
         former = self._wiring.former

@@ -56,10 +56,10 @@ class LineageDriver:
         self._outbox.records += effects.persist
         self._outbox.lineage_sends += effects.send
         self._timers.change(LINEAGE_GROUP, effects.timers)
-        # The roles take back the answers of a doubted store first, so that no resumed frame completes a quorum with it.
-        # Each local message of the lineage names a store that may be an old copy, and so is doubted.
+        # Each local message of the lineage names a member whose store may be an old copy. The roles first stop counting
+        # that member's answers, so that no resumed frame completes a quorum with them.
         for doubted in effects.send_local:
-            # Each decree that counts answers has a timer.
+            # Only the log and the decrees with a running timer count answers.
             for group in sorted({LOG, *self._timers.groups()} - {LINEAGE_GROUP}):
                 self._dispatch(group, self._node, doubted)
         # The lineage is alive only once no twin has answered its search.

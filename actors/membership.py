@@ -2,6 +2,9 @@
 
 A *seat* is a member's place in the cluster. It belongs to one acceptor store, so a name that comes back on a new disk
 gets a new seat. paxos/joining/seats.py has the rules, and returns an *objection* as text if one is broken.
+
+A *store* is one of a node's two databases, `acceptor` or `log`. An acceptor's store is *admitted* once it may vote. A
+cluster *turns* to a later release when its nodes agree to use that release's records and messages.
 """
 
 from collections.abc import Iterable, Mapping
@@ -74,6 +77,7 @@ def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> No
 
 def cluster_id_for_actor(stores: Mapping[str, Storage], given: str = "") -> ClusterId:
     """Return the object in which one actor keeps the cluster's id. `given` is the operator's --cluster-id."""
+    # The second argument is the id of the acceptor's store; empty on a node without an acceptor.
     return ClusterId(given, stores[ACCEPTOR_STORE].identity.store_id if ACCEPTOR_STORE in stores else "")
 
 

@@ -1,4 +1,8 @@
-"""Collect what an actor's roles report about the whole node: which node leads, and whether this one has to stop."""
+"""Collect what an actor's roles report about the whole node: which node leads, and whether this one has to stop.
+
+A *transition* is an event that gets a line in the node's log. A *term* is the time for which one leader leads. A
+*decree* decides a single value, apart from the log. An *incarnation* is one start of a node.
+"""
 
 from collections import deque
 from collections.abc import Iterable
@@ -88,6 +92,7 @@ class NodeEvents:
         if self._has_learned_members:
             self._has_learned_members = False
             context = self._wiring.context
+            # The decision is in the store by now, and the latest members are read from there.
             members = learned_members(context.node, context.membership, self._wiring.storage)
             if members != context.membership:
                 self._wiring.host.restart_with(members)

@@ -2,6 +2,9 @@
 
 A timer may be restarted or cancelled while its expiry waits in the mailbox. So each start gets a new generation, and
 only the expiry of the running generation counts.
+
+Each timer belongs to a *group*: the log, or one decree. A *scheduler*, if one is given, keeps the time in place of the
+system's clock.
 """
 
 import heapq
@@ -62,6 +65,7 @@ class Timers:
         """Let the due timers expire, in order. Return the seconds until the next one, at most `longest_seconds`."""
         while self._heap:
             due, generation, key = self._heap[0]
+            # A timer that was restarted or cancelled has left a stale entry, which is only removed.
             if self._running.get(key) == generation:
                 seconds = due - time.monotonic()
                 if seconds > 0:

@@ -129,7 +129,10 @@ class ServerTransport(Transport, Protocol):
 
 
 class Guest(Protocol):
-    """Work that runs on a transport's thread, which saves waking another thread for each payload."""
+    """Work that runs on a transport's thread, which saves waking another thread for each payload.
+
+    A client is such a guest. In one *pass* it does all its work that is due.
+    """
 
     def run_pass(self) -> float:
         """Do what is due without blocking. Return after how many seconds the next pass is due."""

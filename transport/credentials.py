@@ -91,6 +91,7 @@ class Login:
         with self._changed:
             is_urgent = self._answer in (None, refused)  # There is no answer that the connection could try.
             has_other_answer = refused is not None and not is_urgent
+            # Another connection has got a newer answer since the refused one, so the source need not be asked.
             if self._answer is not None and has_other_answer:
                 return self._answer
             may_ask_at = self._retry_at if is_urgent else self._rest_until
@@ -173,6 +174,7 @@ class WithLogin:
         """
         name = f"the login file {self.file}" if self.file else f"the login command {self.command[0]}"
         read = partial(_read_file, self.file) if self.file else partial(_run_command, self.command, server)
+        # Only the first Login for a server is kept, so that all its connections share the answers.
         return self._logins.setdefault(server, Login(name, partial(_words, name, read, user), is_cheap=bool(self.file)))
 
 
@@ -219,6 +221,7 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
         assert child.stdout is not None
         # The pipe may never end, if the command leaves an agent running. So the end of the command counts.
         os.set_blocking(child.stdout.fileno(), False)
+        # The command has a session of its own, so it would outlive this process unless it is killed at exit.
         end = atexit.register(partial(_end_group, child, os.getpid()))
         while code is None and time.monotonic() < until:
             with suppress(subprocess.TimeoutExpired):

@@ -1,4 +1,8 @@
-"""Take a user's own transport: check that it has the three methods of `PubSub`, and add the rest of the port."""
+"""Take a user's own transport: check that it has the three methods of `PubSub`, and add the rest of the port.
+
+The *port* is the protocol `Transport` (base.py). Beyond the three methods it has publish_together(), its own errors,
+and the promise that deliveries come one at a time and end with close().
+"""
 
 import inspect
 import logging
@@ -167,6 +171,7 @@ class _Completed:
         has_prefix = is_prefix(name) and channel.startswith(name[:-1])
         if channel != name and not has_prefix:
             return
+        # This delivers at once, unless the thread is inside a call of a PubSub or another delivery: then after that.
         with _delivering_afterwards() as due:
             due.append(partial(self._deliver, deliver, channel, bytes(payload)))
 

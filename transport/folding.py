@@ -73,6 +73,7 @@ class Folding:
             if head is None:  # Its channel has no folded form.
                 yield command
                 continue
+            # Subscribers with patterns get the command as it is, and those without get a folded copy.
             if not self.lacks_patterns:
                 yield command
             channel, sender, size = head.groups()
@@ -105,6 +106,7 @@ class Folding:
         if self.lacks_patterns:  # This connection folds everything anyway.
             return
         for channel in filter(is_folded, channels):
+            # A full table begins anew. Real subscribers come back with their next request or announcement.
             if len(self._heard_at) >= _LISTENER_COUNT:
                 self._heard_at = {}
             self._heard_at[channel] = now

@@ -36,6 +36,7 @@ def fill_standard_descriptors() -> None:
 
     What a library prints must not go into a socket or a store.
     """
+    # open() returns the lowest free descriptor. So this fills the gaps, and the first one above 2 is not needed.
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)
     os.close(descriptor)

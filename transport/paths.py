@@ -166,6 +166,7 @@ class Paths:
         first_at, servers = arrival
         servers.append(server)
         peer.avoided_until[servers[0]] = -math.inf  # The fastest server is never avoided.
+        # This server has brought a copy. It is avoided if the copy was late, and else no longer.
         peer.avoided_until[server] = now + AVOID_SECONDS if now - first_at > SLOW_SECONDS else -math.inf
         return False
 
@@ -177,6 +178,7 @@ class Paths:
         """
         route.probe_at = now + PROBE_SECONDS
         route.servers, servers = self._choose(route.target, now)
+        # The rare full probe goes also over the servers on which the target is not heard.
         if now >= route.full_probe_at:
             route.full_probe_at = now + AVOID_SECONDS
             return servers
@@ -197,12 +199,15 @@ class Paths:
         else:
             peer = self._nodes.get(target) or self._clients.get(target)
             peers = [peer] if peer else []
+        # The connected servers that were not slow lately for any of these peers.
         prompt = tuple(server for server in self._up if all(peer.avoided_until[server] <= now for peer in peers))
         for server in prompt:
-            # Judge a node that is silent on all servers by the servers that delivered its last payloads.
+            # A server has to have brought each peer's latest payloads, however old, so that a dead node rules out no
+            # server. It also has to have brought something just now.
             reaches_all = all(peer.heard_at[server] > max(peer.heard_at) - DOUBT_SECONDS for peer in peers)
             if reaches_all and any(peer.heard_at[server] > now - DOUBT_SECONDS for peer in peers):
                 return (server,), prompt
+        # No single server is known to reach the target, so all are used.
         return self._up, self._up
 
     def _add_route(self, channel: str) -> _Route | None:
@@ -228,7 +233,8 @@ class Paths:
             self._clients = {}
         target, sender = names.groups()
         peer = _Peer([-math.inf] * self._server_count, [-math.inf] * self._server_count)
-        # What is for everyone comes over all servers, also over those that its sender avoids.
+        # What is for everyone comes over all servers, also over those that its sender avoids. So such a channel keeps a
+        # peer of its own, which has no say in the choice of servers.
         if target != _EVERYONE:
             peers = self._clients if sender.startswith(_CLIENT_PREFIX) else self._nodes
             peer = peers.setdefault(sender, peer)

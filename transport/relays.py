@@ -60,6 +60,7 @@ class Relays:
             if expected[server, key]:
                 expected[server, key] -= 1
                 return False
+        # The payload is new, so each related server is expected to bring one copy of it.
         self._expected.update((other, key) for other in self._related[server] if other != server)
         return True
 
@@ -71,6 +72,8 @@ class Relays:
             related = self._related.get(source, {source}) | self._related.get(target, {target})
             self._related.update(dict.fromkeys(related, related))
         announcing = list(self._up)
+        # Of two servers that pass on to each other, the one that the user has listed first stays. A pair without a
+        # relay gets the default, and so counts as in doubt.
         for target in reversed(self._up):
             if any(self._missed.get((source, target), _DOUBT_COUNT) < _DOUBT_COUNT for source in announcing):
                 announcing.remove(target)

@@ -1,4 +1,7 @@
-"""Let several users, each of which closes its own endpoint, share one transport."""
+"""Let several users, each of which closes its own endpoint, share one transport.
+
+"The port" is the protocol `Transport` in transport/base.py, which states what each method promises.
+"""
 
 import os
 import threading

@@ -73,6 +73,7 @@ def _suspend(inherited: Any) -> None:
         # A late wake-up or timeout goes back to the scheduler.
         successor = forking
         while True:
+            # Whatever is thrown into this greenlet is swallowed, because it would unwind the parent's work.
             with suppress(BaseException):
                 greenlet.greenlet.switch(successor)
             successor = inherited.parent
@@ -87,6 +88,7 @@ def _suspend(inherited: Any) -> None:
         frame = frame.f_back
     tracer = sys.gettrace()
     sys.settrace(lambda *_: None)  # The trace functions of frames run only while the thread has one.
+    # The exception wakes the greenlet, and the first trace function sends it back here.
     with suppress(greenlet.error):  # It belongs to a real thread, which the fork has ended.
         greenlet.greenlet.throw(inherited)
     sys.settrace(tracer)

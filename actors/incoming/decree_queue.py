@@ -1,4 +1,7 @@
-"""Queue the requests for new decrees while many decrees are open. More at a time would only make all of them slower."""
+"""Queue the requests for new decrees while many decrees are open. More at a time would only make all of them slower.
+
+A *decree* decides a single value. Its *group* is the name under which its messages travel.
+"""
 
 from collections import OrderedDict
 

@@ -1,6 +1,8 @@
 """Queue the proposals that anyone publishes on the JSON channel.
 
 They have a queue of their own, so that the messages of nodes and clients do not wait behind them.
+
+In one *cycle* an actor handles its waiting messages, writes once, and then sends. It calls next() at most once in each.
 """
 
 from collections import deque
@@ -70,6 +72,7 @@ class JsonQueue:
         if term != self._term:
             self._drop(self._left_count)
             self._term = term
+        # A leader also limits the work of one cycle. Any other node takes all that fits, since it drops the rest.
         taken = self._take(room_count if term is None else min(room_count, _JSON_CYCLE_COUNT))
         if term is None:
             self._drop(len(self._waiting))

@@ -54,7 +54,7 @@ class KnownSenders(dict[str, _KnownSender]):
         if envelope.sequence != sender.seen.highest + 1:
             return False
         if sender.witness is None:
-            # Which messages a client may send is the one check that reads the letters.
+            # The sender is a client. It may send only some types of messages, which its header does not show.
             for letter in envelope.letters:
                 if type(letter.message) not in CLIENT_MESSAGES:
                     return False

@@ -37,6 +37,7 @@ class LoopbackCheck:
         if is_overdue:
             self._since = now
             self.missed_count += 1
-        # One slow sync can make the message overdue twice.
+        # One slow sync can make the message overdue twice. So an actor that has heard itself before counts as mute only
+        # from the third time on.
         self.is_mute = self.missed_count > 2 or not self._was_ever_heard
         return is_overdue

@@ -1,6 +1,9 @@
 """Put an actor's messages into envelopes, whose header tells the receiver who sends them.
 
 The header also has the store's *mark*: how far its synced writes have got. By that, other nodes detect old copies.
+
+Each frame names the *release* of redpaxos in whose format it is written. To a node, its *offer* is the highest release
+to which the sender would go. The *addressee* is the id of the store for which an acceptor's answer is meant.
 """
 
 from redpaxos.actors.outgoing.routes import Route
@@ -41,7 +44,8 @@ class Envelopes:
             release = self._releases.cluster
             offer = self._highest_release
             mark = lineage.own.mark
-        # If a node has lost its store, the new one must not lead with promises that the lost one received.
+        # An answer names the store that has asked. So a node that has lost its store since cannot lead with promises
+        # that were made to the lost one.
         addressee = peers.known.get(route.addressee, "")
         return Envelope(
             self._cluster,

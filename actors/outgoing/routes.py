@@ -33,13 +33,16 @@ class Route(Struct, frozen=True, gc=False, cache_hash=True):
 def find_route(channels: Channels, node: str, target: str, kind: type, hands_over: bool) -> Route:
     """Return how a message of this type gets from `node` to `target`. Only with `hands_over` is any handed over."""
     is_for_client = target.startswith(CLIENT_PREFIX)
+    # An acceptor answers one node. Its own node gets the answer directly, in place of a published one.
     if kind in _ANSWERS and target not in BROADCAST_TARGETS:
         is_own = hands_over and target == node
         channel = channels.outgoing(target + LEARNER_SUFFIX, node)
         return Route(channel, target, is_for_client, f"{target}/log", is_published=not is_own, is_handed_over=is_own)
+    # A leader asks all acceptors. The others get a published frame, and its own gets the same frame directly.
     is_request_to_acceptors = target == ACCEPTORS and kind in _HANDED_OVER
     if hands_over and is_request_to_acceptors:
         return Route(channels.outgoing(OTHER_ACCEPTORS, node), target, is_handed_over=True)
+    # A leader's own acceptor is the partner, so nothing has to be published.
     if hands_over and target == node + PARTNER_SUFFIX:
         return Route(channels.outgoing(target, node), target, is_published=False, is_handed_over=True)
     return Route(channels.outgoing(target, node), target, is_for_client)

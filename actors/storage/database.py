@@ -1,6 +1,11 @@
 """Write records to one SQLite database in transactions, and read rows back.
 
 It raises sqlite3's errors, and StoreDamagedError for a row with a wrong checksum. The owner stops at the first error.
+
+A *group* is the log, or one decree, which decides a single value. A *revision* numbers the commands of a log. A
+*truncation* drops the votes below a slot, and the learned slots there without commands. A *trim* removes old commands,
+and the *horizon* says how far it has got. The *guard* (guard.py) is a file beside the database that counts synced
+writes. The *filters* are two Bloom filters, of groups and of command ids.
 """
 
 import contextlib
@@ -62,6 +67,7 @@ class BloomFilter:
         if name in self:
             return
         if not self._room:
+            # The latest filter is full, so one with twice its bits is added. A mask is the number of bits less 1.
             count = 2 * (self._layers[0][1] + 1)
             self._layers = [(bytearray(count // 8), count - 1), *self._layers]
             self._room = count // _BITS_A_NAME
@@ -133,11 +139,13 @@ class Database:
         try:
             self._put_all(records)
             if sync and owner == self.owner:
-                # SQLite does not sync a transaction that changes nothing, but earlier ones may not be on disk yet.
+                # SQLite does not sync a transaction that changes nothing, but earlier ones may not be on disk yet. So
+                # the owner's row is changed here, and set right by the next statement.
                 self._connection.execute(schema.CHANGE_STORE)
             self._put_one(schema.UPDATE_STORE, "store", *owner)
             self._connection.execute("COMMIT")
         except BaseException:
+            # No exception may leave the transaction open, not even Ctrl-C.
             with contextlib.suppress(sqlite3.Error):
                 self._connection.execute("ROLLBACK")
             raise
@@ -146,6 +154,7 @@ class Database:
     def add_to_filters(self, records: Sequence[Record]) -> None:
         """Add records to the filters before any read can ask for them. Only the thread that reads may call this."""
         for record in records:
+            # These two kinds of records belong to no group.
             if isinstance(record, (PeerStore, Marked)):
                 continue
             if record.group != self._last_group:
@@ -267,7 +276,8 @@ class Database:
                 case RoundUsed(group, round_used):
                     rows.setdefault("round_used", []).append(with_checksum("round_used", group, round_used))
                 case Truncated(group, slot):
-                    # Later votes belong to a later write, and stay.
+                    # `records` may hold several writes. The votes so far go in first, so that the truncation removes
+                    # them and not those of a later write.
                     self._put_rows("voted", rows.pop("voted", []))
                     self._truncate(group, slot)
                 case Horizon() | Purged() | Removed():

@@ -73,6 +73,7 @@ def _has_too_many_files() -> bool:
     """Return whether this process cannot open as many files as a database needs, which SQLite does not tell."""
     opened: list[int] = []
     try:
+        # If an open() fails, the list has the descriptors so far, and `finally` closes them.
         opened += (os.open(os.devnull, os.O_RDONLY) for _ in range(_DATABASE_FILES))
     except OSError as error:
         return error.errno in _TOO_MANY_FILES

@@ -90,6 +90,7 @@ def cache_in_small_pages(descriptor: int, size: int) -> None:
     through a whole piece.
     """
     if hasattr(os, "posix_fadvise"):
+        # Drop the cached pieces and switch off reading ahead, so that the read below caches single pages.
         for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_RANDOM):
             with contextlib.suppress(OSError):
                 os.posix_fadvise(descriptor, 0, size, advice)

@@ -17,6 +17,8 @@ An old frame is never believed:
 
 The disk has to write each sector of 512 bytes completely or not at all. No two frames share a sector, so a torn write
 harms no other frame.
+
+An *incarnation* is one opening of the store. The *guard* (guard.py) is a file that counts the store's synced writes.
 """
 
 import os
@@ -82,6 +84,7 @@ class Journal:
             cache_in_small_pages(descriptor, size)
             return cls(descriptor, size, nonce, number)
         except BaseException:
+            # Whatever has interrupted the opening, no Journal exists that would close the file.
             os.close(descriptor)
             raise
 

@@ -2,6 +2,10 @@
 
 Nothing outlives the object. The simulator's disks (redpaxos/simulation/world/disks.py) keep the batches, and replay
 them into a new one.
+
+A *group* is the log, or one decree, which decides a single value. A *revision* numbers the commands of a log. A
+*truncation* drops the votes below a slot, and the learned slots there without commands. A *trim* removes old commands,
+and the *horizon* says how far it has got.
 """
 
 import copy
@@ -175,6 +179,7 @@ class MemoryStorage:
             return
         for command_id, revision in record.new_ids:
             known = self._executed.get((record.group, command_id))
+            # An id has expired if its revision is below the horizon's `first_id_revision`.
             if known is None or known < min(revision, self.horizon(record.group).first_id_revision):
                 self._executed[record.group, command_id] = revision
         if record.command_count:
@@ -187,11 +192,13 @@ class MemoryStorage:
 
     def _remove(self, record: Removed) -> None:
         """Remove a trimmed slot, its revisions and its command ids. An id that was used again later stays."""
+        # The function says which records of the range to keep: none.
         self._learned[record.group].forget(record.slot, record.slot + 1, lambda _: False)
         revisions = self._revisions[record.group]
         place = (record.first_revision, record.slot)
         del revisions[bisect_left(revisions, place) : bisect_right(revisions, place)]
         for command_id in record.ids:
+            # An unknown id gets END_SLOT, which is above every revision, so nothing is deleted for it.
             if self._executed.get((record.group, command_id), END_SLOT) < record.end_revision:
                 del self._executed[record.group, command_id]
 
@@ -210,6 +217,7 @@ class MemoryStorage:
         self._require_open()
         chosen_through = self._chosen_through.get(group, 0)
         votes = tuple(self._votes[group].between(chosen_through, END_SLOT)) if group in self._votes else ()
+        # A vote is a promise too.
         promised = max([self._promised.get(group, ZERO), *(vote.ballot for vote in votes)])
         return AcceptorState(promised, chosen_through, votes)
 

@@ -66,6 +66,7 @@ def open_database(
     The store has a journal from now on, unless `journal_bytes` is 0. A new journal gets this size. What this process
     has checked `before` is not read again. An empty `cluster` or `node` matches any, for a backup that reads a copy.
     """
+    # `undo` closes what was opened if any step fails. After the last step, pop_all() leaves it all open.
     with contextlib.ExitStack() as undo:
         _prepare_directory(path)
         guard = Guard(path)
@@ -84,10 +85,12 @@ def open_database(
             database = Database(path, connection, owner)
             has_journal = database.has_journal or journal_of(path).exists()
             frames, last = read_journal(journal_of(path), owner.store_id, owner.write_count) if has_journal else ([], 0)
+            # The writes that are only in the journal count too.
             _check_guard(path, owner._replace(write_count=owner.write_count + len(frames)), guard)
-            # Until the journal has a new nonce, a frame with the next number would be believed.
-            # So this number is above all frames.
+            # The opening is a write too, and gets a number above all frames of the journal. Frames after a gap were
+            # ignored, and must not come to count as later writes if a crash keeps the journal as it is.
             write_count = max(last, owner.write_count) + 1
+            # The file alone has more writes than it shows with its write-ahead log, so that log has lost its end.
             if checkpointed_count > owner.write_count:
                 _refuse_short_log(path, owner, guard, max(checkpointed_count, write_count))
             database.check(before)
@@ -113,7 +116,7 @@ def journal_of(path: Path) -> Path:
 
 
 def _convert(database: Database, journal_bytes: int) -> None:
-    """Move everything into the database, and create or remove the journal."""
+    """Give the store a journal, or take it away if `journal_bytes` is 0. Checkpoint the database in any case."""
     journal = journal_of(database.path)
     is_journaled = database.has_journal
     wants_journal = bool(journal_bytes)
@@ -159,6 +162,7 @@ def _create_if_missing(path: Path, cluster: str, node: str, guard: Guard, page_b
 def _checkpointed_count(path: Path) -> int:
     """Return how many writes the database file has without its write-ahead log; 0 if it cannot be read without it."""
     try:
+        # With `immutable`, SQLite reads the file alone, and ignores its write-ahead log.
         with contextlib.closing(_connect(path, "ro&immutable=1")) as connection:
             return _read_owner(connection, path).write_count
     except (sqlite3.DatabaseError, UnicodeDecodeError, StorageError):
@@ -190,6 +194,7 @@ def _connect_to_existing(path: Path, checkpoint_bytes: int) -> sqlite3.Connectio
         connection.execute("BEGIN IMMEDIATE")
         connection.execute("COMMIT")
     except BaseException:
+        # Whatever has interrupted this, the caller gets no connection that it could close.
         connection.close()
         raise
     return connection

@@ -13,6 +13,10 @@ not notice:
   records.
 
 A row has the columns of its table in actors/storage/schema.py: first the group, and last a checksum.
+
+A *group* is the log, or one decree, which decides a single value. A *revision* numbers the commands of a log. A
+*truncation* drops the votes below a slot, and the learned slots there without commands. A *trim* removes old commands,
+and the *horizon* says how far it has got.
 """
 
 import secrets
@@ -104,6 +108,7 @@ class SqliteStorage:
 
     def _upgrade_for(self, records: Sequence[Record]) -> None:
         """Change the format if these records belong to a later release, so that no older node opens what follows."""
+        # A write without records needs only release 1.
         release = max(map(release_of_record, records), default=1)
         if release > self._database.release:
             self._catch_up(is_needed=False)
@@ -111,9 +116,10 @@ class SqliteStorage:
             self._database.checkpoint()
 
     def _catch_up(self, *, is_needed: bool) -> None:
-        """Wait until no other thread uses the database. Without a journal none does.
+        """Do nothing: this is a hook for the store with a journal, whose database another thread writes to.
 
-        With `is_needed`, a store that has a journal first moves its waiting records into the database.
+        That store waits here until the thread is done. With `is_needed`, it first moves its waiting records into the
+        database.
         """
 
     def _commit(self, records: Sequence[Record], write_count: int, *, sync: bool) -> None:

@@ -64,5 +64,5 @@ class WriteBehind:
         try:
             self._database.commit(records, self._database.owner._replace(write_count=number), sync=sync)
         except BaseException as error:
-            # durable() raises it from now on, because the database lacks these writes.
+            # After any exception the database lacks these writes, so durable() raises it from now on.
             self._error = error

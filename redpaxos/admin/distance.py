@@ -35,6 +35,7 @@ def priority_advice(health: Health) -> str:
     if not candidates:
         return ""
     nearest = min(candidates, key=_at_most_seconds)
+    # The follower's worst figure is set against the leader's best, so that doubt leads to no advice.
     near = _at_most_seconds(nearest)
     far = _at_least_seconds(leader)
     if far < near * _NEARER_FACTOR or far < near + _NEARER_SECONDS:
@@ -49,6 +50,7 @@ def _could_replace(follower: Report, leader: Report, health: Health) -> bool:
     # A node without a priority has no proposer, or was told never to lead.
     if not follower.priority or health.why_not_ready(follower.node):
         return False
+    # A follower whose priority is higher already will lead without any advice.
     takes_over_unasked = follower.priority > (leader.priority or 0)
     return not takes_over_unasked and not _share_a_link(follower, leader)
 

@@ -155,6 +155,7 @@ def _commands(server: Address) -> tuple[Finding, bool]:
             "give all nodes and clients a --secret-file"
         )
         return Finding("commands", "warning", text), False
+    # A node works without CLIENT REPLY, so its lack is only mentioned.
     optional = (
         "; no CLIENT REPLY, which only saves replies" if _refusal(server, "CLIENT", "REPLY", "ON") else ", CLIENT REPLY"
     )

@@ -61,7 +61,8 @@ class Health:
         # A deposed leader may not know yet that it is deposed, so the highest ballot counts.
         self.ballot = max(((report.round, report.node) for report in reports if report.leads), default=None)
         self.leader = self.ballot[1] if self.ballot else ""
-        # A replica that is behind may be amid a restore that has long finished.
+        # The node that has learned the most speaks for the cluster, because one that is behind may be amid a restore of
+        # a backup that has long finished.
         foremost = max(reports, key=lambda report: report.slots or 0, default=Report(""))
         self.end_slot = foremost.slots or 0
         self.is_half_restored = bool(foremost.is_half_restored)
@@ -141,6 +142,7 @@ class Health:
         if len(lists) < 2:
             return ""
         latest = max(self.reports, key=lambda report: report.membership.number)
+        # After a change of members, the difference is only that some nodes have not heard of it.
         if latest.membership.number:
             behind = _names(report.node for report in self.reports if report.members != latest.members)
             return f"the members are now {','.join(latest.members)}, but some nodes do not know it yet: {behind}"
@@ -193,6 +195,8 @@ class Health:
 
     def _conditions_of_turn(self) -> str:
         """Say what has to happen to which nodes before the cluster turns to a later release; empty if nothing."""
+        # What each node still has to do. A member without a report has to come up, and the lines below replace that for
+        # the nodes of which more is known.
         needs = dict.fromkeys(self.members, "is up")
         # The leader also knows of nodes that are no members, whose reports may have come too late.
         offers = self.nodes[self.leader].offers if self.leader else {}

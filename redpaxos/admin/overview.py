@@ -1,6 +1,9 @@
 """Lay out the state of a whole cluster for the page and for `status`.
 
 Every cell of a table is text, which the page and `status` show as it is.
+
+A *claim* is one client's place in the line for a lock. The first claim holds the lock, and its *token* is the fencing
+token. The *page* is the web page that a node serves with `--http`.
 """
 
 import time
@@ -94,6 +97,7 @@ class Observer:
         now = time.monotonic()
         ordered = sorted(locks, key=_lock_order)
         holders = [(name, claims[0].token) for name, claims in ordered]
+        # A holder keeps the time at which it was first seen, and holders that are gone are forgotten.
         self._first_seen = {holder: self._first_seen.get(holder, now) for holder in holders}
         rows = [
             _lock_row(name, claims, now - self._first_seen[name, claims[0].token])
@@ -142,6 +146,7 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
         "Redis": ", ".join(f"{server.address} {server.state}" for server in report.servers),
     }
     values = [cells[column] for column in columns]
+    # A number is formatted, also 0. A cell that is None or empty becomes `blank`.
     return [format(value, grouping) if isinstance(value, int) else value or blank for value in values]
 
 

@@ -151,6 +151,7 @@ def read_reports(answers: Iterable[RawReport]) -> list[Report]:
     """Return a report for each node, in the order of their names. The last answer of each actor counts."""
     nodes: dict[str, dict[str, RawReport]] = {}
     for raw in answers:
+        # An answer that names no kind of actor belongs in no report.
         if "kind" in raw:
             nodes.setdefault(raw["node"], {})[raw["kind"]] = raw
     return [_report(dict(sorted(nodes[name].items()))) for name in sorted(nodes)]
@@ -184,6 +185,7 @@ def _servers(of_actors: list[list[dict[str, Any]]]) -> list[Server]:
     for server in views:
         sent[server["address"]] += server.get("sent", 0)
         problems[server["address"]] = problems.get(server["address"]) or server.get("problem", "")
+    # A server carries the node's messages if it gets a large share of what the busiest one gets.
     states = {
         address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby"
         for address, count in sent.items()

@@ -97,6 +97,7 @@ class DuplicateFilter:
             self.duplicate_count += 1
             return False
         if number > seen.highest:
+            # The frame skips numbers, which count as lost until they come.
             step = number - seen.highest
             self.gap_count += step - 1
             seen.bits = ((seen.bits << min(step, _WINDOW)) | 1) & _ALL

@@ -74,6 +74,7 @@ class NodeConfig(Struct, frozen=True):
             raise ConfigurationError(
                 "use either --replaces or --joins: a new node takes the place of a member, or is an additional one"
             )
+        # A node that has joined later, or is about to, need not be named in `members`.
         is_newcomer = self.is_newcomer or self.seeks_seat
         may_be_member = self.name in self.members or is_newcomer
         if "acceptor" in self.roles and not may_be_member:

@@ -14,7 +14,7 @@ from redpaxos.node.monitor import Monitor
 
 
 class NodeMetrics(Collector):
-    """Asks the node's actors at each scrape, so that the way of a message counts nothing for it."""
+    """Asks the node's actors for their reports at each scrape, so that handling a message updates no metric."""
 
     def __init__(self, monitor: Monitor) -> None:
         self._monitor = monitor

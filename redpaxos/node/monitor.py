@@ -1,4 +1,7 @@
-"""Watch this process's node through all its restarts: log early warnings, and say whether it lives and is ready."""
+"""Watch this process's node through all its restarts: log early warnings, and say whether it lives and is ready.
+
+An *early warning*, or *trouble*, is a problem that does not stop the node yet, such as a disk that is nearly full.
+"""
 
 import logging
 import math
@@ -44,9 +47,12 @@ class Monitor:
     def __init__(
         self, name: str, cluster: str, connect: Callable[[], Client], borrow: Callable[[], Client | None] = lambda: None
     ) -> None:
-        """If `borrow` returns a client, the monitor asks other nodes through it, which needs no new connection."""
+        """`connect` opens a client of the monitor's own. `borrow` returns one on the node's connections, or None.
+
+        The monitor prefers a borrowed client, which needs no new connection. The default never has one.
+        """
         self.name = name
-        self.node: Watched | None = None
+        self.node: Watched | None = None  # The node sets this to itself.
         self._observer = Observer(cluster)
         self._connect = connect
         self._borrow = borrow

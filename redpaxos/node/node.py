@@ -5,6 +5,8 @@ starts the next one.
 
 A *seat* is a node's place among the members. A node *stands by* while another process has its directory. A *twin* is
 another process that runs a copy of the node's store.
+
+The node's *place* is what it holds through all incarnations: the directory's lock, the HTTP port and the monitor.
 """
 
 import errno
@@ -133,6 +135,7 @@ class Node:
         self.failure: BaseException | None = None  # What has ended the node.
         self.incarnation_count = 0
         self._has_looked = False  # Whether an incarnation has searched for a twin while this process had the directory.
+        # Either way this becomes a function that gives one more transport with each call.
         self._open_transport = (
             partial(open_own, transport) if callable(transport) else SharedTransport(completed(transport))
         )
@@ -175,6 +178,7 @@ class Node:
                 if not self.config.seeks_seat:
                     self._start_incarnation(self._membership)
             except BaseException as error:
+                # Any exception, Ctrl-C too, frees the directory and the port. Only a reason to stand by is not raised.
                 self._give_up_place()
                 if not self._standby.tries_again_after(error):
                     raise
@@ -292,6 +296,7 @@ class Node:
                 # This raises the failure of an incarnation that has failed while the node was stopped.
                 self._incarnation.wait()
         except BaseException as error:
+            # No caller is above this thread, so whatever ends it is kept for wait() to raise.
             self.failure = error
             if not isinstance(error, NodeFailedError):  # An incarnation logs its own failure.
                 _log.error(STOPS, self.config.name, error, extra={"event": "failed"})
@@ -303,7 +308,8 @@ class Node:
         if self._held is None:
             self._take_place()
         if self._incarnation is None:
-            self._start_incarnation(self._seat.find() or self._membership)
+            found = self._seat.find()  # Blocks until the node has a seat, if it needs one.
+            self._start_incarnation(found or self._membership)
         while (ended := self._incarnation) is not None:
             ended.wait()
             if self._stopping.is_set():
@@ -319,6 +325,7 @@ class Node:
         if self._standby.tries_again_after(error):
             self._give_up_place()
         elif self._seat.may_wait_after(error):
+            # The members have refused this node's stores, so it drops its state and waits for a new seat.
             self._close_incarnation()
             self.replica = None
             if self._seat.is_behind(error):
@@ -347,7 +354,8 @@ class Node:
             held.enter_context(self._make_storage.locked())
             # If all nodes have set their stores aside, their next start must not begin an empty cluster.
             self._seat.was_refused |= self._make_storage.has_set_aside
-        # If the port or a store is taken although the directory is free, that may last, and each attempt is logged.
+        # The directory is free, but the port or a store may still be taken, perhaps for long. Each attempt that gets
+        # this far writes a log line, so the next one comes later.
         self._standby.slow_down()
         monitor = Monitor(config.name, config.cluster, self.connect, self._borrow_client)
         monitor.node = self
@@ -413,6 +421,7 @@ class Node:
         """Close the stores, and then free what _take_place() took: the port, the monitor and the directory."""
         held = self._held
         self._held = None
+        # The `with` frees the place even if closing fails. The empty stack stands in if no place is held.
         with held or ExitStack():
             self._close_incarnation()
         self._has_looked = False  # Without the directory's lock, a twin may start at any time.

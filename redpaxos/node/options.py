@@ -96,6 +96,7 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
 
     Each option is a value, or text as in a variable. Raises ConfigurationError if one is invalid.
     """
+    # The servers, cluster, secret and timeout are found as for a client. None leaves each to `options`.
     target = Target.find(dict(options), url=None, cluster=None, secret=options.get("secret"), timeout=None)
     transport = _checked_transport(options.get("transport"), target.servers)
     for key in ("name", "members"):
@@ -135,7 +136,7 @@ def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTranspo
     from redpaxos.transport.redis.urls import find_addresses  # redis-py is slow to import.
 
     if own is None:
-        find_addresses(servers)
+        find_addresses(servers)  # Only a trial, which raises if a URL is invalid.
         return partial(open_transport, servers)
     if callable(own):
         open_own(own).close()  # Only a trial, which raises if the function gives no transport.

@@ -72,6 +72,7 @@ class SeatFinder:
             store = acceptor.identity
             seat = joined_membership(name, acceptor)
             is_admitted = StoreFacts(acceptor).is_admitted
+        # A store that votes, but has no seat from a later change of members, belongs to a first member.
         is_first_member = is_admitted and seat is None
         wants_new_seat = self._asks_itself and self._config.replaces != name
         if is_first_member and wants_new_seat:
@@ -97,7 +98,7 @@ class SeatFinder:
 
     def may_wait_after(self, error: Exception) -> bool:
         """Return whether the members have refused a node that may wait for a seat."""
-        cause = error.__cause__ or error
+        cause = error.__cause__ or error  # A failed incarnation wraps its reason in a NodeFailedError.
         # A twin that runs has the seat rightly, so this node fails instead of waiting for it.
         is_refusal = isinstance(cause, _REFUSALS) and not isinstance(cause, TwinRunsError)
         return self._may_wait and is_refusal
@@ -177,6 +178,7 @@ class SeatFinder:
     def _wait(self, store_id: str, waiting: WaitingNode) -> Membership | None:
         """Look at the cluster again and again, until the node may start or is stopped. Log each new reason to wait."""
         logged_reason = ""
+        # From now on stop() sets the event that the pause below waits for.
         self._is_asked = waiting.is_asked
         while not self._stopped.is_set():
             try:
@@ -215,6 +217,7 @@ class SeatFinder:
             raise NotDoneError(
                 f"the members know another disk under its name; if that is gone for good, run member replace {name}"
             )
+        # With `--rejoins`, the node has itself put in the place of its lost disk.
         return join(client, name, store_id, lost=name)
 
 

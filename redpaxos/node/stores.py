@@ -80,6 +80,7 @@ class DiskStores:
 
         Raises StoreInUseError if another process has it, and ConfigurationError if it cannot be made.
         """
+        # The lock file lies beside the node's first store.
         store = self._directory / f"{'acceptor' if 'acceptor' in self._config.roles else 'log'}.sqlite3"
         with usable(self._directory):
             create_directory(self._directory)
@@ -131,7 +132,8 @@ def _sync_path(directory: Path) -> None:
         try:
             sync_entries(directory)
         except OSError as error:
-            # The node has not made a name in a directory that it may not read, or that is read-only.
+            # A directory that the node may not read, that is read-only, or whose file system cannot sync it, is skipped
+            # on purpose: the node can do nothing about its names.
             if error.errno not in (errno.EACCES, errno.EPERM, errno.EROFS, errno.EINVAL):
                 raise
 

@@ -55,6 +55,7 @@ class Vitals:
             with contextlib.suppress(OSError):
                 usage = shutil.disk_usage(path)
                 found |= {"disk_bytes": usage.used + usage.free, "disk_free_bytes": usage.free}
+                # Each file of a store has the database's name and a suffix, which is the key in `sizes`.
                 files = path.parent.glob(f"{path.name}*")
                 sizes = {file.name.removeprefix(path.name): file.stat().st_size for file in files}
                 found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}

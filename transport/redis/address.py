@@ -147,7 +147,8 @@ def nodes_of(client: Any) -> list[Node]:
 def _is_a(client: object, in_redis: str, in_valkey: str) -> bool:
     """Return whether the client has the class of this name in either library.
 
-    A program with a client of valkey-py has imported that.
+    valkey-py is optional and is not imported here: a program with such a client has imported it. Without it, the
+    empty tuple stands in for the class, and matches nothing.
     """
     return isinstance(client, (getattr(redis, in_redis), getattr(sys.modules.get("valkey"), in_valkey, ())))
 
@@ -156,6 +157,7 @@ def _address_of_pool(pool: Any, **changes: Any) -> Address:
     """Return the address to which a client's pool connects, with these changes. The pool stays as it is."""
     kind = pool.connection_class
     settings = pool.connection_kwargs | changes
+    # Only a pool whose server is found through Sentinels has a manager.
     manager = getattr(pool, "sentinel_manager", None)
     is_valkey = any(base.__module__.startswith("valkey.") for base in kind.__mro__)
     if is_valkey:
@@ -189,6 +191,7 @@ def _cluster_nodes(client: Any) -> list[Address]:
     nodes = nodes_of(client)[:_CLUSTER_NODE_COUNT]
     if not nodes:
         raise TransportUrlError("cannot use a cluster client that knows no node")
+    # All nodes have the same settings, so those of the first one are copied, with each node's host and port.
     client_of = getattr(client, "get_valkey_connection", None) or client.get_redis_connection
     pool = client_of(client.get_nodes()[0]).connection_pool
     address = _address_of_pool(pool, redis_connect_func=client.user_on_connect_func)

@@ -85,6 +85,7 @@ class Contact:
             self.answers.update(dict.fromkeys(new))
             self._unanswered += new
             self.link.listening.send(b"".join(map(self._request, new)))
+        # A contact is ready once its first requests are answered, and stays so while later ones are under way.
         self.is_ready = self.is_ready or not self._unanswered
         errand = self.errand
         if errand is not None:
@@ -93,6 +94,7 @@ class Contact:
         ending = self.ending
         if ending:
             if ending == MOVED:
+                # Tell the other transports on the old server, so that they check for the move too.
                 self.signal(SERVER_CHANGED)
             return ending
         is_idle = self.is_idle
@@ -139,6 +141,7 @@ class Contact:
                 self.folding.do_without_patterns()
                 self._as_patterns = {each for each in self._unanswered if is_folded(each.key[:-1])}
         elif subscription in self._as_patterns:
+            # It was requested as a pattern, which this server lacks, so its folded channel is needed.
             self._as_patterns.remove(subscription)
             del self.answers[subscription]  # maintain() requests it again.
         elif refusal or subscription is SERVER_CHANGED:
@@ -148,10 +151,14 @@ class Contact:
                 subscriptions.gaps += 1
             subscription.confirmed_by.add(self.server)
         elif self._heartbeat:
+            # The confirmation of the heartbeat channel is the first sign of life that the tracker waits for.
             self._heartbeat.heard()
 
     def _request(self, subscription: Subscription) -> bytes:
-        """Return the command that requests a subscription here."""
+        """Return the command that requests a subscription: as it is, or as a folded channel in place of a pattern.
+
+        For a folded channel, also warn of the missing patterns, and test that an ACL allows publishing there.
+        """
         channel = self.folding.channel_for(subscription.key)
         if channel is None:
             return subscription.command

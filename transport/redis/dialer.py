@@ -12,6 +12,10 @@ connects with that one first, and only then lets the old contact go.
 
 Both steps need a further connection, which a full server would refuse and count. So the dialer first asks over the old
 one whether there is room.
+
+The *polling thread* is the one that reads and writes over the contacts (polled.py). The dialer must not touch a link in
+use, so it leaves that thread an *errand* to send something. An *echo* is a heartbeat that has come back. The *finder*
+(finders.py) says which server the address stands for now.
 """
 
 import logging
@@ -69,6 +73,8 @@ class ServerReport:
         self.problem = ""
         if not self.is_renewing:  # A change to a new login is no lost connection, of which `status` would warn.
             self.ready_count += 1
+            # The connection was lost, and the new one has another login. So an expired login is the likelier cause, and
+            # its advice replaces that about the server's buffer.
             has_other_login = self._credentials not in (None, contact.link.credentials)
             if has_other_login:
                 _, reason = self.loss
@@ -165,6 +171,7 @@ class Dialer:
         return self.contact is None or self._is_closed
 
     def _run(self) -> None:
+        """Be the dialer's thread: make contacts until close(), with a growing pause after each failure."""
         while not self._is_closed:
             try:
                 self._run_contacts()
@@ -180,6 +187,7 @@ class Dialer:
         is_explained = isinstance(error, TransportDownError)
         is_first_attempt = not report.problem and not report.ready_count
         if is_first_attempt:
+            # A TransportDownError has a cause only if a mistake in the program lies behind it; else this is None.
             report.mistake = error.__cause__ if is_explained else error
         if not self._is_closed:
             report.note_problem(str(error) if is_explained else repr(error), with_traceback=not is_explained)
@@ -199,7 +207,7 @@ class Dialer:
             if contact is not None and contact.echo_count:  # Connecting alone proves nothing; an echo does.
                 self._backoff.reset()
             elif self._address.login is not None:
-                self._address.login.rest()
+                self._address.login.rest()  # The quick attempts that follow must not each run a login command.
 
     def _link_to(self, address: Address) -> Link:
         """Connect to the server that the finder has named. Raises TransportDownError if it cannot be used."""
@@ -249,6 +257,7 @@ class Dialer:
                         error,
                         extra={"event": "redis_login_failed"},
                     )
+        # The polling thread sees `ending`, and ends the contact. Wait for that without a time limit.
         self._wake()
         self._wait(self._is_contact_over, None)
         return successor
@@ -273,7 +282,7 @@ class Dialer:
         if not rest_seconds:
             return
         is_cut_short = self._wait(lambda: self._is_contact_over() or self._is_check_asked, rest_seconds)
-        if is_cut_short:  # All transports on this server were asked at the same moment.
+        if is_cut_short:  # All transports on this server were asked at once, so each waits up to a second more.
             self._wait(self._is_contact_over, SYSTEM_RANDOM.random())
 
     def _has_moved(self, address: Address, contact: Contact) -> bool:

@@ -1,4 +1,7 @@
-"""Publish and subscribe over fakeredis, which has no sockets, and executes each command while it is sent."""
+"""Publish and subscribe over fakeredis, which has no sockets, and executes each command while it is sent.
+
+"The port" is the protocol `Transport` in transport/base.py, which states what each method promises.
+"""
 
 import threading
 import time
@@ -52,6 +55,7 @@ class FakeRedisTransport:
                 if len(payload) <= MAX_PAYLOAD_BYTES:
                     self._publishing.send_command("PUBLISH", encode_name(channel), payload)
                     self._publishing.read_response()
+        # A payload that is too large was skipped above, so that it does not stop the others.
         size = max((len(payload) for _, payload in frames), default=0)
         if size > MAX_PAYLOAD_BYTES:
             raise PayloadTooLargeError(f"a payload of {size} bytes is over the limit of {MAX_PAYLOAD_BYTES}")

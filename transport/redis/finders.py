@@ -1,6 +1,9 @@
 """Find the server that an address stands for now: the primary that Sentinels name, or a node of a Redis Cluster.
 
 A finder belongs to one dialer's thread, and may block.
+
+A *dialer* (dialer.py) is the thread that connects to one server. A *share* is the part of a Redis Cluster's nodes that
+one address may stand for.
 """
 
 from collections import deque

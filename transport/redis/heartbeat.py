@@ -3,6 +3,8 @@
 A frozen server and a half-open connection look like silence. So a transport publishes a heartbeat to itself through the
 server. Its echo proves that both directions work. A frozen server is noticed within BEAT_SECONDS + SILENCE_SECONDS and
 two round trips. The echo also tells how far away the server is.
+
+A *contact* is one period in which a server is used, from connecting to the first error.
 """
 
 import math
@@ -44,6 +46,7 @@ class HeartbeatTracker:
     def sent(self, now: float) -> None:
         """Note that a heartbeat was published."""
         self._unanswered_since = now
+        # A heartbeat that is far overdue shows that the process has stood still, and its echo gets less time.
         self._silence_seconds = SILENCE_AFTER_PAUSE_SECONDS if now > self._next_at + PAUSE_SECONDS else SILENCE_SECONDS
         self._next_at = now + BEAT_SECONDS
 

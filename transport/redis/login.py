@@ -168,6 +168,7 @@ def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
             return OPEN_FILES_ADVICE
         case _ if text.startswith("Timeout") and "handshake" not in str(cause):
             return _SLOW_ADVICE
+    # No cause above fits. A server that hangs up without a word often disagrees with the URL about TLS.
     has_hung_up = isinstance(cause, ssl.SSLError | ConnectionResetError | BrokenPipeError) or "closed by server" in text
     if has_tls and "connecting" in text:
         # A server that is out of connections cannot say so before the handshake.

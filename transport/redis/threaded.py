@@ -2,6 +2,8 @@
 
 A client may run on that thread too, as its *guest*, which saves waking a second thread for each payload. In one *pass*
 the guest does all its work that is due, without blocking.
+
+"The port" is the protocol `Transport` in transport/base.py, which states what each method promises.
 """
 
 import threading
@@ -42,6 +44,7 @@ class ThreadedTransport(PolledTransport):
         try:
             self._await_answers(self._heartbeat_channel, self._wait, max(wait_seconds, ANSWER_SECONDS))
         except BaseException:
+            # Even after Ctrl-C the thread has to end, since the caller gets no object that it could close.
             self.close()
             raise
 

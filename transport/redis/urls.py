@@ -103,6 +103,7 @@ def parse_url(url: str) -> Address:
         try:
             if parts.scheme in _SENTINEL_SCHEMES:
                 return _behind_sentinels(parts)
+            # redis-py parses the URL, but knows valkey:// and valkeys:// only under its own names.
             pool = ConnectionPool.from_url(re.sub(r"(?i)^valkey", "redis", url))
             return make_address(pool.connection_class, pool.connection_kwargs)
         except (ValueError, TypeError, redis.RedisError) as error:
@@ -165,6 +166,7 @@ def _address_problem(url: str) -> str:
         return f"expected {scheme}://HOST:PORT,HOST:PORT/SERVICE, with the addresses of the Sentinels"
     if len(hosts) > 1 or " " in hosts[0] + path:
         return _SEVERAL
+    # Any other path may be the rest of a password, and is not quoted.
     shown = repr(path) if path.isalnum() else "its path"
     return f"{shown} is not the number of a database" if path and not path.isdigit() else ""
 

@@ -7,6 +7,9 @@ The log that has learned the most gives the state. But a write is acknowledged o
 then be in no log. So the state goes on as a new leader would, with the vote of the highest ballot in each further slot
 (Lamport, "Paxos Made Simple", section 2.2). It ends at the first slot without a vote: slots are executed in order, so a
 state with a gap never existed.
+
+A *decree* is a single named value that is decided apart from the log. A *history* is the sequence of decisions of one
+cluster; a cluster that was copied or restored has another one. A *verdict* is the result of checking a snapshot.
 """
 
 import fcntl
@@ -154,6 +157,7 @@ def _open_copy(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -
                 f"{text.partition('; ')[0]}; leave out this directory, or name a copy without that store's files"
             ) from error
         raise NotDoneError(f"cannot open a copy of {directory}: {text}") from error
+    # A store that was just created empty has no true owner, so only the copied ones count.
     owners = [store.identity for store in (acceptor, log) if store.path.name in found]
     if others := [owner.cluster for owner in owners if owner.cluster != cluster]:
         raise RejectedError(f"{directory} belongs to cluster {others[0]!r}, not to {cluster!r}")
@@ -235,12 +239,14 @@ class _Merged(State):
         self._given = {name: checked(name, make()) for name, make in machines}
         # The names of the users' machines, also of those that this process does not have.
         self._machines = set(self._given)
+        # Begin with the log that has learned the most, among those from which a state can be built.
         snapshots = {copy: _check_snapshot(copy.log) for copy in copies}
         usable = [copy for copy in copies if _has_state(copy.log, snapshots[copy])]
         newest = max(usable or copies, key=lambda copy: copy.end_slot)
         log = newest.log if usable else empty
         replica = Replica(LOG, log)
         replica.executor = self._replay(log, snapshots[newest] if usable else Verdict())
+        # Add the slots that only other stores have.
         self._go_on(replica, log)
         _check_nothing_dropped(replica.next_slot, snapshots)
         # A running replica frees the leftovers of deleted keys bit by bit, and begins no backup until it has.
@@ -272,6 +278,8 @@ class _Merged(State):
         while found := self._value_of(replica.next_slot):
             if isinstance(found, Voted):
                 self.unconfirmed_slot_count += 1
+            # The replica is told that the value is chosen, and executes it. Its records go into the copy of the log,
+            # from which the backup reads the entries.
             batch = self._executable(found.value)
             chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp))
             # No node has sent this, so the source is empty.

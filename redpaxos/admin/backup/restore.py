@@ -2,6 +2,9 @@
 
 The key-value store records which backup is being restored and how many steps are done, and the log shows its own
 progress. So a restore keeps nothing outside the cluster, and goes on from any host that has the file.
+
+A *step* is one command that loads a portion of the keys. A *piece* is a part of a large value, or of the saved state of
+a user's machine. A *decree* is a single named value that is decided apart from the log.
 """
 
 import time
@@ -95,6 +98,7 @@ def _progress(cluster: Source, backup: BackupFile) -> Restoration:
             f"the backup has state machines that the nodes lack ({', '.join(lacking)}): "
             "start every node with --machines"
         )
+    # An earlier run has begun with this very backup, so the cluster's data is its own.
     if moment.restoration is not None and moment.restoration.backup == backup.checksum:
         return moment.restoration
     found = {
@@ -162,6 +166,7 @@ class _Loader:
         first = begin
         end = begin
         for commands in in_pages(lacking, action_size, _STEP_BYTES):
+            # The leader may take only a part of a page, so the rest is offered until the log has all of it.
             while end < first + len(commands):
                 end = self._append(end, commands[end - first :])
             first += len(commands)
@@ -204,6 +209,7 @@ class _Loader:
         decided = (decree for decree in self._backup.records(DecreeRecord) if decree.json is not None)
         with ThreadPoolExecutor(_DECREE_THREAD_COUNT, "redpaxos-restore") as threads:
             for decrees in in_pages(decided, lambda decree: len(decree.json or "") + _KEY_BYTES, _STEP_BYTES):
+                # list() waits for the whole page, and raises the first error.
                 list(threads.map(self._decide, decrees))
         if names := [decree.name for decree in self._backup.records(DecreeRecord) if decree.json is None]:
             forget_decrees(thread_of(self._client), names, self._client.status(timeout=self._timeout), self._timeout)
@@ -249,6 +255,7 @@ def _verify_log(cluster: Source, backup: BackupFile) -> None:
     """Compare the entries. The settings of the new cluster may have trimmed more of them."""
     saved = backup.records(EntryRecord)
     for found in cluster.entries():
+        # `saved` is one iterator, so this skips the entries that the cluster has trimmed away.
         entry = next((entry for entry in saved if entry.revision == found.revision), None)
         if entry is not None and entry.revision < cluster.summary.first_revision:
             # The new cluster has trimmed this entry, and keeps only a digest of its value.

@@ -1,4 +1,8 @@
-"""Take a backup of a running cluster, or of one node without a quorum. A restore verifies itself in the same way."""
+"""Take a backup of a running cluster, or of one node without a quorum. A restore verifies itself in the same way.
+
+A *decree* is a single named value that is decided apart from the log. A user may have it *forgotten*: then its value is
+gone, and its name stays used.
+"""
 
 import heapq
 import secrets
@@ -37,6 +41,7 @@ def ask(
     ask_node = partial(
         thread.engine.connection.ask, accept=lambda source, _: source == node, repeat_seconds=ATTEMPT_SECONDS
     )
+    # The question runs on the client's thread. Its result is the sender with the answer, if one came in time.
     match thread.run(lambda: ask_node(target or node, numbered, thread.engine.loop.now + timeout)):
         case _, BackupPage() as page:
             return page
@@ -129,6 +134,7 @@ class Source(State):
         name = attrgetter("name")
         both = heapq.merge(self._stored(self.node), self._stored(ACCEPTORS) if self._has_acceptor else (), key=name)
         for _, found in groupby(both, name):
+            # False sorts first, so a forgotten decree wins over a learned one, and that over a vote.
             yield min(found, key=lambda decree: (decree.json is not None, decree.is_unconfirmed))
 
     def _stored(self, target: str) -> Iterator[DecreeRecord]:
@@ -136,6 +142,7 @@ class Source(State):
         after: str | None = ""
         while after is not None:
             page = ask(self._client, self.node, ReadDecrees(number=0, after=after), self._timeout, target)
+            # A page names the decree after which the next one begins, and the last page names none.
             after = page.after or None
             for decree in page.decrees:
                 if decree.command is None:
@@ -160,6 +167,7 @@ def take_backup(
     later, unless `force` is set. After either, the file is as before.
     """
     source = Source(client, timeout, needs_quorum=needs_quorum)
+    # Without a quorum this node may lack acknowledged writes, so its state replaces no existing file unasked.
     if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):
         raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: {KEEP_ADVICE}")
     return save(source, cluster, path, force=force)

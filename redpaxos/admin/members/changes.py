@@ -2,6 +2,9 @@
 
 Each change is a decree of its own (paxos/membership.py). The checks here keep the cluster able to go on, also after the
 loss of a disk. That no two values are chosen does not depend on them (paxos/joining/).
+
+A *decree* is one decision apart from the log. Each membership has a *number*: 0 for the first members, and one more
+with each decree. A member's acceptor is *admitted* once it may vote.
 """
 
 import secrets
@@ -51,7 +54,10 @@ def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: f
         _require_release(client, wanted, f"a member under the name {name} again", {lost}, timeout)
         return wanted
 
-    return _change(client, lambda members: members.store_of(name) == store_id, propose, timeout)
+    def is_done(members: Membership) -> bool:
+        return members.store_of(name) == store_id
+
+    return _change(client, is_done, propose, timeout)
 
 
 def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: float = 10.0) -> Membership:
@@ -74,7 +80,10 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
         _require_release(client, wanted, "removing a member", {name, *then}, timeout)
         return wanted
 
-    return _change(client, lambda members: name in members.former and name not in members.members, propose, timeout)
+    def is_done(members: Membership) -> bool:
+        return name in members.former and name not in members.members
+
+    return _change(client, is_done, propose, timeout)
 
 
 def require_replicas(members: Membership, leaving: set[str], reports: Reports) -> None:
@@ -89,6 +98,7 @@ def require_replicas(members: Membership, leaving: set[str], reports: Reports) -
     # Nothing is at risk if all that stay have replicas, or if no member has one: then no log is truncated.
     if not only_acceptors or not replicas:
         return
+    # At least half of the members that stay, rounded up, need a replica.
     needed_count = (len(staying) + 1) // 2
     if len(replicas & staying) < needed_count:
         names = ", ".join(sorted(only_acceptors))
@@ -144,6 +154,7 @@ def decided_members(client: Client, reports: Reports, deadline: float) -> Member
         raise NotDoneError(
             f"after the last removal, {', '.join(sorted(refreshing))} must first read the votes of the others"
         )
+    # Without a command this only asks for the next decree. So it follows the decided changes to the last one.
     while (later := _decided(client, members, command=None, deadline=deadline)) is not None:
         members = later
     return members
@@ -158,6 +169,7 @@ def announce(client: Client, members: Membership) -> None:
     with suppress(NotDoneError):
         for source, answer in thread.answers(PROPOSERS, FindLeader(), _ANSWER_SECONDS):
             if isinstance(answer, LeaderInfo):
+                # Only the proposer's own search matters, so nothing waits for the answer to this query.
                 query = Query(secrets.token_hex(16), attempt=0, incarnation=answer.incarnation)
                 thread.post(partial(thread.engine.connection.send, source, members_group(members.number), query))
 
@@ -181,6 +193,7 @@ def _change(
         except ConfigurationError as error:
             raise RejectedError(str(error)) from error
         command = Command(f"members-{secrets.token_hex(16)}", encode_members(wanted))
+        # Another change may win this number. Then the loop proposes again, from the members that it has made.
         members = _decided(client, members, command, deadline) or members
     return members
 

@@ -1,4 +1,8 @@
-"""Carry out `redpaxos member add`, `remove` and `replace`: check the whole command, then make each change."""
+"""Carry out `redpaxos member add`, `remove` and `replace`: check the whole command, then make each change.
+
+A node *waits* if it was started on an empty directory with `--waits`, and is no member yet. Its *store* is its
+acceptor's database, whose id the new membership records.
+"""
 
 import time
 from collections.abc import Callable, Sequence
@@ -36,7 +40,7 @@ class MemberCommand:
         """Make a command that has `timeout` seconds for all its changes.
 
         With `insists`, it allows an even number of members. `tell` gets each reason for which the command waits for
-        more than a moment, once.
+        more than a moment, once; the default ignores them.
         """
         self._tell = tell
         self._client = client
@@ -77,6 +81,7 @@ class MemberCommand:
     def remove(self, names: Sequence[str]) -> Membership:
         """Remove these members. The silent ones go first, so that a quorum of the rest votes after each step."""
         members = self._members()
+        # Work out all removals first, so that an impossible one is refused before any is made.
         left = members
         # An earlier run has removed the former members. A name that never was a member stays, and is refused below.
         leaving = [name for name in dict.fromkeys(names) if name in members.members or name not in members.former]
@@ -138,9 +143,9 @@ class MemberCommand:
         Then all members that answer know these members, the `expected` nodes vote, and a node leads.
         """
         announce(self._client, members)
-        # A node that waits looks for the decision when it is asked.
+        # The result is not needed: being asked makes a waiting node look whether it has become a member.
         waiting_stores(self._client, _PAUSE_SECONDS)
-        self._members()
+        self._members()  # Renews `self.reports`.
         present = [report for report in self.reports if report.node in members.members]
         is_counted = all(report.membership.number >= members.number for report in present)
         is_busy = any(report.refreshing or report.awaits_admission for report in present)

@@ -42,10 +42,12 @@ class WaitingNode:
         """Answer a client's request for reports with this node's store."""
         # Anyone may publish here, and a client that gets no answer asks again.
         with suppress(MalformedError, TransportError):
+            # A waiting node has no roles, so it ignores every other message.
             if Letter(LOG, AskReport()) not in self._codec.decode(payload, channel).letters:
                 return
             store = self._store
             answer = Letter(_WAITING, RegisterStore(store.store_id))
+            # The fields by which an envelope names its sender, in the envelope's order.
             sender = (store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation)
             target = self._channels.outgoing(Channels.sender(channel), store.node)
             envelope = Envelope(*sender, next(self._numbers), (answer,))

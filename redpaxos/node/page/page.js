@@ -11,7 +11,7 @@ const WARNINGS = { sync: "sync_slow", "disk free": "disk_low" };
 const find = (selector) => document.querySelector(selector);
 const numberText = (number, digits = 0) => number.toLocaleString("en", { maximumFractionDigits: digits });
 const samples = { rate: [], read: [] };
-let former = null;
+let former = null; // The figures of the overview before, from which the rate of slots is computed.
 
 // Invisible characters are shown as the terminal shows them. Text that stays the same is not touched, so that it can be copied.
 function setText(element, text) {
@@ -39,6 +39,7 @@ function showCurve(name, value, unit) {
   const values = (samples[name] = [...samples[name], value].filter(Number.isFinite).slice(-SAMPLE_COUNT));
   if (values.length < 2) return;
   const top = Math.max(...values) || 1;
+  // The picture is 100 wide and 30 high, and y grows downwards: 0 is drawn at 29, and the highest value at 2.
   const curve = `M${values.map((each, place) => `${(100 * place) / (values.length - 1)},${29 - (27 * each) / top}`).join(" ")}`;
   find(`#${name} path:first-child`).setAttribute("d", `${curve} V30 H0 Z`);
   find(`#${name} path:last-child`).setAttribute("d", curve);
@@ -83,6 +84,7 @@ function showChanges(table) {
   );
 }
 
+// Show the first locks that match the filter. A short list needs no filter, so it is hidden there.
 function showLocks(table) {
   const filter = find("#locks input");
   const wanted = filter.value.toLowerCase();
@@ -114,6 +116,7 @@ function show(overview) {
   showLocks(locks);
 }
 
+// Fetch and show the overview, and do so again after a pause, whatever happens. A hidden tab asks nothing.
 async function refresh() {
   try {
     if (document.hidden) return;
