@@ -3,6 +3,7 @@
 replica            executes each chosen slot in order, and each command id once
 snapshots          saves the replica's state from time to time, and restores it after a restart
 executor           applies operations of sessions to the state machines
+machine_use        knows which of the users' machines the log has called
 sessions           make sure that each operation is executed once
 session_leases     tell the leader which sessions are alive
 consistency_check  finds replicas whose state differs from the majority

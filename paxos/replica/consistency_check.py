@@ -4,6 +4,9 @@ From time to time the leader adds a digest request to a batch. Each replica that
 digest of its state. The leader writes the majority's digest to the log, and a replica with a different digest stops. A
 leader that differs stops at once. If several checks in a row find no majority, the leader stops as well.
 
+A quiet cluster has no batch to which the leader could add the request. So if a user's machine was called, and then not
+for one period, the leader proposes a check by itself. It repeats that check only if replicas differ without a majority.
+
 Which replicas count:
 - Only members, if at least two of them answer.
 - A replica restored from another one's snapshot counts only after a majority digest has confirmed it.
@@ -27,6 +30,7 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.messages.local import (
+    HEARTBEAT,
     Deposed,
     Elected,
     Executed,
@@ -51,7 +55,7 @@ _ASKING_PERIODS = 2
 
 
 class _Urgency(Struct):
-    """What waits for a check because a command raised, in one term of leadership."""
+    """What waits for a check because a command raised or the cluster fell quiet, in one term of leadership."""
 
     # Whether a check is needed that has not begun, and whether its digest request is proposed.
     is_needed: bool = False
@@ -61,6 +65,15 @@ class _Urgency(Struct):
     # Results for clients: those that the last check covers, and those that need a later one.
     covered: list[tuple[str, Result]] = []
     uncovered: list[tuple[str, Result]] = []
+
+
+class _Silence(Struct):
+    """The time after the last call of a user's machine, as the leader sees it at its heartbeats."""
+
+    # The slot of that call; None if the log has confirmed a digest that covers it.
+    called_slot: int | None = None
+    began_at_milliseconds: float = 0
+    is_checked: bool = False
 
 
 class ConsistencyCheck:
@@ -74,6 +87,7 @@ class ConsistencyCheck:
         self._node = context.node
         self._members = context.quorum.members
         self._settings = context.settings
+        self._time = context.time
         self._replica = replica
         self._leader = ""
         # ZERO while this node does not lead.
@@ -92,6 +106,7 @@ class ConsistencyCheck:
         # The log's clock at which the next check is due; -1 until something is executed in this term of leadership.
         self._due_at = -1
         self._urgency = _Urgency()
+        self._silence = _Silence()
         # Whether the timer runs after which this replica asks for a check again.
         self._is_asking = False
 
@@ -123,6 +138,7 @@ class ConsistencyCheck:
                 self._reported_before = frozenset()
                 self._undecided_count = 0
                 self._due_at = -1
+                self._silence = _Silence()
                 # Clients whose results are dropped here ask the next leader.
                 has_raised = self._replica.executor.raised_slot is not None
                 self._urgency = _Urgency(is_needed=self._ballot != ZERO and has_raised)
@@ -133,7 +149,24 @@ class ConsistencyCheck:
     def _expired(self, timer: str) -> Effects:
         if timer == ASK_FOR_CHECK:
             return self._ask_for_check()
+        if timer == HEARTBEAT and self._ballot != ZERO:
+            return self._check_after_silence()
         return self._end_check() if timer == CONSISTENCY_CHECK and self._is_checking else NOTHING
+
+    def _check_after_silence(self) -> Effects:
+        """As the leader, propose one check when no user's machine has been called for a period."""
+        called_slot = self._replica.executor.use.called_slot
+        now = self._time.milliseconds
+        if called_slot != self._silence.called_slot:
+            self._silence = _Silence(called_slot, began_at_milliseconds=now)
+        if called_slot is None or self._silence.is_checked:
+            return NOTHING
+        if now < self._silence.began_at_milliseconds + self._settings.audit_seconds * 1000:
+            return NOTHING
+        self._silence.is_checked = True
+        # The result of such a check goes into the log at once, where a replica that was down finds it later.
+        self._urgency.is_needed = True
+        return self._propose_check()
 
     def _executed(self, message: Executed) -> Effects:
         """Act on a requested digest. After any other slot of this leader, request a digest if a check is due."""
@@ -229,6 +262,8 @@ class ConsistencyCheck:
         """Count a check in which replicas differ without a majority. Stop the node after several in a row."""
         self._undecided_count += 1
         if self._undecided_count < _MAX_UNDECIDED:
+            # A quiet cluster needs the next check too.
+            self._silence = _Silence()
             return NOTHING
         digests = ", ".join(f"{node} {digest}" for node, digest in sorted(confirmed.items()))
         raise NoMajorityDigestError(

@@ -25,6 +25,7 @@ from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, Loader
 from redpaxos.paxos.machines.port import LeftoverMachine, Machine, SessionMachine, UpgradableMachine, batch_executor
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.wire import Result, ResultKind
+from redpaxos.paxos.replica.machine_use import MachineUse
 from redpaxos.paxos.replica.sessions import (
     KEPT_RESULT_COUNT,
     SESSION_COUNT,
@@ -58,9 +59,6 @@ _SESSION_BYTES = 64
 
 # Tells an exception in the digest from a result that is the name of its type.
 _RAISED_PREFIX = b"\xffraised\0"
-
-# At most this many missing machines are recorded. After that any other machine may have been missing too.
-_MISSING_COUNT = 1000
 
 SLOT_BYTES = 64 * 1024 * 1024
 """When the results of one slot reach this size, its other operations are refused.
@@ -179,8 +177,7 @@ class Executor:
         self.change_count = 0
         # Every slot below is executed.
         self.end_slot = 0
-        # Machines that the log has operations for, and this replica does not have, in order.
-        self._missing_machines: dict[str, None] = {}
+        self.use = MachineUse(machines)
         # A checksum of all results so far, in order.
         self.digest = 0
         # When the results of all slots reach this size, the rest of this slot is refused.
@@ -250,6 +247,14 @@ class Executor:
             return "a backup is being restored into this cluster: wait until redpaxos restore has finished"
         return ""
 
+    def unused_machines(self) -> tuple[str, ...]:
+        """Return the users' machines that were never called and have their first state, so that a node may drop them.
+
+        The state of a machine also changes without a call, as when a backup is restored.
+        """
+        uncalled = sorted(self.use.uncalled)
+        return tuple(name for name in uncalled if self.machines[name].digest() == self.initial_digests[name])
+
     def digest_after(self, slot: int) -> int:
         """Return the digest after a recent slot that requested one, or 0."""
         return self._digests.get(slot, 0)
@@ -264,7 +269,7 @@ class Executor:
             self.sessions.opened_count,
             digests,
             self.leader_ballot,
-            tuple(self._missing_machines),
+            tuple(self.use.missing),
             self.release,
         )
         sessions = self.sessions.snapshot()
@@ -295,14 +300,14 @@ class Executor:
         self.leader_ballot = head.leader_ballot
         self.sessions.clock = head.clock
         self.sessions.opened_count = head.opened_count
-        self._missing_machines = dict.fromkeys(head.missing_machines)
+        self.use.missing = dict.fromkeys(head.missing_machines)
         for name in self.machines.keys() - head.digests.keys():
-            if name in self._missing_machines or len(self._missing_machines) == _MISSING_COUNT:
+            if self.use.has_missed(name):
                 raise RestoreFailedError(
                     f"the log has operations for state machine {name!r} from before this node had it"
                 )
         for name, pieces in groupby(map(_piece_decoder.decode, rest), key=lambda piece: piece.machine):
-            # A backup of a directory has only the key-value store. A node with too few machines does not get here.
+            # A node may lack a machine that was never called, and a backup of a directory may lack any.
             if name in self.machines:
                 _restore(name, self.machines[name], pieces)
             elif name == LOADER:
@@ -341,9 +346,8 @@ class Executor:
         Stop if the session ends.
         """
         self.change_count += 1
-        is_missing = run.machine and run.machine not in self._execute_some
-        if is_missing and len(self._missing_machines) < _MISSING_COUNT:
-            self._missing_machines[run.machine] = None
+        if run.machine not in self.use.built_in_names:
+            self.use.note_call(run.machine, self.end_slot, is_missing=run.machine not in self._execute_some)
         if (machine := self._session_machines.get(run.machine)) is not None:
             machine.enter_session(run.session)
         results: list[Result] = []
@@ -410,5 +414,6 @@ class Executor:
             )
         if self.raised_slot is not None and majority.slot >= self.raised_slot:
             self.raised_slot = None
+        self.use.note_confirmed(majority.slot)
         if majority.slot in self._digests and not is_replay:
             self.is_confirmed = True

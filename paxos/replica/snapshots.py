@@ -35,6 +35,22 @@ class Restart(Struct, frozen=True):
     problem: str
 
 
+def _called_machines(origin: Origin, restored: Executor) -> set[str]:
+    """Return the machines that were called before a snapshot.
+
+    A snapshot by release 4 does not say which. Then these are the machines that have left their first state.
+    """
+    unused = restored.unused_machines() if origin.unused_machines is None else origin.unused_machines
+    return set(origin.machines).difference(unused)
+
+
+def _check_removed_machines(origin: Origin, executor: Executor) -> None:
+    """Raise RestoreFailedError if this node lacks a machine whose first call is in the log after the snapshot."""
+    for name in origin.machines:
+        if name not in executor.machines and executor.use.has_missed(name):
+            raise RestoreFailedError(f"the log has operations for state machine {name!r}, which this node lacks")
+
+
 class Snapshots:
     """The snapshots of one replica, and how much the replica has executed since the last one."""
 
@@ -97,6 +113,7 @@ class Snapshots:
             log_positions=tuple(self.log_positions),
             executed_bytes=self.executed_bytes,
             is_unconfirmed=self.is_unconfirmed(executor),
+            unused_machines=executor.unused_machines(),
         )
         contents = executor.snapshot(end_slot - 1)
         self._snapshot_writer = SnapshotWriter(end_slot, contents, origin, executor.release)
@@ -158,7 +175,10 @@ class Snapshots:
             self.executed_bytes = verdict.origin.executed_bytes
             self._was_copied = verdict.origin.is_unconfirmed
             executor.restore(part.content for part in parts if not part.digest)
+            executor.use.uncalled -= _called_machines(verdict.origin, executor)
         self._replay(executor, end_slot)
+        if verdict.origin is not None:
+            _check_removed_machines(verdict.origin, executor)
         return Restart(has_state=True, problem=verdict.problem)
 
     def _replay(self, executor: Executor, end_slot: int) -> None:

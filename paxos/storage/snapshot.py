@@ -1,9 +1,9 @@
 """Snapshots: the executor's state before one slot, in parts that are small enough to write between two cycles.
 
-A snapshot is used only if it is complete, its digest is right, and it was made beside this store and for machines that
-this node has. Otherwise the state comes from the log or, if that is truncated, from another replica. A machine that the
-snapshot lacks starts empty, unless the log already has operations for it. Ongaro, "Consensus: Bridging Theory and
-Practice", section 5.
+A snapshot is used only if it is complete, its digest is right, it was made beside this store, and this node has each of
+its machines that was ever called. Otherwise the state comes from the log or, if that is truncated, from another
+replica. A machine that the snapshot lacks starts empty, unless the log already has operations for it. Ongaro,
+"Consensus: Bridging Theory and Practice", section 5.
 """
 
 from collections.abc import Iterable, Iterator
@@ -49,6 +49,8 @@ class Origin(Struct, frozen=True, array_like=True, gc=False):
     executed_bytes: int = 0
     # Another replica provided the state, and no majority digest has confirmed it since.
     is_unconfirmed: bool = False
+    # The machines that were never called, which a node may lack. None in a snapshot by a node of release 4 or earlier.
+    unused_machines: tuple[str, ...] | None = None
 
 
 def origin_of(store_id: str, machines: Iterable[str]) -> Origin:
@@ -133,7 +135,7 @@ class Verdict(Struct, frozen=True, gc=False):
     slot: int = 0
     saved_bytes: int = 0
     problem: str = ""
-    # The snapshot has machines that this node does not have.
+    # The snapshot has machines that were called, and that this node does not have.
     lacks_machines: bool = False
     origin: Origin | None = None
 
@@ -164,7 +166,7 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
     saved = msgspec.msgpack.decode(last.content, type=Origin)
     if saved.store_id != origin.store_id:
         return Verdict(problem=f"the snapshot belongs to store {saved.store_id}, this one is {origin.store_id}")
-    if set(saved.machines) - set(origin.machines):
+    if set(saved.machines).difference(origin.machines, saved.unused_machines or ()):
         given = ", ".join(origin.machines)
         return Verdict(
             problem=f"the snapshot is of the machines {', '.join(saved.machines)}, this node has {given}",

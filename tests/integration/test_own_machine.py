@@ -131,8 +131,15 @@ def use_until_it_ends(numbers: MachineClient, node: Node) -> None:
         numbers.call(b"0")
 
 
+def call_once_and_wait(numbers: MachineClient, node: Node) -> None:
+    """Add zero, and then leave the cluster quiet until the node ends."""
+    numbers.call(b"0")
+    eventually(lambda: node.wait(0.0))
+
+
+@pytest.mark.parametrize("use", [use_until_it_ends, call_once_and_wait])
 @pytest.mark.parametrize("erring", ["n1", "n2"])
-def test_the_node_whose_machine_differs_stops_even_if_it_leads(erring: str) -> None:
+def test_the_node_whose_machine_differs_stops_even_if_it_leads(erring: str, use: Callable[..., None]) -> None:
     hub, begins = MemoryHub(), threading.Event()
     settings = Settings(audit_seconds=0.05)
     nodes = {}
@@ -148,7 +155,7 @@ def test_the_node_whose_machine_differs_stops_even_if_it_leads(erring: str) -> N
             numbers.call(b"1")
         begins.set()
         with pytest.raises(NodeFailedError, match="state differs"):
-            use_until_it_ends(numbers, nodes[erring])
+            use(numbers, nodes[erring])
         right = [name for name in MEMBERS if name != erring]
         assert [numbers.ask(b"", node=name) for name in right] == [b"10"] * 2
     for name in right:

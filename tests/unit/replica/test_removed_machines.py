@@ -1,0 +1,124 @@
+"""A node may drop a machine that was never called, and no other."""
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.errors import RestoreFailedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.messages.local import Chosen
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.storage.records import Truncated
+from redpaxos.paxos.storage.snapshot import Origin, SnapshotWriter
+from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Operations
+from tests.unit.node_context import FIRST, empty_store, end_cycle
+
+
+class Switch:
+    """Each command turns it on or off, so two commands bring back the first state."""
+
+    is_on = False
+
+    def execute(self, command):
+        self.is_on = not self.is_on
+        return b"done"
+
+    def digest(self):
+        return int(self.is_on)
+
+    def snapshot(self):
+        return iter([bytes([self.is_on])])
+
+    def restore(self, parts):
+        self.is_on = b"".join(parts) == b"\x01"
+
+
+class Stage:
+    """A replica with a key, and with a switch until it restarts without it."""
+
+    def __init__(self):
+        self.store = empty_store()
+        self.restart("switch")
+        self.execute(OpenSession("c", 1, 1000))
+        self.call(KEY_VALUE)
+
+    def restart(self, *switches):
+        self.replica = Replica(LOG, self.store, {KEY_VALUE: KeyValue()} | {name: Switch() for name in switches})
+
+    def execute(self, action):
+        chosen = Chosen(self.replica.next_slot, FIRST, encode_batch(FIRST, (action,)))
+        end_cycle(self.store, self.replica, self.replica.handle("n", chosen))
+
+    def call(self, machine):
+        self.execute(Operations(1, self.replica.next_slot, 0, machine, (encode(Put("key", b"")),)))
+
+    def save_and_truncate(self, *, is_release_4=False):
+        parts = list(self.replica.begin_saving().save)
+        while more := self.replica.snapshots.save_more().save:
+            parts += more
+        if is_release_4:
+            origin = replace(msgspec.msgpack.decode(parts[-1].content, type=Origin), unused_machines=None)
+            writer = SnapshotWriter(parts[0].slot, (part.content for part in parts[:-1]), origin)
+            parts = [writer.next_part() for _ in parts]
+        for part in parts:
+            self.store.snapshot_file.save(part)
+        self.store.write([Truncated(LOG, self.replica.next_slot)], sync=True)
+
+
+def test_a_machine_that_was_never_called_can_be_removed_and_added_again():
+    stage = Stage()
+    stage.save_and_truncate()
+    stage.execute(DigestRequest())
+    slot = stage.replica.next_slot - 1
+    digest = stage.replica.executor.digest_after(slot)
+    stage.restart()
+    assert (stage.replica.problem, stage.replica.executor.key_value.revision) == ("", 1)
+    stage.execute(MajorityDigest(slot, digest))
+    assert stage.replica.executor.is_confirmed
+    stage.save_and_truncate()
+    stage.restart("switch")
+    assert stage.replica.executor.unused_machines() == ("switch",)
+
+
+@pytest.mark.parametrize("call_count", [1, 2])
+def test_a_machine_that_was_called_stays_needed_through_restarts_even_in_its_first_state(call_count):
+    stage = Stage()
+    for _ in range(call_count):
+        stage.call("switch")
+    stage.save_and_truncate()
+    stage.restart("switch")
+    stage.call(KEY_VALUE)
+    stage.save_and_truncate()
+    with pytest.raises(RestoreFailedError, match="the snapshot is of the machines kv, switch, this node has kv"):
+        stage.restart()
+
+
+def test_a_machine_whose_first_call_follows_the_snapshot_cannot_be_removed():
+    stage = Stage()
+    stage.save_and_truncate()
+    stage.call("switch")
+    with pytest.raises(RestoreFailedError, match="operations for state machine 'switch', which this node lacks"):
+        stage.restart()
+
+
+def test_a_machine_that_got_its_state_without_a_call_cannot_be_removed():
+    stage = Stage()
+    stage.replica.executor.machines["switch"].restore([b"\x01"])
+    stage.save_and_truncate()
+    with pytest.raises(RestoreFailedError, match="this node has kv"):
+        stage.restart()
+
+
+@pytest.mark.parametrize(("call_count", "unused"), [(0, ("switch",)), (1, ())])
+def test_after_a_snapshot_by_release_4_the_state_tells_whether_a_machine_was_called(call_count, unused):
+    stage = Stage()
+    for _ in range(call_count):
+        stage.call("switch")
+    stage.save_and_truncate(is_release_4=True)
+    with pytest.raises(RestoreFailedError, match="this node has kv"):
+        stage.restart()
+    stage.restart("switch")
+    assert stage.replica.executor.unused_machines() == unused
