@@ -13,6 +13,7 @@ For users
     locks/         locks with fencing tokens, and leaders
     recipes/       a semaphore, a read-write lock, a queue, counters, a barrier, a party
     machine        calls a state machine of your own
+    machine_errors the caller's copy of an exception that a replicated class has raised
     asyncio/       the same for asyncio
     redis/         replaces the lock of redis-py
     celery/        schedulers for Celery's beat, and a task that runs once

@@ -13,18 +13,17 @@ call() raises the same errors as writes to the key-value store, and ask() the sa
 machine itself raises, call() raises CommandRaisedError, and ask() raises RejectedError.
 """
 
-import builtins
 import reprlib
-import sys
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache, partial
+from functools import partial
 from typing import Any, TypeVar, cast
 
 import msgspec
 
-from redpaxos.errors import CommandRaisedError, RedpaxosError, RejectedError
-from redpaxos.paxos.machines.raised import RAISED_RELEASE
+from redpaxos.errors import CommandRaisedError, RejectedError
+from redpaxos.machine_errors import also, copy_of
+from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised
 from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, methods_of, read
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.handles import QueryClient, SessionHandle
@@ -34,9 +33,6 @@ from redpaxos.rpc.sessions import PendingOperation
 __all__ = ["MachineClient", "Proxy", "read"]
 
 T = TypeVar("T")
-
-# These would end a loop or a generator of the caller in silence, or cannot be made without their parts.
-_NEVER_MATCHED = (RedpaxosError, StopIteration, StopAsyncIteration, BaseExceptionGroup)
 
 
 class MachineClient:
@@ -128,7 +124,7 @@ class Proxy:
             body = method.encode(*args, **kwargs)
         except TypeError as error:
             message = f"{self.__kind.__name__}.{method.name}() was not called: {error}"
-            raise _also(TypeError, RejectedError(message)) from None
+            raise also(TypeError, RejectedError(message)) from None
         return self.__send(method, body)
 
 
@@ -154,7 +150,7 @@ class _Caller:
         try:
             return self._result(method, self._call(body))
         except CommandRaisedError as error:
-            raise _also(self._exception_named(error.type_name), error) from None
+            raise copy_of(Raised(error.type_name, error.text), None, error, self._kind) from None
 
     def _result(self, method: Method, answer: bytes) -> object:
         """Return the method's result in the nodes' answer, as the type that the method's annotation names."""
@@ -181,58 +177,10 @@ class _Caller:
         error = RejectedError(f"{self._kind.__name__}.{method.name}() has no result: {answer.reason}")
         if answer.raised is None:
             raise error
-        vars(error).update(type_name=answer.raised.type_name, text=answer.raised.text)
-        raise _also(self._exception_named(answer.raised.type_name), error)
-
-    def _exception_named(self, name: str) -> type[Exception]:
-        """Return the exception of this name in the class, its bases, their modules or the builtins; or else Exception.
-
-        Imports nothing.
-        """
-        bases = self._kind.__mro__
-        modules = [sys.modules.get(base.__module__) for base in bases]
-        for place in (*bases, *modules, builtins):
-            found = getattr(place, "__dict__", {}).get(name)
-            if not isinstance(found, type):
-                continue
-            if issubclass(found, Exception) and not issubclass(found, _NEVER_MATCHED):
-                return found
-        return Exception
+        raise copy_of(answer.raised, answer.details, error, self._kind)
 
 
 _decode_answer: Callable[[bytes], Answer] = msgspec.msgpack.Decoder(Answer).decode
-
-
-def _also(kind: type, error: RedpaxosError) -> RedpaxosError:
-    """Return the error as one that `except kind` catches too.
-
-    The constructor of `kind` is not called, since its arguments are unknown.
-    """
-    ours: type = type(error)
-    try:
-        joined = _subclass(ours, kind)
-        # An OSError has fields of its own, for which only its own `__new__` makes room.
-        builtin = OSError if issubclass(kind, OSError) else Exception
-        both: RedpaxosError = builtin.__new__(joined)
-    except TypeError:  # Python cannot join the two classes.
-        return error
-    both.args = error.args
-    both.__dict__ = vars(error)
-    return both
-
-
-@cache
-def _subclass(ours: type, theirs: type) -> Any:
-    """Return a class that inherits from an error of redpaxos and from a program's exception, whose name it takes."""
-    if issubclass(ours, theirs):
-        return ours
-    members = {
-        "__module__": theirs.__module__,
-        "__str__": lambda error: str(error.args[0]),
-        # Pickle cannot find this class by its name, so another process gets the error of redpaxos alone.
-        "__reduce__": lambda error: (ours, error.args, vars(error)),
-    }
-    return type(theirs.__name__, (ours, theirs), members)
 
 
 def _bytes(body: bytes) -> bytes:

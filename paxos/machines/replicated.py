@@ -14,7 +14,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.fields import Annotation, Fields
+from redpaxos.paxos.machines.exceptions import Details, details_of
+from redpaxos.paxos.machines.fields import Fields
+from redpaxos.paxos.machines.passing import Passed
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.storage.snapshot import PART_BYTES
 
@@ -26,6 +28,7 @@ class NoResult(Struct, frozen=True, array_like=True):
 
     reason: str
     raised: Raised | None = None
+    details: Details | None = None
 
 
 Answer = bytes | NoResult
@@ -84,10 +87,9 @@ class Method:
             raise TypeError(
                 f"{name}() needs an annotation for {missing[0]!r}, or a name that begins with an underscore"
             )
-        self.result = Annotation(f"the result of {name}()", hints["return"])
+        self.result = Passed(f"the result of {name}()", hints["return"])
         self._arguments = {
-            one.name: Annotation(f"argument {one.name!r} of {name}()", _hint(one, hints[one.name]))
-            for one in parameters
+            one.name: Passed(f"argument {one.name!r} of {name}()", _hint(one, hints[one.name])) for one in parameters
         }
 
     def encode(self, *args: object, **kwargs: object) -> bytes:
@@ -182,7 +184,7 @@ class ReplicatedClass:
         """Make a call that may change the fields, and return its encoded result."""
         self._forget()
         try:
-            return method.result.encode(call())
+            return method.result.encode_unchecked(call())
         except OSError as error:
             if error.errno is not None:
                 raise
@@ -199,7 +201,7 @@ class ReplicatedClass:
         try:
             answer = method.result.encode(call())
         except Exception as error:
-            answer = NoResult(f"it raised {Raised.of(error)}", Raised.of(error))
+            answer = NoResult(f"it raised {Raised.of(error)}", Raised.of(error), details_of(error))
         finally:
             changed = self._fields.undo(before)
         if changed:

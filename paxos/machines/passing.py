@@ -1,0 +1,205 @@
+"""Arguments and results of a replicated class, which arrive as they were sent or are refused.
+
+msgspec builds a value from its annotation. So a subclass would arrive as its base, a date under `Any` as text, and a
+`__post_init__` would run once more. The sender therefore decodes its own bytes, and compares.
+
+Where the annotation names a type, a value may become that type if it loses nothing: a tuple becomes a list, 1 becomes
+1.0, and a dict becomes a dataclass. A `datetime` with a zone arrives as the same moment in UTC.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import is_dataclass
+from functools import cache, cached_property
+from itertools import repeat
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+from msgspec import inspect as types
+from msgspec.msgpack import encode
+
+from redpaxos.paxos.machines.fields import Annotation
+
+_ANY = types.AnyType()
+_PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
+_COLLECTIONS = (list, tuple, set, frozenset)
+# The containers of these packages, such as a defaultdict, hold nothing but their items.
+_KNOWN_PACKAGES = ("builtins", "collections", "redpaxos")
+_ABSENT = object()
+
+
+class Passed(Annotation):
+    """The annotation of an argument or a result."""
+
+    def __init__(self, what: str, hint: Any) -> None:
+        super().__init__(what, hint)
+        self._declared = types.type_info(hint)
+
+    def encode(self, value: object) -> bytes:
+        """Return the value's bytes. Raises TypeError if it does not fit, or would arrive as another value."""
+        try:
+            encoded = super().encode(value)
+            _compare(_Pair("", value, self.decode(encoded), self._declared))
+        except _DifferenceError as difference:
+            raise TypeError(f"{self._what} would not arrive as it is: {difference}") from None
+        except TypeError:
+            raise
+        except Exception as error:
+            # Decoding runs a program's `__post_init__`, and comparing runs its `__eq__`.
+            raise TypeError(f"{self._what} cannot be copied: {error!r}") from error
+        return encoded
+
+    def encode_unchecked(self, value: object) -> bytes:
+        """Return the bytes that release 4 makes of a result, which all replicas of a call in the log must agree on."""
+        return super().encode(value)
+
+
+class _Pair(NamedTuple):
+    """A value or a part of one, as it was sent and as it arrives. `place` is the path to it, such as `.lines[0]`."""
+
+    place: str
+    sent: Any
+    arrived: Any
+    declared: types.Type
+
+
+class _DifferenceError(Exception):
+    """Says how a part of a value would change, and where."""
+
+    def __init__(self, pair: _Pair, how: str) -> None:
+        super().__init__(f"at {pair.place}, {how}" if pair.place else how)
+
+
+def _compare(pair: _Pair) -> None:
+    """Raise _DifferenceError if a value or any part of it would not arrive as it was sent."""
+    kind = type(pair.sent)
+    is_same_class = kind is type(pair.arrived)
+    if is_same_class and kind in _PLAIN and pair.sent == pair.arrived:
+        return
+    if pair.arrived is _ABSENT:
+        raise _DifferenceError(pair, "the value would be lost")
+    if not is_same_class and not _may_convert(pair):
+        raise _DifferenceError(pair, f"{kind.__name__} would become {type(pair.arrived).__name__}")
+    for part in _parts(pair):
+        _compare(part)
+
+
+def _may_convert(pair: _Pair) -> bool:
+    """Return whether a value may arrive as an instance of another class, provided that its parts stay."""
+    kind = type(pair.sent)
+    is_known = kind.__module__.partition(".")[0] in _KNOWN_PACKAGES
+    if isinstance(pair.sent, dict):
+        return is_known
+    if _is_record(kind):
+        # A module that was loaded twice has two classes of each name.
+        return kind.__qualname__ == type(pair.arrived).__qualname__ and not isinstance(pair.sent, type(pair.arrived))
+    if isinstance(pair.sent, _COLLECTIONS):
+        is_same_family = isinstance(pair.sent, type(pair.arrived))
+        return is_known and (is_same_family or _is_named(pair.declared))
+    is_parsed = kind in _PLAIN and type(pair.arrived) not in _PLAIN
+    return is_parsed or (_is_named(pair.declared) and pair.sent == pair.arrived)
+
+
+def _parts(pair: _Pair) -> Iterable[_Pair]:
+    """Return the parts of a value. Raise _DifferenceError if their number differs, or a value without parts does."""
+    if _is_record(type(pair.arrived)):
+        return _attributes(pair)
+    if isinstance(pair.sent, dict):
+        return _entries(pair)
+    if isinstance(pair.sent, _COLLECTIONS):
+        return _items(pair)
+    is_converted = type(pair.sent) is not type(pair.arrived)
+    if is_converted or _is_equal(pair.sent, pair.arrived):
+        return ()
+    # The values stay out of the message, since they may be secret.
+    raise _DifferenceError(pair, "the value would change, as by a __post_init__ that runs again")
+
+
+def _is_equal(sent: object, arrived: object) -> bool:
+    """Return whether two values without parts are the same. Only the encoding tells that of NaN."""
+    with suppress(TypeError):
+        return sent == arrived or encode(sent) == encode(arrived)
+    return False
+
+
+def _attributes(pair: _Pair) -> Iterator[_Pair]:
+    """Yield the attributes of a record, which may have been sent as a dict or a list."""
+    fields = _fields(type(pair.arrived))
+    if isinstance(pair.sent, dict):
+        names = {field.encode_name: field.name for field in fields.values()}
+        sent = {names.get(key, key): value for key, value in pair.sent.items()}
+    elif isinstance(pair.sent, _COLLECTIONS):
+        if len(pair.sent) > len(fields):
+            raise _DifferenceError(pair, "an item would be lost")
+        sent = dict(zip(fields, pair.sent, strict=False))
+    else:
+        sent = {name: getattr(pair.sent, name) for name in (*fields, *_public_attributes(pair.sent))}
+    for name, value in sent.items():
+        declared = fields[name].type if name in fields else _ANY
+        yield _Pair(f"{pair.place}.{name}", value, getattr(pair.arrived, name, _ABSENT), declared)
+
+
+def _public_attributes(record: object) -> list[str]:
+    """Return the names in a record's `__dict__`, without the private ones and cached properties, which are caches."""
+    names = [name for name in getattr(record, "__dict__", ()) if not name.startswith("_")]
+    return [name for name in names if not isinstance(getattr(type(record), name, None), cached_property)]
+
+
+def _entries(pair: _Pair) -> Iterator[_Pair]:
+    """Yield the keys and values of a dict."""
+    if len(pair.sent) != len(pair.arrived):
+        raise _DifferenceError(pair, "a key would be lost")
+    declared = _member(pair.declared, types.DictType | types.TypedDictType)
+    key_type = getattr(declared, "key_type", _ANY)
+    value_type = getattr(declared, "value_type", _ANY)
+    field_types = {field.name: field.type for field in getattr(declared, "fields", ())}
+    for (key, value), (arrived_key, arrived_value) in zip(pair.sent.items(), pair.arrived.items(), strict=True):
+        place = f"{pair.place}[{key!r}]"
+        yield _Pair(place, key, arrived_key, key_type)
+        yield _Pair(place, value, arrived_value, field_types.get(key, value_type))
+
+
+def _items(pair: _Pair) -> Iterator[_Pair]:
+    """Yield the items of a list, a tuple or a set."""
+    if len(pair.sent) > len(pair.arrived):
+        raise _DifferenceError(pair, "an item would be lost")
+    arrived = pair.arrived
+    if isinstance(pair.sent, set | frozenset) or isinstance(arrived, set | frozenset):
+        equal_items = {item: item for item in arrived}
+        arrived = [equal_items.get(item, _ABSENT) for item in pair.sent]
+    for index, parts in enumerate(zip(pair.sent, arrived, _item_types(pair.declared), strict=False)):
+        yield _Pair(f"{pair.place}[{index}]", *parts)
+
+
+def _item_types(declared: types.Type) -> Iterable[types.Type]:
+    """Return the declared type of each item of a collection."""
+    collection = _member(declared, types.CollectionType | types.TupleType | types.NamedTupleType)
+    if isinstance(collection, types.TupleType):
+        return collection.item_types
+    if isinstance(collection, types.NamedTupleType):
+        return [field.type for field in collection.fields]
+    return repeat(getattr(collection, "item_type", _ANY))
+
+
+def _member(declared: types.Type, kinds: Any) -> types.Type | None:
+    """Return the declared type if it is of these kinds, or the member of a union that is. msgspec allows only one."""
+    if isinstance(declared, types.Metadata):
+        return _member(declared.type, kinds)
+    if isinstance(declared, types.UnionType):
+        return next(filter(None, (_member(one, kinds) for one in declared.types)), None)
+    return declared if isinstance(declared, kinds) else None
+
+
+def _is_named(declared: types.Type) -> bool:
+    """Return whether the annotation names a type, and is not `Any`."""
+    return _member(declared, types.AnyType) is None
+
+
+@cache
+def _is_record(kind: type) -> bool:
+    return issubclass(kind, Struct) or is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
+
+
+@cache
+def _fields(record: type) -> dict[str, types.Field]:
+    return {field.name: field for field in getattr(types.type_info(record), "fields", ())}
