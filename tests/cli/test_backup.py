@@ -122,9 +122,13 @@ def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_mach
     )
     told = "(is_unconfirmed): 1\nredpaxos: your own state machines are not in the backup: mine"
     words = ("--timeout", "0.3", "--cluster", "alone", "--redis", redis_server.unix_url)
+    allow = "--allow-missing-machines"
     node.start()
     try:
-        eventually(lambda: told in redpaxos("backup", unused(tmp_path / "file"), *words).stderr)
+        eventually(lambda: told in redpaxos("backup", unused(tmp_path / "file"), allow, *words).stderr)
+        refused = redpaxos("backup", tmp_path / "partial", *words)
+        assert (refused.exit_code, (tmp_path / "partial").exists()) == (3, False)
+        assert "it would lack these state machines: mine. Backups have them once" in refused.stderr
     finally:
         node.stop()
     decrees = [(line["id"], "is_unconfirmed" in line) for line in map(json.loads, data_in(tmp_path / "file"))]

@@ -49,8 +49,8 @@ def voted(slot, command, ballot=FIRST, group=LOG):
     return Voted(group, slot, ballot, batch(command, ballot=ballot))
 
 
-def backup_of(*directories):
-    back_up_directories(directories, "shop", stream := io.BytesIO())
+def backup_of(*directories, **options):
+    back_up_directories(directories, "shop", stream := io.BytesIO(), **options)
     return BackupFile(stream)
 
 
@@ -187,5 +187,7 @@ def test_the_keys_come_from_a_snapshot_with_machines_that_the_backup_lacks(redis
     finally:
         node.stop()
     assert (tmp_path / "log.sqlite3-snapshot").exists()
-    backup = backup_of(tmp_path)
+    with pytest.raises(RejectedError, match=r"would lack these state machines: mine\. Name each with --machines"):
+        backup_of(tmp_path)
+    backup = backup_of(tmp_path, allow_missing_machines=True)
     assert ([key.key for key in backup.records(KeyRecord)], backup.header.machines_left_out) == (["order"], ("mine",))

@@ -22,7 +22,7 @@ from redpaxos.rpc.thread import ClientThread
 from redpaxos.simulation import Simulate
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
-from tests.integration.test_own_machine import Sum
+from tests.integration.test_own_machine import Averages, Sum
 
 
 class FullError(Exception):
@@ -120,7 +120,8 @@ def test_the_caller_gets_the_exceptions_that_the_class_knows_and_can_tell_that_t
             notes.fail(name)
         assert isinstance(caught.value, CommandRaisedError)
         assert (copy(caught.value).type_name, notes.line(-1)) == (kind.__name__, name)
-        assert str(caught.value).startswith("the command ran")
+        assert str(caught.value) == caught.value.text
+        assert caught.value.__notes__[-1].startswith("the command ran")
     for name in ("exit", "not done", "foreign"):
         with pytest.raises(CommandRaisedError) as caught:
             notes.fail(name)
@@ -151,6 +152,18 @@ def test_the_simulator_takes_a_class():
         Simulate()(Notes, [lambda notes: notes.line(0)])
 
 
+def test_a_backup_that_would_lack_a_machine_writes_nothing_unless_that_is_allowed(start, tmp_path):
+    _, client = start("one", notes=Notes, averages=Averages)
+    client.machine("averages").call(b"2")
+    stream = io.BytesIO()
+    for target in (stream, tmp_path / "file"):
+        with pytest.raises(RejectedError, match=r"would lack these state machines: averages\. Node n1 cannot restore"):
+            take_backup(client, "one", target, force=True)
+    assert (stream.getvalue(), [path.name for path in tmp_path.iterdir()]) == (b"", ["one"])
+    header, _ = take_backup(client, "one", stream, allow_missing_machines=True)
+    assert (header.machines, header.machines_left_out) == (("notes",), ("averages",))
+
+
 def test_backups_carry_machines_of_both_kinds(start, tmp_path):
     """Starts four clusters."""
     machines = {"notes": Notes, "total": Sum}
@@ -178,7 +191,7 @@ def test_backups_carry_machines_of_both_kinds(start, tmp_path):
 
     new.close()
     node.stop()
-    assert back_up_directories([tmp_path / "new"], "new", io.BytesIO())[0].format == 1
+    assert back_up_directories([tmp_path / "new"], "new", io.BytesIO(), allow_missing_machines=True)[0].format == 1
     back_up_directories([tmp_path / "new"], "new", stopped := io.BytesIO(), machines=tuple(machines.items()))
     _, last = start("last", **machines)
     assert restore_backup(last, BackupFile(stopped), timeout=DEADLINE_SECONDS)

@@ -89,11 +89,13 @@ def back_up_directories(
     cluster_id: str = "",
     force: bool = False,
     machines: Machines = (),
+    allow_missing_machines: bool = False,
 ) -> tuple[Header, Summary]:
     """Write a backup of all that the directories of stopped nodes have together, and return what the backup has.
 
     The directories are not changed. Of the users' state machines the backup has those in `machines`, because only
-    their classes can execute the log.
+    their classes can execute the log. If the nodes had others, this raises RejectedError, unless
+    `allow_missing_machines` is set.
 
     Raises RejectedError if a directory is in use, damaged, or has another name or id than `cluster` and `cluster_id`;
     and if the file is of another history or later, unless `force` is set. Copies of the directories need room beside
@@ -114,7 +116,8 @@ def back_up_directories(
         try:
             empty = SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node)
             stack.callback(empty.close)
-            return save(_Merged(copies, empty, cluster_id, machines), cluster, path, force=force)
+            state = _Merged(copies, empty, cluster_id, machines)
+            return save(state, cluster, path, force=force, allow_missing_machines=allow_missing_machines)
         except StorageError as error:
             raise NotDoneError(f"cannot use the copies of the directories: {error}") from error
         except PaxosError as error:

@@ -122,8 +122,13 @@ class State(ABC):
         """Yield the decrees by name, without counting them."""
 
 
-def save(state: State, cluster: str, target: Path | BinaryIO, *, force: bool) -> tuple[Header, Summary]:
-    """Write a state to a file or a stream, and return what the backup has."""
+def save(
+    state: State, cluster: str, target: Path | BinaryIO, *, force: bool, allow_missing_machines: bool = False
+) -> tuple[Header, Summary]:
+    """Write a state to a file or a stream, and return what the backup has.
+
+    Raises RejectedError before it writes anything if a machine would be left out, unless the caller allows that.
+    """
     moment = state.moment
     if moment.restoration is not None and not moment.restoration.is_done:
         raise RejectedError(
@@ -146,6 +151,12 @@ def save(state: State, cluster: str, target: Path | BinaryIO, *, force: bool) ->
         stopped_nodes=state.stopped_nodes,
         unconfirmed_slot_count=state.unconfirmed_slot_count,
     )
+    if header.machines_left_out and not allow_missing_machines:
+        raise RejectedError(
+            "no backup was written, because it would lack these state machines: "
+            f"{', '.join(header.machines_left_out)}. {_why_left_out(state)}; "
+            "or save the rest with --allow-missing-machines"
+        )
     records: Iterator[Record] = chain(
         [header], state.saved_keys(), _pieces(images), state.entries(), state.decrees(), [state.summary]
     )
@@ -156,6 +167,15 @@ def save(state: State, cluster: str, target: Path | BinaryIO, *, force: bool) ->
     else:
         write_file(target, records, lambda: check_replaceable(target, header, state.summary))
     return header, state.summary
+
+
+def _why_left_out(state: State) -> str:
+    """Return why a state has no image of a machine, and what to do."""
+    if not state.cluster_id:
+        return "Backups have them once the cluster has turned to release 4: upgrade its nodes"
+    if state.stopped_nodes:
+        return "Name each with --machines, with a class that can restore its own snapshot"
+    return f"Node {state.node} cannot restore them from their snapshots: mend their classes"
 
 
 def _pieces(images: dict[str, Image]) -> Iterator[MachineRecord]:

@@ -147,14 +147,16 @@ def take_backup(
     *,
     needs_quorum: bool = False,
     force: bool = False,
+    allow_missing_machines: bool = False,
     timeout: float = 10.0,
 ) -> tuple[Header, Summary]:
     """Write a backup of a running cluster to a file or a stream, and return what it has.
 
     Raises NotDoneError if a step takes over `timeout` seconds, and RejectedError if the file is of another history or
-    later, unless `force` is set. After either, the file is as before.
+    later, unless `force` is set. Also raises RejectedError if a state machine cannot be saved, unless
+    `allow_missing_machines` is set. After any of these, the file is as before.
     """
     source = Source(client, timeout, needs_quorum=needs_quorum)
     if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):
         raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: {KEEP_ADVICE}")
-    return save(source, cluster, path, force=force)
+    return save(source, cluster, path, force=force, allow_missing_machines=allow_missing_machines)

@@ -47,6 +47,11 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
     metavar="NAME=MODULE:CLASS,…",
     help="With --data-dir: your own state machines, as the nodes had them.",
 )
+@click.option(
+    "--allow-missing-machines",
+    is_flag=True,
+    help="Write the backup even if it lacks one of your own state machines, instead of exiting with 3.",
+)
 @client_options()
 def backup(
     *,
@@ -55,6 +60,7 @@ def backup(
     force: bool,
     directories: Sequence[Path],
     machines: "Machines",
+    allow_missing_machines: bool,
     cluster: Cluster,
     timeout: float,
     as_json: bool,
@@ -64,7 +70,7 @@ def backup(
 
     FILE is replaced as a whole or not at all, and only if it is an earlier backup of the same cluster. If no quorum
     answers within --timeout, this saves what the most advanced node has, and says what may be missing. Your own state
-    machines are saved too. Locks and other ephemeral keys are left out.
+    machines are saved too; if one cannot be, this writes nothing. Locks and other ephemeral keys are left out.
     """
     from redpaxos.admin.backup.directories import back_up_directories
     from redpaxos.admin.backup.source import take_backup
@@ -77,12 +83,24 @@ def backup(
         target = stack.enter_context(_standard_output()) if file == "-" else Path(file)
         if directories:
             header, summary = back_up_directories(
-                directories, cluster.name, target, cluster_id=cluster.id, force=force, machines=machines
+                directories,
+                cluster.name,
+                target,
+                cluster_id=cluster.id,
+                force=force,
+                machines=machines,
+                allow_missing_machines=allow_missing_machines,
             )
         else:
             client = stack.enter_context(cluster.connect())
             header, summary = take_backup(
-                client, cluster.name, target, needs_quorum=require_quorum, force=force, timeout=timeout
+                client,
+                cluster.name,
+                target,
+                needs_quorum=require_quorum,
+                force=force,
+                allow_missing_machines=allow_missing_machines,
+                timeout=timeout,
             )
     with redirect_stdout(sys.stderr if file == "-" else sys.stdout):
         _report("saved", header, summary, as_json=as_json)
