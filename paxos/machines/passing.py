@@ -86,7 +86,7 @@ def _compare(pair: _Pair) -> None:
 
 def _may_convert(pair: _Pair) -> bool:
     """Return whether a value may arrive as an instance of another class, provided that its parts stay."""
-    kind = type(pair.sent)
+    kind: type = type(pair.sent)
     is_known = kind.__module__.partition(".")[0] in _KNOWN_PACKAGES
     if isinstance(pair.sent, dict):
         return is_known
@@ -102,7 +102,7 @@ def _may_convert(pair: _Pair) -> bool:
 
 def _parts(pair: _Pair) -> Iterable[_Pair]:
     """Return the parts of a value. Raise _DifferenceError if their number differs, or a value without parts does."""
-    if _is_record(type(pair.arrived)):
+    if _is_record(pair.arrived.__class__):
         return _attributes(pair)
     if isinstance(pair.sent, dict):
         return _entries(pair)
@@ -124,7 +124,8 @@ def _is_equal(sent: object, arrived: object) -> bool:
 
 def _attributes(pair: _Pair) -> Iterator[_Pair]:
     """Yield the attributes of a record, which may have been sent as a dict or a list."""
-    fields = _fields(type(pair.arrived))
+    fields = _fields(pair.arrived.__class__)
+    sent: dict[Any, object]
     if isinstance(pair.sent, dict):
         names = {field.encode_name: field.name for field in fields.values()}
         sent = {names.get(key, key): value for key, value in pair.sent.items()}

@@ -126,7 +126,7 @@ def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_mach
     node.start()
     try:
         eventually(lambda: told in redpaxos("backup", unused(tmp_path / "file"), allow, *words).stderr)
-        refused = redpaxos("backup", tmp_path / "partial", *words)
+        refused = redpaxos("backup", str(tmp_path / "partial"), *words)
         assert (refused.exit_code, (tmp_path / "partial").exists()) == (3, False)
         assert "it would lack these state machines: mine. Backups have them once" in refused.stderr
     finally:
