@@ -13,7 +13,6 @@ For users
     locks/         locks with fencing tokens, and leaders
     recipes/       a semaphore, a read-write lock, a queue, counters, a barrier, a party
     machine        calls a state machine of your own
-    machine_errors the caller's copy of an exception that a replicated class has raised
     asyncio/       the same for asyncio
     redis/         replaces the lock of redis-py
     celery/        schedulers for Celery's beat, and a task that runs once
@@ -32,6 +31,7 @@ Inside
     admin/         what operators do: health, members, backups
     tracing/       shows the protocol: events, lines and ladders
     config         reads options and secrets, from the environment and the configuration file
+    raised         makes the caller's copy of an exception that a replicated class has raised
     invalid        says in plain words why a value has the wrong type
     text           text that users chose: reads it from files, and escapes it for terminals
     version        the version of the package, which is `redpaxos.__version__`

@@ -21,10 +21,10 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
-from redpaxos.errors import CommandRaisedError, RejectedError
-from redpaxos.machine_errors import also, copy_of
+from redpaxos.errors import CommandRaisedError, RedpaxosError, RejectedError
 from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised
-from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, methods_of, read
+from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, asking_for_details, methods_of, read
+from redpaxos.raised import also, copy_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.rpc.reads import Consistency
@@ -148,9 +148,10 @@ class _Caller:
             self._encoded_result(method, self._ask(body))
             self._known.add(method.name)
         try:
-            return self._result(method, self._call(body))
+            answer = self._call(asking_for_details(body))
         except CommandRaisedError as error:
             raise copy_of(Raised(error.type_name, error.text), None, error, self._kind) from None
+        return self._result(method, answer)
 
     def _result(self, method: Method, answer: bytes) -> object:
         """Return the method's result in the nodes' answer, as the type that the method's annotation names."""
@@ -162,11 +163,12 @@ class _Caller:
             if method.is_read:
                 raise RejectedError(message) from None
             # The command was executed, so the error must not say that it was not done.
-            raise CommandRaisedError(message, "TypeError", str(error)) from None
+            raise also(TypeError, CommandRaisedError(message, "TypeError", str(error))) from None
 
     def _encoded_result(self, method: Method, encoded: bytes) -> bytes:
         """Return the result in the nodes' answer, still encoded. Raises RejectedError if the answer has no result.
 
+        Raises CommandRaisedError instead if a command has raised, since what it has changed stays.
         If the method has raised, the error is also an instance of the exception's class.
         """
         answer: Answer = NoResult("the machine of this name is no replicated class")
@@ -174,9 +176,11 @@ class _Caller:
             answer = _decode_answer(encoded)
         if isinstance(answer, bytes):
             return answer
-        error = RejectedError(f"{self._kind.__name__}.{method.name}() has no result: {answer.reason}")
+        error: RedpaxosError = RejectedError(f"{self._kind.__name__}.{method.name}() has no result: {answer.reason}")
         if answer.raised is None:
             raise error
+        if answer.has_run:
+            error = CommandRaisedError(answer.reason, answer.raised.type_name, answer.raised.text)
         raise copy_of(answer.raised, answer.details, error, self._kind)
 
 

@@ -24,11 +24,13 @@ F = TypeVar("F", bound=Callable[..., object])
 
 
 class NoResult(Struct, frozen=True, array_like=True):
-    """Why a call has no result, and has changed nothing; with the exception if a read raised one."""
+    """Why a call has no result, with the exception if its method raised one."""
 
     reason: str
     raised: Raised | None = None
     details: Details | None = None
+    # Whether what the call has changed stays. Only a caller that has asked for details gets such an answer.
+    has_run: bool = False
 
 
 Answer = bytes | NoResult
@@ -53,6 +55,29 @@ def read(method: F) -> F:
 class _Call(Struct, frozen=True, array_like=True):
     method: str
     arguments: dict[str, bytes]
+
+
+class _DetailedCall(_Call, frozen=True, array_like=True):
+    """A call whose caller takes an exception as an answer. Nodes of release 4 ignore the further field."""
+
+    asks_for_details: bool = False
+
+
+def asking_for_details(command: bytes) -> bytes:
+    """Return the same command for a caller that wants the details of an exception."""
+    call = msgspec.msgpack.decode(command, type=_Call)
+    return encode(_DetailedCall(call.method, call.arguments, asks_for_details=True))
+
+
+def result_of_exception(command: bytes, error: BaseException) -> bytes | Raised:
+    """Return the result of a command that has raised, in the form that its caller understands.
+
+    A proxy of release 4 would take any NoResult for a call that was not done, so it gets only the type and the text.
+    """
+    raised = Raised.of(error)
+    if not msgspec.msgpack.decode(command, type=_DetailedCall).asks_for_details:
+        return raised
+    return encode(NoResult(raised.reason.decode(), raised, details_of(error), has_run=True))
 
 
 def describe_call(body: bytes) -> str | None:

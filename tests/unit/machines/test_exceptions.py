@@ -13,12 +13,15 @@ import msgspec
 import pytest
 
 from redpaxos.errors import CommandRaisedError, NotDoneError
-from redpaxos.machine_errors import copy_of
 from redpaxos.paxos.machines.exceptions import VALUE_BYTES, Details, details_of
 from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.machines.replicated import Answer, asking_for_details, methods_of, result_of_exception
+from redpaxos.raised import copy_of
 
 
 class Hotel:
+    def book(self) -> None: ...
+
     class ClosedError(KeyError):
         pass
 
@@ -135,6 +138,14 @@ def test_a_traceback_has_the_notes_and_says_that_the_command_ran():
     original = ValueError("no")
     original.add_note("a note")
     assert traceback.format_exception_only(arrived(original)) == ["ValueError: no\n", "a note\n", "the command ran\n"]
+
+
+def test_only_a_caller_that_asks_for_details_gets_an_exception_as_an_answer():
+    command = methods_of(Hotel)["book"].encode()
+    error = KeyError("spa")
+    assert result_of_exception(command, error) == Raised.of(error)
+    answer = msgspec.msgpack.decode(result_of_exception(asking_for_details(command), error), type=Answer)
+    assert (answer.has_run, answer.details) == (True, details_of(error))
 
 
 def test_another_process_gets_the_error_of_redpaxos():
