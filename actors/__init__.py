@@ -10,6 +10,7 @@ wiring          what a node gives to an actor
 active_groups   the roles of each group, as long as they are needed
 membership      records the members in a node's stores before it starts
 node_events     events of the roles that concern the whole node
+class_threads   runs the methods of replicated classes, on a thread for each class
 timers          all timers of an actor, in one table
 
 incoming/       from a payload to a message for the roles

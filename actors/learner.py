@@ -18,6 +18,7 @@ from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.replica.executor import verify_snapshot
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
+from redpaxos.paxos.requests.classes import ClassHandler
 from redpaxos.paxos.requests.decrees import learned_at_once
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.snapshot import SnapshotPart
@@ -82,9 +83,14 @@ class LearnerActor(RoleActor):
             **self._node_events.report(),
             "sessions": len(replica.executor.sessions),
             "snapshot": replica.snapshots.saved_slot,
+            "classes": self._class_troubles(),
             "has_state": not replica.is_without_state,
             "is_half_restored": replica.executor.key_value is not None and replica.executor.key_value.is_restoring,
         }
+
+    def _class_troubles(self) -> dict[str, str]:
+        handlers = [role for role in self._log.roles if isinstance(role, ClassHandler)]
+        return handlers[0].troubles() if handlers else {}
 
     def save(self, part: SnapshotPart) -> None:
         """Save a part of a snapshot. Only the last part has a digest."""

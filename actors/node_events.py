@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
+from redpaxos.actors.class_threads import ClassThreads
 from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.wiring import Wiring
@@ -32,7 +33,9 @@ _TRANSITIONS: dict[type, str] = {
     local.Restored: "snapshot_received",
 }
 _CHANGE_COUNT = 10
-NODE_EVENTS = frozenset((*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn))
+NODE_EVENTS = frozenset(
+    (*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn, local.RunJob)
+)
 """The types of the local messages that concern the node."""
 
 
@@ -43,6 +46,7 @@ class NodeEvents:
         self._actor_name = actor_name
         self._wiring = wiring
         self._rejections = rejections
+        self.class_threads = ClassThreads(wiring.context.node, wiring.mailbox, wiring.start_thread)
         self._has_retired = False
         self._will_restart = False
         self._has_learned_members = False
@@ -60,7 +64,9 @@ class NodeEvents:
         """Log the transitions at once, and remember what the node has to know."""
         self.has_news = True
         for message in messages:
-            if isinstance(message, local.ReadyToStop):
+            if isinstance(message, local.RunJob):
+                self.class_threads.run(message)
+            elif isinstance(message, local.ReadyToStop):
                 self._has_retired = True
             elif isinstance(message, local.MembersDecided):
                 self._has_learned_members = True

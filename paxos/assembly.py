@@ -28,6 +28,7 @@ from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource, SnapshotTra
 from redpaxos.paxos.replica.truncation import Truncation
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource
+from redpaxos.paxos.requests.classes import ClassHandler
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decree_fast_path import DecreeFastPath
 from redpaxos.paxos.requests.decrees import DecreeBudget, DecreeHandler, DecreeLister
@@ -73,12 +74,14 @@ def assemble_learner(
     learning, replica = _learner_roles(context, group, store_reader, former)
     if is_decree(group):
         return RoleGroup(context.node, learning)
+    classes = ClassHandler(context, replica.executor)
     return RoleGroup(
         context.node,
         [
             *learning,
             Follower(context),
-            *_state_roles(context, store_reader, replica),
+            *_state_roles(context, store_reader, replica, classes),
+            *_if_needed(classes),
             ConsistencyCheck(context, replica),
         ],
     )
@@ -111,8 +114,9 @@ def assemble_proposer(
     broadcaster = DecisionBroadcaster(group, context)
     election = Candidate(context, replica.next_slot)
     command_handler = CommandHandler(group, context, store_reader)
-    operation_handler = OperationHandler(context, proposer, replica.executor)
-    serving = _state_roles(context, store_reader, replica, proposer)
+    classes = ClassHandler(context, replica.executor)
+    operation_handler = OperationHandler(context, proposer, replica.executor, classes.queues)
+    serving = _state_roles(context, store_reader, replica, classes, proposer)
     # A transferee of priority 0 says that its node never leads. Here that is true only until the node has its state.
     transferees = [] if replica.is_without_state else [Transferee(context, replica.next_slot)]
     others: list[Role] = [*transferees, LeadershipTransfer(context, proposer), ConsistencyCheck(context, replica)]
@@ -123,6 +127,7 @@ def assemble_proposer(
         [
             *learning,
             operation_handler,
+            *_if_needed(classes),
             broadcaster,
             proposer,
             proposer.partners,
@@ -166,13 +171,22 @@ def _is_begun(decree: str, store_reader: StoreReader) -> bool:
     return store_reader.round_used(decree) > 0 or store_reader.learned_end(decree)[0] > 0
 
 
+def _if_needed(classes: ClassHandler) -> list[Role]:
+    """Return the class handler only if the node has a replicated class, since every cycle flushes it."""
+    return [classes] if classes.queues else []
+
+
 def _state_roles(
-    context: NodeContext, store_reader: StoreReader, replica: Replica, proposer: LogProposer | None = None
+    context: NodeContext,
+    store_reader: StoreReader,
+    replica: Replica,
+    classes: ClassHandler,
+    proposer: LogProposer | None = None,
 ) -> list[Role]:
     """Return the roles that serve the replica's state, or the one that fetches a snapshot if it has no state."""
     if replica.is_without_state:
         return [SnapshotTransfer(context, store_reader, replica)]
-    query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer)
+    query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer, classes.queues)
     leading: list[Role] = (
         [Retention(context, store_reader, replica, proposer), KeyExpiry(replica.executor, proposer)] if proposer else []
     )

@@ -14,6 +14,7 @@ from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import (
     Action,
     Batch,
+    Change,
     CloseSession,
     Command,
     DigestRequest,
@@ -46,6 +47,8 @@ def action_size(action: Action) -> int:
     match action:
         case Operations():
             return operations_size(action)
+        case Change():
+            return operations_size(action.call) + len(action.content)
         case Command():
             return len(action.value) + len(action.id) + 8
         case OpenSession():
@@ -113,7 +116,8 @@ def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
     It has only actions that clients of every release know.
     """
     batch = decode_batch(learned.value)
-    actions = tuple(action for action in batch.actions if not isinstance(action, Upgrade | Trim | Tick))
+    known = [action for action in batch.actions if not isinstance(action, Upgrade | Trim | Tick)]
+    actions = tuple(action.call if isinstance(action, Change) else action for action in known)
     return ChosenSlot(
         learned.ballot,
         encode_batch(batch.ballot, actions, batch.timestamp),

@@ -24,6 +24,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from redpaxos.errors import CommandRaisedError, RedpaxosError, RejectedError
+from redpaxos.paxos.machines.changes import CHANGES_RELEASE
 from redpaxos.paxos.machines.raised import RAISED_RELEASE
 from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, methods_of, read
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
@@ -84,14 +85,16 @@ class MachineClient:
         also a TypeError.
         """
 
-        def call(command: bytes) -> bytes:
+        def call(method: Method, command: bytes) -> bytes:
             # Until the cluster has turned to that release, an exception of a method would stop every node.
             thread = self._session.thread
             thread.require_release(RAISED_RELEASE, "a replicated class", thread.seconds(timeout))
-            return self.call(command, timeout=timeout)
+            is_run_by_replicas = thread.engine.connection.release < CHANGES_RELEASE
+            return self.call(method.with_defaults(command) if is_run_by_replicas else command, timeout=timeout)
 
         ask = partial(self.ask, consistency=consistency, timeout=timeout)
-        return cast(T, Proxy(kind, _Caller(kind, ask, call)))
+        ask_leader = partial(self.ask, timeout=timeout)
+        return cast(T, Proxy(kind, _Caller(kind, ask, ask_leader, call)))
 
 
 class Proxy:
@@ -135,9 +138,16 @@ class Proxy:
 class _Caller:
     """Sends the calls of one proxy, and makes results and exceptions of the answers."""
 
-    def __init__(self, kind: type, ask: Callable[[bytes], bytes], call: Callable[[bytes], bytes]) -> None:
+    def __init__(
+        self,
+        kind: type,
+        ask: Callable[[bytes], bytes],
+        ask_leader: Callable[[bytes], bytes],
+        call: Callable[[Method, bytes], bytes],
+    ) -> None:
         self._kind = kind
         self._ask = ask
+        self._ask_leader = ask_leader
         self._call = call
         # The commands that a node has said it knows.
         self._known: set[str] = set()
@@ -147,12 +157,12 @@ class _Caller:
         if method.is_read:
             return self._result(method, self._ask(body))
         if method.name not in self._known:
-            # Sent as a question, a command is only checked. A command that the nodes refuse must stay out of the log,
-            # because a later version of the class would execute it in a replay.
-            self._encoded_result(method, self._ask(body))
+            # Sent as a question, a command is only checked. While replicas run the calls, one that they refuse must
+            # stay out of the log, because a later version of the class would execute it in a replay.
+            self._encoded_result(method, self._ask_leader(body))
             self._known.add(method.name)
         try:
-            return self._result(method, self._call(body))
+            return self._result(method, self._call(method, body))
         except CommandRaisedError as error:
             raise _also(self._exception_named(error.type_name), error) from None
 

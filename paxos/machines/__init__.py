@@ -2,8 +2,14 @@
 
 port        the interface that every machine implements
 raised      an exception of a machine, as the result of its command
-replicated  makes a machine of a plain class with typed methods
-fields      encodes and compares the values of such a class
+replicated  the methods of a plain class, and how replicas run them before release 5
+fields      encodes the arguments and results of such a class, and its fields before release 5
+stored      the machine of such a class: its fields as bytes
+changes     what the log carries for that machine, and its versions
+runner      calls the methods of the class, outside the replica
+live        finds what a method has changed in one field
+noting      dicts that note which keys a method uses
+exact       encodes values so that they come back the same
 loading     saves users' machines for a backup, and loads them into a new cluster
 kv/         the key-value store
 """

@@ -14,7 +14,7 @@ from typing import Protocol, cast, runtime_checkable
 
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised, is_fault_of_node
-from redpaxos.paxos.machines.replicated import ReplicatedClass
+from redpaxos.paxos.machines.stored import StoredClass
 
 LARGE_BYTES = 64 * 1024
 """After so many bytes of results a batch ends early, so that clients get these before more are made."""
@@ -239,7 +239,7 @@ def checked(name: str, instance: object) -> Machine:
         if len(missing) < len(_METHODS) / 2:
             raise ConfigurationError(needs)
         try:
-            machine = ReplicatedClass(instance)
+            machine = StoredClass(instance)
         except (TypeError, NameError, AttributeError) as error:
             raise ConfigurationError(f"{error}. Unless it is a replicated class, {needs}") from error
     digest: object = machine.digest()

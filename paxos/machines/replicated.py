@@ -31,6 +31,9 @@ class NoResult(Struct, frozen=True, array_like=True):
 Answer = bytes | NoResult
 """A method's encoded result, or why it has none."""
 
+# Replicas may compare this text, so it has nothing that depends on the version of Python or msgspec.
+NO_SUCH_METHOD = NoResult("the class that the nodes run has no such method, or it takes other arguments")
+
 _READ_FLAG = "__redpaxos_read__"
 
 
@@ -93,11 +96,19 @@ class Method:
     def encode(self, *args: object, **kwargs: object) -> bytes:
         """Return the command or question, or raise TypeError if the arguments do not fit.
 
-        The command includes the defaults, because a later version of the class may change them.
+        An argument that the caller leaves out is not sent: the node that runs the method has its own default.
         """
         bound = self._signature.bind(*args, **kwargs)
-        bound.apply_defaults()
         arguments = {name: self._arguments[name].encode(value) for name, value in bound.arguments.items()}
+        return encode(_Call(self.name, arguments))
+
+    def with_defaults(self, command: bytes) -> bytes:
+        """Return a command with all its defaults, for replicas that run it again after the defaults have changed."""
+        given = msgspec.msgpack.decode(command, type=_Call).arguments
+        defaults = self._signature.bind_partial()
+        defaults.apply_defaults()
+        lacking = {name: value for name, value in defaults.arguments.items() if name not in given}
+        arguments = given | {name: self._arguments[name].encode(value) for name, value in lacking.items()}
         return encode(_Call(self.name, arguments))
 
     def decode(self, arguments: dict[str, bytes]) -> inspect.BoundArguments:
@@ -129,13 +140,25 @@ def methods_of(kind: type) -> dict[str, Method]:
     return methods
 
 
+def bind_call(instance: object, body: bytes) -> tuple[Method, Callable[[], object]] | None:
+    """Return the method that a command or question names, and a function that calls it. None if nothing fits."""
+    kind: type = type(instance)
+    try:
+        call = msgspec.msgpack.decode(body, type=_Call)
+        method = methods_of(kind)[call.method]
+        arguments = method.decode(call.arguments)
+    except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError):
+        return None
+    return method, partial(getattr(instance, method.name), *arguments.args, **arguments.kwargs)
+
+
 class ReplicatedClass:
-    """The state machine whose state is an object's fields, and whose commands and questions are its methods."""
+    """Runs the calls in the log on an object, as every replica does until the log carries changes (stored.py)."""
 
     def __init__(self, instance: object) -> None:
         self._instance = instance
         kind: type = type(instance)
-        self._methods = methods_of(kind)
+        methods_of(kind)
         self._fields = Fields(instance)
         # Both take time in proportion to the state, so they are kept until it changes.
         self._digest = cache(self._fields.digest)
@@ -169,14 +192,8 @@ class ReplicatedClass:
 
     def _answer(self, body: bytes, run: Callable[[Method, Callable[[], object]], Answer]) -> bytes:
         """Decode a call, have `run` make it, and return the encoded answer."""
-        try:
-            call = msgspec.msgpack.decode(body, type=_Call)
-            method = self._methods[call.method]
-            arguments = method.decode(call.arguments)
-        except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError):
-            # Replicas compare this text, so it has nothing that depends on the version of Python or msgspec.
-            return encode(NoResult("the class that the nodes run has no such method, or it takes other arguments"))
-        return encode(run(method, partial(getattr(self._instance, method.name), *arguments.args, **arguments.kwargs)))
+        bound = bind_call(self._instance, body)
+        return encode(NO_SUCH_METHOD if bound is None else run(*bound))
 
     def _change(self, method: Method, call: Callable[[], object]) -> Answer:
         """Make a call that may change the fields, and return its encoded result."""

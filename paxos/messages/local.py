@@ -3,6 +3,8 @@
 They are never sent over the network.
 """
 
+from collections.abc import Callable
+
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot, NodeName, Slot
@@ -183,6 +185,21 @@ class SendAfterCheck(LocalMessage, frozen=True):
     """The operation handler asks the consistency check to send these results once other replicas have the same."""
 
     results: tuple[tuple[str, Result], ...]
+
+
+class JobDone(LocalMessage, frozen=True):
+    """The actor tells the class handler what a runner has made of a job's first reads and first calls."""
+
+    machine: NodeName
+    answers: list[bytes]
+    outcomes: list[bytes]
+
+
+class RunJob(LocalMessage, frozen=True):
+    """The class handler asks the actor to call `work` on the thread of a class, and to pass on its result."""
+
+    machine: NodeName
+    work: Callable[[], JobDone]
 
 
 class Withdraw(LocalMessage, frozen=True):

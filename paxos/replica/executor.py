@@ -24,6 +24,7 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, Loader
 from redpaxos.paxos.machines.port import LeftoverMachine, Machine, SessionMachine, UpgradableMachine, batch_executor
 from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.sessions import (
     KEPT_RESULT_COUNT,
@@ -38,6 +39,7 @@ from redpaxos.paxos.storage.releases import require_known
 from redpaxos.paxos.storage.snapshot import split_into_parts
 from redpaxos.paxos.values import (
     Batch,
+    Change,
     CloseSession,
     DigestRequest,
     ExpireSession,
@@ -161,6 +163,7 @@ class Executor:
             name: machine for name, machine in machines.items() if isinstance(machine, SessionMachine)
         }
         self.leftover_machines = [machine for machine in machines.values() if isinstance(machine, LeftoverMachine)]
+        self.classes = {name: machine for name, machine in machines.items() if isinstance(machine, StoredClass)}
         store = machines.get(KEY_VALUE)
         self.key_value = store if isinstance(store, KeyValue) else None
         self._loader = Loader(machines, self.initial_digests, self.key_value)
@@ -211,12 +214,10 @@ class Executor:
                         continue
                     execute = self._execute_new if action.number >= session.end_number else self._execute_repeated
                     replies += zip(repeat(session.client), execute(session, action))
-                case OpenSession() if len(self.sessions) < SESSION_COUNT:
-                    # A client without a reply asks again, and the leader then tells it that there is no room.
-                    opened = Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",))
-                    replies.append((action.client, opened))
-                case CloseSession(session):
-                    self.sessions.close(session)
+                case Change():
+                    replies += self._execute_change(action, is_late=not is_current)
+                case OpenSession() | CloseSession():
+                    replies += self._open_or_close(action)
                 case ExpireSession(session, ends_at) if is_current:
                     self.sessions.expire(session, ends_at)
                 case DigestRequest():
@@ -317,6 +318,39 @@ class Executor:
         if release >= LOADING_RELEASE:
             self._execute_some.setdefault(LOADER, batch_executor(self._loader, release))
 
+    def _open_or_close(self, action: OpenSession | CloseSession) -> list[Reply]:
+        """Open or close a session, and return the reply if there is one."""
+        if isinstance(action, CloseSession):
+            self.sessions.close(action.session)
+            return []
+        if len(self.sessions) >= SESSION_COUNT:
+            # A client without a reply asks again, and the leader then tells it that there is no room.
+            return []
+        return [(action.client, Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",)))]
+
+    def _execute_change(self, change: Change, *, is_late: bool) -> list[Reply]:
+        """Apply what a call of a replicated class has changed, unless the call has a result or the change is stale."""
+        call = change.call
+        machine = self.classes.get(call.machine)
+        if machine is not None:
+            machine.met_count += 1
+            self.change_count += 1
+            if not call.bodies:
+                machine.apply(change.content)
+        session = self.sessions.enter(call, is_late=is_late)
+        if session is None:
+            return []
+        if machine is None or not session.awaits(call.number):
+            return [(session.client, result) for result in self._execute_repeated(session, call)]
+        if not session.has_room or self.sessions.remembered_bytes >= self._result_limit_bytes:
+            self.sessions.remember(call.session, call.number, (None,))
+            return [(session.client, refused(call))]
+        body = machine.apply(change.content)
+        if body is None:
+            return []
+        self.sessions.remember(call.session, call.number, (body,))
+        return [(session.client, executed(call.session, call.number, body))]
+
     def _execute_repeated(self, session: Session, run: Operations) -> Iterator[Result]:
         """Execute those of the operations that are new, while the session lasts.
 
@@ -340,6 +374,9 @@ class Executor:
 
         Stop if the session ends.
         """
+        if run.machine in self.classes and not self.classes[run.machine].takes_calls:
+            # These calls stay open, so the present leader runs them when their client sends them again.
+            return []
         self.change_count += 1
         is_missing = run.machine and run.machine not in self._execute_some
         if is_missing and len(self._missing_machines) < _MISSING_COUNT:

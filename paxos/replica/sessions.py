@@ -54,6 +54,10 @@ class Session(Struct, array_like=True):
         """Whether more operations may be executed before some are settled."""
         return self.result_bytes < KEPT_RESULT_BYTES and len(self.results) < KEPT_RESULT_COUNT
 
+    def awaits(self, number: int) -> bool:
+        """Return whether the operation with this number is neither executed, refused nor settled."""
+        return number >= self.first_unanswered and number not in self.results
+
     def result_of(self, operation: Operations) -> Result | None:
         """Return the result of the first of these operations, or None if it was not executed or is settled."""
         if operation.number not in self.results:

@@ -8,6 +8,7 @@ backups           hands out pages of a backup, and loads its log
 retention         which proposed values the log forgets, on request or by the settings
 decree_fast_path  decides an uncontested decree in fewer steps
 operations        change the state machines, within a session
+classes           runs the calls and reads of replicated classes
 queries           read the state machines without a write
 watches           read the state machines when they change
 answers           makes the answers to queries and watches, and limits those of one cycle

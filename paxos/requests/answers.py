@@ -39,12 +39,17 @@ class Answers:
     def ask_machine(self, number: int, ask: Callable[[], bytes]) -> Answer:
         """Return a machine's answer, or its error; a query changes nothing, so an error concerns only its client."""
         try:
-            body: object = ask()
-            if not isinstance(body, bytes) or len(body) > _BODY_BYTES:
-                raise ValueError(f"an answer of at most {_BODY_BYTES} bytes was expected")
+            body = ask()
         except BaseException as error:
             return failed(number, error)
-        return Answer(number, True, body, self._executor.end_slot)
+        return answer_with(number, body, self._executor.end_slot)
+
+
+def answer_with(number: int, body: object, end_slot: int) -> Answer:
+    """Return the answer that has this body, or an error if no frame can carry the body."""
+    if not isinstance(body, bytes) or len(body) > _BODY_BYTES:
+        return failed(number, ValueError(f"an answer of at most {_BODY_BYTES} bytes was expected"))
+    return Answer(number, True, body, end_slot)
 
 
 def failed(number: int, error: BaseException) -> Answer:

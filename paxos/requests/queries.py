@@ -18,7 +18,7 @@ the keep-alives that the leader did not write to the log (paxos/replica/session_
 Ongaro, "Consensus: Bridging Theory and Practice", section 6.4.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import assert_never, get_args
 
@@ -54,6 +54,7 @@ from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.wire import ReadLog, Result, ResultKind, Results
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.requests.answers import QUERY_BYTES, Answers, Asker, cannot_answer, no_such_machine
+from redpaxos.paxos.requests.classes import ClassQueue
 from redpaxos.paxos.requests.watches import WatchHandler
 
 QueryMessage = (
@@ -129,8 +130,15 @@ class QueryHandler:
     observes = Executed
 
     def __init__(
-        self, context: NodeContext, executor: Executor, end_slot: int, proposer: LogProposer | None = None
+        self,
+        context: NodeContext,
+        executor: Executor,
+        end_slot: int,
+        proposer: LogProposer | None = None,
+        classes: Mapping[str, ClassQueue] | None = None,
     ) -> None:
+        # The runners of replicated classes answer their reads, once enough is executed.
+        self._classes = classes or {}
         self._context = context
         self._executor = executor
         # None if this node never leads.
@@ -359,7 +367,10 @@ class QueryHandler:
             source, number = next(iter(self._ready))
             read = self._ready.pop((source, number))
             self._pending_bytes -= _query_bytes(read)
-            sends.append(self._answers.send(source, self._reply(read)))
+            if read.machine in self._classes and self._classes[read.machine].takes_reads:
+                sends += self._classes[read.machine].add_read(source, read).send
+            else:
+                sends.append(self._answers.send(source, self._reply(read)))
         return Effects(send=tuple(sends))
 
     # ---- as a follower -----------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.storage.cluster_id import ID_RELEASE
 
-TROUBLE_KINDS = ("disk_low", "sync_slow", "clock_apart", "redis_lost")
+TROUBLE_KINDS = ("disk_low", "sync_slow", "clock_apart", "redis_lost", "class_impaired")
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads see a part: wait for it, or run redpaxos restore again"
 )
@@ -359,6 +359,8 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
         yield "disk_low", f"its disk has {free / 1e6:,.0f} MB left, and the node stops when it is full: {advice}"
     if report.reconnected_lately:
         yield "redis_lost", f"it lost a connection to Redis lately: {report.loss or 'its log says why'}"
+    if report.classes:
+        yield "class_impaired", "; ".join(f"its class {name!r} {text}" for name, text in report.classes.items())
     usual = max((syncs.median_seconds for syncs in report.syncs.values()), default=0)
     longest = max((syncs.longest_seconds for syncs in report.syncs.values()), default=0)
     if usual > _USUAL_SYNC_SECONDS or longest > _LONGEST_SYNC_SECONDS:

@@ -93,6 +93,7 @@ class Report(Struct, frozen=True):
     sessions: int | None = None
     has_state: bool | None = None
     is_half_restored: bool | None = None
+    classes: dict[str, str] = {}  # What is wrong with each replicated class that is in trouble.
     leader_change_count: int | None = None
     leader_changes: tuple[LeaderChange, ...] = ()
     # Its proposer.

@@ -230,12 +230,12 @@ class ClientSession:
             self._resending.start()
 
     def _renew_or_expire(self) -> None:
-        """Send a keep-alive if the session has ephemerals and no other operation. Let an idle session expire."""
+        """Send a keep-alive if the session has ephemerals and nothing else renews it. Let an idle session expire."""
         if self.is_idle and self._keep_alive.is_in_doubt():
             self.number = 0
         if not self.number:
             return
-        if self.ephemerals and self._window.is_empty:
+        if self.ephemerals and self._window.has_only_calls:
             self._window.waiting[PendingOperation(is_internal=True)] = None
         self._flush()
         self._keep_alive.start()

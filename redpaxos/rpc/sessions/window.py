@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.rpc.futures import Reply
 
@@ -48,6 +49,11 @@ class Window:
     def is_empty(self) -> bool:
         """Whether no operation is waiting or unanswered."""
         return not (self.waiting or self.unanswered)
+
+    @property
+    def has_only_calls(self) -> bool:
+        """Whether all operations, if any, are under way to users' machines, whose methods may be slow to answer."""
+        return not self.waiting and all(pending.machine not in ("", KEY_VALUE) for pending in self.unanswered.values())
 
     def operations(self) -> tuple[PendingOperation, ...]:
         """Return all operations, the unanswered ones first."""

@@ -7,6 +7,7 @@ same state machines, so the histories of clients check those.
 import zlib
 from collections.abc import Callable, Iterable, Mapping
 from operator import itemgetter
+from typing import cast
 
 from msgspec import Struct
 
@@ -26,8 +27,9 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
 from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised
+from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.replica.sessions import Session, Sessions
-from redpaxos.paxos.values import Batch, CloseSession, ExpireSession, OpenSession, Operations, Tick, Upgrade
+from redpaxos.paxos.values import Batch, Change, CloseSession, ExpireSession, OpenSession, Operations, Tick, Upgrade
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 
 Machines = Mapping[str, Callable[[], Machine]]
@@ -184,6 +186,12 @@ class ReferenceReplica:
                     self._extend(action.session, is_late=is_late)
                     for number, command in enumerate(action.bodies, action.number):
                         executed += self._execute_operation(slot, action, number, command)
+                case Change(call, content) if not call.bodies:
+                    self.has_changed = True
+                    cast(StoredClass, self.machines[call.machine]).apply(content)
+                case Change(call, content):
+                    self._extend(call.session, is_late=is_late)
+                    executed += self._execute_operation(slot, call, call.number, call.bodies[0], content)
                 case Tick(revision) if not is_late:
                     self._tick(revision)
                 case Upgrade(release) if release > self.release:
@@ -235,7 +243,7 @@ class ReferenceReplica:
             state.ends_at = max(self._clock + state.expiry_milliseconds, state.ends_at + (1 if is_late else 0))
 
     def _execute_operation(
-        self, slot: int, run: Operations, number: int, command: bytes
+        self, slot: int, run: Operations, number: int, command: bytes, change: bytes = b""
     ) -> tuple[ExecutedOperation, ...]:
         """Execute one of these operations.
 
@@ -252,7 +260,13 @@ class ReferenceReplica:
         machine = self.machines.get(run.machine)
         if isinstance(machine, SessionMachine):
             machine.enter_session(run.session)
-        body = self._result(machine, command) if machine is not None else b""
+        body: bytes | None = b""
+        if isinstance(machine, StoredClass) and (change or not machine.takes_calls):
+            body = _applied(machine, change)
+        elif machine is not None:
+            body = self._result(machine, command)
+        if body is None:
+            return ()
         state.results[number] = body
         self.ephemeral.note(run.session, run.machine, command, body, self.release)
         done = ExecutedOperation(slot, run.machine, command, body)
@@ -271,6 +285,12 @@ class ReferenceReplica:
 
     def _checksum(self) -> int:
         return _checksum(self._clock, self.opened_count, self._sessions.items())
+
+
+def _applied(machine: StoredClass, change: bytes) -> bytes | None:
+    """Return the result of a change. A stale change has none, nor has a call that comes without a change."""
+    result = machine.apply(change) if change else None
+    return raised_body(result.type_name) if isinstance(result, Raised) else result
 
 
 def checksum_of(sessions: Sessions) -> int:

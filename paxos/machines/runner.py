@@ -1,0 +1,277 @@
+"""The runner: it has the user's object, calls its methods, and finds what they have changed.
+
+The runner shares nothing with the replica. It gets a *job* with the replica's state and the waiting reads and calls,
+and returns bytes. So a node can run it on another thread, where a slow method delays only its own class.
+"""
+
+from collections.abc import Callable
+from copy import copy
+from typing import ClassVar, get_origin, get_type_hints
+
+from msgspec import Struct
+from msgspec.msgpack import encode
+
+from redpaxos.paxos.machines.changes import (
+    CHANGE_BYTES,
+    FIRST_VERSION,
+    Edit,
+    Outcome,
+    Tables,
+    decode_edits,
+    next_version,
+)
+from redpaxos.paxos.machines.exact import Codec, Unknown
+from redpaxos.paxos.machines.live import LiveField, Places
+from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.machines.replicated import NO_SUCH_METHOD, Answer, Method, NoResult, bind_call
+
+# After so many bytes of answers, the other reads wait for the next job.
+_ANSWER_BYTES = 512 * 1024
+
+
+class UnstorableError(Exception):
+    """A field, or else a result, cannot be stored or loaded."""
+
+    def __init__(self, field: str, why: str) -> None:
+        super().__init__(f"field {field!r} {why}" if field else why)
+        self.field = field
+
+
+class Job(Struct, frozen=True):
+    """Reads and calls for a runner, with what brings the runner to the replica's version."""
+
+    version: int
+    # A copy of the replica's tables; None if the runner's own lack only the `missed` edits.
+    tables: Tables | None
+    missed: list[bytes]
+    reads: list[bytes]
+    calls: list[bytes]
+
+
+class Blueprint:
+    """The fields of a replicated class, and their first values."""
+
+    def __init__(self, instance: object) -> None:
+        hints = get_type_hints(type(instance), include_extras=True)
+        self.codecs = {name: Codec(hint) for name, hint in hints.items() if ClassVar not in (hint, get_origin(hint))}
+        self.instance = copy(instance)
+        self.first_tables = {edit.field: edit.written for edit in self.whole_state(instance)}
+
+    def whole_state(self, instance: object) -> list[Edit]:
+        """Return edits that write all fields of an object, which stays as it is. Raises UnstorableError."""
+        places = Places()
+        fields = [LiveField(name, codec, places, {}) for name, codec in self.codecs.items()]
+        for field in fields:
+            # No value of the user's is this one, so the whole field differs.
+            field.value = object()
+        return _edits(instance, fields, places)
+
+
+def _edits(instance: object, fields: list[LiveField], places: Places) -> list[Edit]:
+    """Return how the fields of an object differ from their tables. Raises UnstorableError."""
+    edits = []
+    for field in fields:
+        try:
+            edit = field.edit_for(getattr(instance, field.name))
+        except BaseException as error:
+            raise UnstorableError(field.name, f"cannot be stored ({Raised.of(error)})") from None
+        if edit is not None:
+            edits.append(edit)
+    if name := places.field_that_shares():
+        raise UnstorableError(name, "cannot be stored: it has an object that is in two places; store a copy")
+    if undeclared := getattr(instance, "__dict__", {}).keys() - {field.name for field in fields}:
+        raise UnstorableError(min(undeclared), "needs an annotation in the body of the class")
+    return edits
+
+
+class _LiveObject:
+    """The user's object, made from tables. A field without a table has its first value."""
+
+    def __init__(self, blueprint: Blueprint, tables: Tables) -> None:
+        self.instance = copy(blueprint.instance)
+        self._tables = tables
+        self._places = Places()
+        unknown: Unknown = {}
+        self._fields = {name: LiveField(name, codec, self._places, unknown) for name, codec in blueprint.codecs.items()}
+        for name, first in blueprint.first_tables.items():
+            table = tables.get(name) or dict(first)
+            try:
+                self._fields[name].load(table)
+            except BaseException as error:
+                raise UnstorableError(name, f"cannot be loaded ({Raised.of(error)})") from None
+        self._set_fields()
+
+    def follow(self, edit: Edit) -> bool:
+        """Apply another node's edit to its table and the object. Return False if the object must be made again."""
+        field = self._fields.get(edit.field)
+        if field is None or edit.field not in self._tables:
+            edit.apply_to(self._tables.setdefault(edit.field, {}))
+            return field is None
+        try:
+            field.follow(edit)
+        except BaseException:
+            # The table has the edit, and loading it tells what is wrong.
+            return False
+        self._set_fields()
+        return True
+
+    def edits(self) -> list[Edit]:
+        """Return what the last method has changed. Unless these edits are kept, the object must be made again."""
+        edits = _edits(self.instance, list(self._fields.values()), self._places)
+        self._set_fields()
+        return edits
+
+    def with_first_values(self, edits: list[Edit]) -> list[Edit]:
+        """Return the edits, after ones that write the fields that have no table yet.
+
+        So a first value stays what callers have seen, though another node or version may have another one.
+        """
+        lacking = [field for field in self._fields.values() if field.name not in self._tables]
+        return [Edit(field.name, [], dict(field.table), is_replaced=True) for field in lacking] + edits
+
+    def keep(self, edits: list[Edit]) -> None:
+        """Apply the object's own edits to the tables."""
+        for edit in edits:
+            edit.apply_to(self._tables.setdefault(edit.field, self._fields[edit.field].table))
+
+    def _set_fields(self) -> None:
+        for name, field in self._fields.items():
+            setattr(self.instance, name, field.value)
+
+
+class Runner:
+    """Runs the methods of one replicated class on one node, one job at a time."""
+
+    def __init__(self, blueprint: Blueprint) -> None:
+        self._blueprint = blueprint
+        self._tables: Tables = {}
+        # The version of the tables. After a job with calls it is ahead of the replica's.
+        self.version = FIRST_VERSION
+        # None if the object has to be made from the tables before the next method.
+        self._live: _LiveObject | None = None
+        # Why the object could not be made in the last job that tried; empty if it could.
+        self.problem = ""
+        # The method that is running, if any. Other threads may read this.
+        self.method = ""
+
+    def run(self, job: Job) -> tuple[list[bytes], list[bytes]]:
+        """Return the answers to the job's first reads, and the encoded outcomes of its first calls.
+
+        The reads come first, because they must not see changes that the log does not have yet.
+        """
+        self._catch_up(job)
+        self.problem = ""
+        self._load()
+        answers: list[bytes] = []
+        size = 0
+        for question in job.reads:
+            answers.append(encode(self._read(question)))
+            size += len(answers[-1])
+            if size >= _ANSWER_BYTES:
+                break
+        outcomes: list[bytes] = []
+        size = 0
+        for command in job.calls:
+            outcomes.append(encode(self._call(command)))
+            size += len(outcomes[-1])
+            if size >= CHANGE_BYTES:
+                break
+        return answers, outcomes
+
+    def _catch_up(self, job: Job) -> None:
+        self.version = job.version
+        if job.tables is not None:
+            self._tables = job.tables
+            self._live = None
+        for edit in (edit for encoded in job.missed for edit in decode_edits(encoded)):
+            if self._live is None:
+                edit.apply_to(self._tables.setdefault(edit.field, {}))
+            elif not self._live.follow(edit):
+                self._live = None
+
+    def _load(self) -> _LiveObject | None:
+        """Return the object, or None if this version of the class cannot load the state."""
+        if self._live is None and not self.problem:
+            try:
+                self._live = _LiveObject(self._blueprint, self._tables)
+            except UnstorableError as error:
+                self.problem = f"this node's version of the class does not fit the stored state: {error}"
+        return self._live
+
+    def _read(self, question: bytes) -> Answer:
+        """Call a read, and undo what it has changed. For any other method, only answer that it exists."""
+        live = self._load()
+        if live is None:
+            return NoResult(self.problem)
+        bound = _bound(live.instance, question)
+        if isinstance(bound, NoResult):
+            return bound
+        method, call = bound
+        if not method.is_read:
+            return b""
+        result = self._result(method, call)
+        try:
+            changed = [edit.field for edit in live.edits()]
+        except UnstorableError as error:
+            changed = [error.field]
+        if changed:
+            self._live = None
+            return NoResult(f"it is marked as a read, but changed field {changed[0]!r}; the change was undone")
+        return NoResult(f"it raised {result}", result) if isinstance(result, Raised) else result
+
+    def _call(self, command: bytes) -> Outcome:
+        """Call a method, and keep what it has changed if that can be stored."""
+        live = self._load()
+        if live is None:
+            return self._rejection(NoResult(self.problem))
+        bound = _bound(live.instance, command)
+        if isinstance(bound, NoResult):
+            return self._rejection(bound)
+        result = self._result(*bound)
+        try:
+            edits = live.with_first_values(live.edits())
+            encoded = encode(edits) if edits else b""
+            _check_size(edits, len(encoded), len(result))
+        except UnstorableError as error:
+            self._live = None
+            return self._rejection(NoResult(f"{error}; the call was undone"))
+        outcome = Outcome(self.version, encoded, result if isinstance(result, Raised) else encode(result))
+        if edits:
+            live.keep(edits)
+            self.version = next_version(self.version, encoded)
+        return outcome
+
+    def _rejection(self, reason: NoResult) -> Outcome:
+        """Return the outcome of a call that has changed nothing. The log carries it too, so that it stays true."""
+        return Outcome(self.version, b"", encode(reason))
+
+    def _result(self, method: Method, call: Callable[[], object]) -> bytes | Raised:
+        """Return a method's encoded result, or whatever it raises."""
+        self.method = method.name
+        try:
+            return method.result.encode(call())
+        except BaseException as error:
+            return Raised.of(error)
+        finally:
+            self.method = ""
+
+
+def _bound(instance: object, body: bytes) -> tuple[Method, Callable[[], object]] | NoResult:
+    """Return a call's method and a function that calls it, or why there is none."""
+    try:
+        return bind_call(instance, body) or NO_SUCH_METHOD
+    except BaseException as error:
+        # Decoding an argument may run the user's code.
+        return NoResult(f"its arguments cannot be decoded ({Raised.of(error)})")
+
+
+def _check_size(edits: list[Edit], edit_bytes: int, result_bytes: int) -> None:
+    """Raise UnstorableError if one slot cannot carry a call's edits and its result."""
+    size = edit_bytes + result_bytes
+    if size <= CHANGE_BYTES:
+        return
+    limit = f"one call may change and return {CHANGE_BYTES} bytes, and this one has {size}"
+    if result_bytes > edit_bytes:
+        raise UnstorableError("", f"its result is too large: {limit}")
+    largest = max(edits, key=lambda edit: len(encode(edit)))
+    raise UnstorableError(largest.field, f"has changed too much: {limit}")

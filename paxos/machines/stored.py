@@ -1,0 +1,195 @@
+"""The state machine of a replicated class: it stores the fields as bytes, and applies the changes in the log.
+
+It runs no code of the class. The leader's runner does that (paxos/machines/runner.py).
+
+Before the turn to release 5 the log carries calls, and every replica runs them (paxos/machines/replicated.py). What
+they have made is the *old state*. The leader ends it by the *conversion*: a change that carries all fields. An old
+state that cannot be stored stays, and its calls go on as before.
+"""
+
+import zlib
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
+from itertools import chain, tee
+
+from msgspec.msgpack import decode, encode
+
+from redpaxos.paxos.machines.changes import (
+    CHANGE_BYTES,
+    CHANGES_RELEASE,
+    FIRST_VERSION,
+    Edit,
+    Outcome,
+    Tables,
+    decode_edits,
+    decode_outcome,
+    next_version,
+)
+from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.machines.replicated import NoResult, ReplicatedClass
+from redpaxos.paxos.machines.runner import Blueprint, Job, Runner, UnstorableError
+from redpaxos.paxos.storage.snapshot import split_into_parts
+
+# The first part of a snapshot of tables begins with this byte, with which no MessagePack of an old state begins.
+_OF_TABLES = b"\xc1"
+# So much of the latest edits is kept. A runner that is further behind gets all tables.
+_RECENT_BYTES = 4 * 1024 * 1024
+_EDIT_BYTES = 128
+_ENTRY_BYTES = 16
+_NOT_HERE = encode(NoResult("a replica does not run the methods of this class"))
+
+
+class StoredClass:
+    """The state of one replicated class in one replica."""
+
+    def __init__(self, instance: object) -> None:
+        """Raises TypeError if the object's class cannot be replicated."""
+        self._instance = instance
+        # Runs the calls in the log; None from the first change on.
+        self._old: ReplicatedClass | None = ReplicatedClass(instance)
+        # Whether calls in the log, or a snapshot of them, have made the state.
+        self.has_old_state = False
+        try:
+            self.blueprint = Blueprint(instance)
+        except UnstorableError as error:
+            raise TypeError(str(error)) from None
+        self._release = 1
+        self._tables: Tables = {}
+        self._version = FIRST_VERSION
+        # The sum of the checksums of all entries.
+        self._checksum = 0
+        # The latest encoded edits, each with the version before it, and their size.
+        self._recent: deque[tuple[int, bytes]] = deque()
+        self._recent_bytes = 0
+        # How many changes the log has had for this machine since the start, also those that did nothing.
+        self.met_count = 0
+
+    @property
+    def takes_calls(self) -> bool:
+        """Whether a call in the log is run. After the first change only a deposed leader can have proposed one."""
+        return self._old is not None
+
+    @property
+    def version(self) -> int:
+        """The version of the state. An old state has its digest as its version."""
+        return self._version if self._old is None else self._old.digest()
+
+    def apply(self, content: bytes) -> bytes | Raised | None:
+        """Apply the content of a change, and return its result; None if the change is *stale*: of another version."""
+        outcome = decode_outcome(content)
+        if outcome.base != self.version:
+            return None
+        if outcome.edits:
+            self._edit(outcome)
+        return outcome.result
+
+    def _edit(self, outcome: Outcome) -> None:
+        for edit in decode_edits(outcome.edits):
+            self._edit_table(edit)
+        self._version = next_version(outcome.base, outcome.edits)
+        if not self.has_old_state:
+            self._recent.append((outcome.base, outcome.edits))
+            self._recent_bytes += len(outcome.edits) + _EDIT_BYTES
+        while self._recent_bytes > _RECENT_BYTES:
+            _, oldest = self._recent.popleft()
+            self._recent_bytes -= len(oldest) + _EDIT_BYTES
+        self._drop_old()
+
+    def _edit_table(self, edit: Edit) -> None:
+        table = self._tables.setdefault(edit.field, {})
+        lost = table.keys() if edit.is_replaced else {*edit.removed, *edit.written}
+        self._checksum -= sum(zlib.crc32(key + table[key]) for key in lost if key in table)
+        self._checksum += sum(zlib.crc32(key + value) for key, value in edit.written.items())
+        edit.apply_to(table)
+
+    def _drop_old(self) -> None:
+        self._old = None
+        self._instance = None
+        self.has_old_state = False
+
+    def conversion(self) -> bytes:
+        """Return the content of the change that ends the old state. Raises UnstorableError if there can be none."""
+        edits = encode(self.blueprint.whole_state(self._instance))
+        if len(edits) > CHANGE_BYTES:
+            raise UnstorableError("", f"its fields have {len(edits)} bytes, and one change may have {CHANGE_BYTES}")
+        return encode(Outcome(self.version, edits, b""))
+
+    def job_for(self, runner_version: int, reads: list[bytes], calls: list[bytes]) -> Job:
+        """Return a job on the present state, which must be no old one, for a runner that has this version."""
+        missed: list[bytes] = []
+        reached = self._version
+        for base, edits in reversed(self._recent):
+            if reached == runner_version:
+                break
+            missed.append(edits)
+            reached = base
+        if reached == runner_version:
+            return Job(self._version, None, missed[::-1], reads, calls)
+        return Job(self._version, self._copy_of_tables(), [], reads, calls)
+
+    def _copy_of_tables(self) -> Tables:
+        return {field: table.copy() for field, table in self._tables.items()}
+
+    # ---- the port of state machines ----------------------------------------------------------------------------------
+
+    def turn_to(self, release: int) -> None:
+        """Note the cluster's release."""
+        self._release = release
+
+    def execute(self, command: bytes) -> bytes:
+        """Run a call on the old state."""
+        if self._old is None:
+            return _NOT_HERE
+        self.has_old_state = True
+        return self._old.execute(command)
+
+    def query(self, question: bytes) -> bytes:
+        """Run a read on the caller's thread. A node does that only for an old state, and a checker for any."""
+        if self._old is not None:
+            return self._old.query(question)
+        (answer,), _ = self._own_runner.run(self.job_for(self._own_runner.version, [question], []))
+        return answer
+
+    @cached_property
+    def _own_runner(self) -> Runner:
+        return Runner(self.blueprint)
+
+    def waiter(self, question: bytes) -> Callable[[], bytes]:
+        """Return a function that answers at once, since no method waits."""
+        runs_here = self.has_old_state or self._release < CHANGES_RELEASE
+        return lambda: self.query(question) if runs_here else _NOT_HERE
+
+    def digest(self) -> int:
+        """Return a checksum of the version and all entries."""
+        return self.version ^ self._checksum
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the state in parts. A class that was never called has none, so that any version of it fits."""
+        if self._old is not None:
+            is_needed = self.has_old_state or self._release < CHANGES_RELEASE
+            return self._old.snapshot() if is_needed else iter(())
+        tables = self._copy_of_tables()
+        entries, measured = tee((field, *entry) for field, table in tables.items() for entry in table.items())
+        sizes = (_ENTRY_BYTES + len(field) + len(key) + len(value) for field, key, value in measured)
+        return chain([_OF_TABLES + encode(self._version)], split_into_parts(entries, sizes))
+
+    def restore(self, parts: Iterable[bytes]) -> None:
+        """Load tables, or an old state."""
+        rest = iter(parts)
+        first = next(rest, b"")
+        if first.startswith(_OF_TABLES):
+            self._restore_tables(decode(first[1:], type=int), rest)
+        elif first and self._old is not None:
+            self._old.restore(chain([first], rest))
+            self.has_old_state = self._old.digest() != FIRST_VERSION
+
+    def _restore_tables(self, version: int, parts: Iterable[bytes]) -> None:
+        if self._release < CHANGES_RELEASE:
+            raise ValueError(f"its state needs release {CHANGES_RELEASE}, and the cluster runs as {self._release}")
+        self._drop_old()
+        self._version = version
+        for part in parts:
+            for field, key, value in decode(part, type=list[tuple[str, bytes, bytes]]):
+                self._tables.setdefault(field, {})[key] = value
+                self._checksum += zlib.crc32(key + value)

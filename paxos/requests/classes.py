@@ -1,0 +1,224 @@
+"""Hands the calls and reads of replicated classes to their runners, and proposes what the calls have changed.
+
+Each class has one runner on each node (paxos/machines/runner.py), which gets one job at a time:
+- A job has all reads and calls that wait. It begins on the replica's state, so reads see only what is executed.
+- The leader gives it calls only when the slots of former leaders are executed, which may have their results.
+- The leader proposes each change under its call's session and number, so a call counts once, however often it runs.
+- The next job begins when these changes are executed.
+
+A change that does not fit the replica's version is *stale*. It does nothing and leaves no result in the session. So its
+call is still open: this leader runs it again, or the client sends it to the next leader.
+"""
+
+from collections import deque
+from functools import partial
+from itertools import islice
+from typing import assert_never, get_args
+
+from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, Send, sending_local
+from redpaxos.paxos.machines.changes import CHANGES_RELEASE
+from redpaxos.paxos.machines.runner import Job, Runner, UnstorableError
+from redpaxos.paxos.machines.stored import StoredClass
+from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, RunJob
+from redpaxos.paxos.messages.reads import Read
+from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.requests.answers import QUERY_BYTES, Asker, answer_with, cannot_answer
+from redpaxos.paxos.values import Change, Operations, merge_operations, operations_size
+
+ClassMessage = JobDone | Elected | Deposed
+
+# The report names a class whose job has taken longer.
+_SLOW_MILLISECONDS = 2000
+# A job has no more reads than this, because it may answer only the first ones.
+_READ_COUNT = 1000
+
+
+def _run(name: str, runner: Runner, job: Job) -> JobDone:
+    return JobDone(name, *runner.run(job))
+
+
+class ClassQueue:
+    """What waits for the runner of one class on one node."""
+
+    def __init__(self, name: str, machine: StoredClass, context: NodeContext, executor: Executor) -> None:
+        self._name = name
+        self._machine = machine
+        self._context = context
+        self._executor = executor
+        self._runner = Runner(machine.blueprint)
+        # The calls and reads that have no result yet, in order. The first ones may be in the present job.
+        self._calls: deque[Operations] = deque()
+        self._reads: dict[Asker, Read] = {}
+        self._waiting_bytes = 0
+        # When the present job began, by this node's clock; None if the runner has no job.
+        self._job_began_at: int | None = None
+        # How many calls of this term the job has, and the end of the log in the state on which it began.
+        self._job_call_count = 0
+        self._job_end_slot = 0
+        # All changes that this leader has proposed are executed when the machine has met so many.
+        self._awaited_count = 0
+        # Whether the runner has had a job in this term, so that it has tried to load the state.
+        self._has_run = False
+        # Why this leader cannot convert the machine's old state; empty if it has found no reason.
+        self._why_old = ""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether too much waits for this class. Other classes, keys and locks have their own room."""
+        return self._waiting_bytes > self._context.settings.waiting_bytes
+
+    @property
+    def takes_reads(self) -> bool:
+        """Whether reads go to the runner, and not to the replica."""
+        has_turned = max(self._context.releases.cluster, self._executor.release) >= CHANGES_RELEASE
+        return has_turned and not self._machine.has_old_state
+
+    @property
+    def trouble(self) -> str:
+        """What an operator should know of this class; empty if nothing."""
+        began_at = self._job_began_at
+        busy_milliseconds = 0 if began_at is None else self._context.time.milliseconds - began_at
+        if busy_milliseconds >= _SLOW_MILLISECONDS:
+            where = f"{self._runner.method}()" if self._runner.method else "loading or storing its fields"
+            return f"has been busy for {busy_milliseconds // 1000} s, now in {where}; its calls and reads wait"
+        if self._why_old and self._machine.has_old_state:
+            return f"still runs on every node, and has to be deterministic, because {self._why_old}"
+        return f"rejects its calls, because {self._runner.problem}" if self._runner.problem else ""
+
+    def add_calls(self, run: Operations) -> None:
+        """Take new operations, as the leader."""
+        for place in range(len(run.bodies)):
+            call = run.part(place, place + 1)
+            self._calls.append(call)
+            self._waiting_bytes += operations_size(call)
+
+    def add_read(self, client: str, read: Read) -> Effects:
+        """Take a read for which the replica has executed enough, or refuse it if too much waits."""
+        if (client, read.number) in self._reads:
+            return NOTHING
+        if self.is_full:
+            return cannot_answer([(client, read.number)])
+        self._reads[client, read.number] = read
+        self._waiting_bytes += QUERY_BYTES + len(read.question)
+        return NOTHING
+
+    def end_term(self) -> None:
+        """Drop the calls, which their clients send to the next leader, and stop waiting for their changes."""
+        self._take_calls()
+        self._job_call_count = 0
+        self._awaited_count = 0
+        self._has_run = False
+        self._why_old = ""
+
+    def go_on(self, *, is_leading: bool) -> Effects:
+        """Begin the next job if one is due. `is_leading` if this node leads, and has executed all former slots."""
+        if self._job_began_at is not None or self._machine.met_count < self._awaited_count:
+            return NOTHING
+        has_turned = self._executor.release >= CHANGES_RELEASE
+        effects = NOTHING
+        if is_leading and (self._machine.has_old_state or not has_turned):
+            effects = self._convert() if has_turned and not self._why_old else self._propose_calls()
+            is_leading = False
+        if not self.takes_reads:
+            # The old state of a backup has come since these reads did. Their clients ask again.
+            return effects + cannot_answer([asker for asker, _ in self._take_reads(len(self._reads))])
+        calls = self._open_calls() if is_leading and self._calls else []
+        is_first = is_leading and not self._has_run and not self._machine.takes_calls
+        return effects + self._begin_job(calls) if calls or self._reads or is_first else effects
+
+    def _convert(self) -> Effects:
+        """Propose the whole old state as a change. If it cannot be stored, it stays for the rest of this term."""
+        try:
+            content = self._machine.conversion()
+        except UnstorableError as error:
+            self._why_old = str(error)
+            return self._propose_calls()
+        return self._propose([Change(Operations(0, 0, 0, self._name, ()), content)])
+
+    def _propose_calls(self) -> Effects:
+        """Propose the calls themselves, for every replica to run on its old state."""
+        return sending_local(Propose(merge_operations(self._take_calls()))) if self._calls else NOTHING
+
+    def _propose(self, changes: list[Change]) -> Effects:
+        self._awaited_count = self._machine.met_count + len(changes)
+        return sending_local(Propose(tuple(changes)))
+
+    def _open_calls(self) -> list[bytes]:
+        """Drop the calls that have a result, or for which no client waits any more. Return the others."""
+        for call in self._take_calls():
+            session = self._executor.sessions.find(call.session)
+            if session is not None and session.awaits(call.number):
+                self.add_calls(call)
+        return [call.bodies[0] for call in self._calls]
+
+    def _take_calls(self) -> list[Operations]:
+        calls = list(self._calls)
+        self._calls.clear()
+        self._waiting_bytes -= sum(map(operations_size, calls))
+        return calls
+
+    def _take_reads(self, count: int) -> list[tuple[Asker, Read]]:
+        taken = list(islice(self._reads.items(), count))
+        for asker, read in taken:
+            del self._reads[asker]
+            self._waiting_bytes -= QUERY_BYTES + len(read.question)
+        return taken
+
+    def _begin_job(self, calls: list[bytes]) -> Effects:
+        questions = [read.question for read in islice(self._reads.values(), _READ_COUNT)]
+        job = self._machine.job_for(self._runner.version, questions, calls)
+        self._job_began_at = self._context.time.milliseconds
+        self._job_call_count = len(calls)
+        self._job_end_slot = self._executor.end_slot
+        self._has_run = True
+        return sending_local(RunJob(self._name, partial(_run, self._name, self._runner, job)))
+
+    def end_job(self, done: JobDone) -> Effects:
+        """Send the job's answers, and propose its changes unless the term of their calls has ended."""
+        self._job_began_at = None
+        answered = zip(self._take_reads(len(done.answers)), done.answers, strict=True)
+        sends = [
+            Send(client, answer_with(number, body, self._job_end_slot)) for ((client, number), _), body in answered
+        ]
+        changes = list(map(Change, islice(self._calls, self._job_call_count), done.outcomes))
+        effects = Effects(send=tuple(sends))
+        return effects + self._propose(changes) if changes else effects
+
+
+class ClassHandler:
+    """Drives the runners of all classes on one node. The handlers of operations and queries fill `queues`."""
+
+    handles = get_args(ClassMessage)
+
+    def __init__(self, context: NodeContext, executor: Executor) -> None:
+        self._executor = executor
+        self.queues = {name: ClassQueue(name, machine, context, executor) for name, machine in executor.classes.items()}
+        # The leader runs calls when every slot below is executed; END_SLOT while this node does not lead.
+        self._ready_slot = END_SLOT
+
+    def handle(self, source: str, message: ClassMessage) -> Effects:
+        """Take the outcome of a job, or begin or end a term."""
+        match message:
+            case JobDone():
+                return self.queues[message.machine].end_job(message)
+            case Elected() | Deposed():
+                self._ready_slot = message.free_slot if isinstance(message, Elected) else END_SLOT
+                for queue in self.queues.values():
+                    queue.end_term()
+                return NOTHING
+            case _:
+                assert_never(message)
+
+    def flush(self) -> Effects:
+        """End the cycle before the proposer does: begin the jobs that are due."""
+        is_leading = self._executor.end_slot >= self._ready_slot
+        effects = NOTHING
+        for queue in self.queues.values():
+            effects += queue.go_on(is_leading=is_leading)
+        return effects
+
+    def troubles(self) -> dict[str, str]:
+        """Return what an operator should know, by the name of the class's machine."""
+        return {name: trouble for name, queue in self.queues.items() if (trouble := queue.trouble)}
