@@ -10,7 +10,7 @@ stored      the machine of such a class: its fields as bytes
 changes     what the log carries for that machine, and its versions
 runner      calls the methods of the class, outside the replica
 live        finds what a method has changed in one field
-noting      dicts that note which keys a method uses
+noting      notes which keys a method uses, and which objects it changes or shares
 exact       encodes values so that they come back the same
 loading     saves users' machines for a backup, and loads them into a new cluster
 kv/         the key-value store

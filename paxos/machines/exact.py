@@ -235,7 +235,7 @@ def is_record(kind: type) -> bool:
 
 
 @cache
-def _declared(record: type) -> dict[str, Field]:
+def declared_fields(record: type) -> dict[str, Field]:
     """Return the fields of a record by name."""
     fields: Iterable[Field] = type_info(record).fields  # type: ignore[attr-defined]
     return {field.name: field for field in fields}
@@ -244,13 +244,13 @@ def _declared(record: type) -> dict[str, Field]:
 @cache
 def _codecs(record: type) -> dict[str, Codec]:
     hints = get_type_hints(record, include_extras=True)
-    return {name: _codec_of(hints.get(name, Any)) for name in _declared(record)}
+    return {name: _codec_of(hints.get(name, Any)) for name in declared_fields(record)}
 
 
 def _attributes(record: Any) -> dict[str, object]:
     """Return the attributes that are a record's state: all but cached properties and undeclared private ones."""
     kind = record.__class__
-    attributes = {name: getattr(record, name) for name in _declared(kind)}
+    attributes = {name: getattr(record, name) for name in declared_fields(kind)}
     for name in getattr(record, "__dict__", attributes).keys() - attributes.keys():
         is_cache = name.startswith("_") or isinstance(getattr(kind, name, None), cached_property)
         if not is_cache:
@@ -265,8 +265,8 @@ def _dump_attributes(record: Any, unknown: Unknown) -> tuple[dict[str, bytes], d
     declared = dict(kept)
     added = {}
     for name, value in sorted(_attributes(record).items()):
-        if name in _declared(kind):
-            declared[_declared(kind)[name].encode_name] = _codecs(kind)[name].dump(value, unknown)
+        if name in declared_fields(kind):
+            declared[declared_fields(kind)[name].encode_name] = _codecs(kind)[name].dump(value, unknown)
         else:
             added[name] = _codec_of(Any).dump(value, unknown)
     return declared, added
@@ -276,16 +276,16 @@ def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
     """Make a record without its constructor, whose `__post_init__` has run on these values before."""
     declared, added = content
     attributes = {name: _codec_of(Any).load(encoded, unknown) for name, encoded in added.items()}
-    for name, field in _declared(kind).items():
+    for name, field in declared_fields(kind).items():
         if field.encode_name in declared:
             attributes[name] = _codecs(kind)[name].load(declared.pop(field.encode_name), unknown)
         elif name not in attributes:
             attributes[name] = _default_of(field)
     # A Struct cannot be made without its constructor. A record may be frozen.
     is_struct = issubclass(kind, Struct)
-    record = kind(**{name: attributes[name] for name in _declared(kind)}) if is_struct else object.__new__(kind)
+    record = kind(**{name: attributes[name] for name in declared_fields(kind)}) if is_struct else object.__new__(kind)
     for name, value in attributes.items():
-        if is_struct and name in _declared(kind):
+        if is_struct and name in declared_fields(kind):
             msgspec.structs.force_setattr(record, name, value)
         elif is_struct:
             vars(record)[name] = value
@@ -310,7 +310,7 @@ def _note_unknown(value: Any, plain: bytes | Raw, unknown: Unknown) -> None:
     if is_record(kind) and not getattr(config, "array_like", False):
         stored = decode(plain, type=dict[str, Raw])
         stored.pop(getattr(config, "tag_field", ""), None)
-        fields = [field for field in _declared(kind).values() if field.encode_name in stored]
+        fields = [field for field in declared_fields(kind).values() if field.encode_name in stored]
         parts = [(getattr(value, field.name), stored.pop(field.encode_name)) for field in fields]
         if stored:
             unknown[id(value)] = (value, {name: bytes(raw) for name, raw in stored.items()})

@@ -7,7 +7,7 @@ processes.
 import zlib
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from copy import copy
+from copy import copy, deepcopy
 from dataclasses import is_dataclass
 from datetime import datetime
 from functools import cache, cached_property
@@ -80,7 +80,9 @@ class Fields:
         for name, annotation in self._annotations.items():
             # With a copy, the nodes of one process do not share a default in the body of the class.
             first = getattr(owner, name)
-            setattr(owner, name, self._same(name, annotation.copy(first), first))
+            restored = annotation.copy(first)
+            is_same = _shape(restored, set()) == _shape(first, set())
+            setattr(owner, name, restored if is_same else deepcopy(first))
         self._first_checksums = self._checksums()
 
     def digest(self) -> int:
@@ -124,15 +126,6 @@ class Fields:
     def _checksums(self) -> dict[str, int]:
         seen: set[int] = set()
         return {name: zlib.crc32(_shape(value, seen)) for name, value in sorted(self._values().items())}
-
-    @staticmethod
-    def _same(name: str, restored: object, value: object) -> object:
-        """Return the restored copy of a field's value. Raise TypeError if a method could tell the two apart."""
-        if _shape(restored, set()) != _shape(value, set()):
-            raise TypeError(
-                f"field {name!r} would come back from a snapshot as another value: give it exactly the annotated types"
-            )
-        return restored
 
 
 def _looks_like_field(name: str, value: object) -> bool:

@@ -3,57 +3,26 @@
 A table begins with its *head*. For a dict, list or set the head is the empty collection, and each entry or item
 follows under a key of its own. Any other value is whole in the head.
 
-Of a dict, only the entries that the method has used are compared. Other fields are compared whole. A *fingerprint*
-tells quickly that a value is unchanged; only a value with another fingerprint is encoded.
+Of a dict, only the entries that the method has used are compared. Other fields are compared whole, because functions
+such as `heappop` reach into a list unnoticed. Only a value that no longer matches its fingerprint is encoded.
 """
 
-import pickle
-from collections import Counter, defaultdict
+from collections import defaultdict
 from contextlib import suppress
-from itertools import count, islice
+from itertools import compress, count, islice
+from operator import is_not
 from typing import Any
 
 from msgspec.msgpack import decode, encode
 
 from redpaxos.paxos.machines.changes import Edit, Table, edit_between
 from redpaxos.paxos.machines.exact import SCALARS, Codec, Unknown, is_same, pairs_of, parts_of
-from redpaxos.paxos.machines.noting import NotingDict, ignore, noting
+from redpaxos.paxos.machines.noting import Fingerprint, NotingDict, Places, ignore, noting
 
 _HEAD = b""
 _ABSENT = object()
-# Stands for the field itself where other places are the keys of its dict.
+# A *place* is a key of the field's dict, a position in its list, or this, which stands for the whole field.
 _WHOLE = object()
-
-
-class Places:
-    """Counts in how many places of the state each mutable object is. Bytes cannot bring one back in two places."""
-
-    def __init__(self) -> None:
-        self._counts = Counter[int]()
-        # The objects that were counted twice since the last check, each with the field that got it last.
-        self._suspects: dict[int, str] = {}
-
-    def add(self, field: str, parts: list[object]) -> list[object]:
-        """Count the mutable ones of these objects, and return them. The caller keeps them until it removes them."""
-        mutable = [part for part in parts if type(part).__hash__ in (None, object.__hash__)]
-        for part in mutable:
-            self._counts[id(part)] += 1
-            if self._counts[id(part)] > 1:
-                self._suspects[id(part)] = field
-        return mutable
-
-    def remove(self, mutable: list[object]) -> None:
-        """Stop counting what add() has returned."""
-        for part in mutable:
-            self._counts[id(part)] -= 1
-            if not self._counts[id(part)]:
-                self._counts.pop(id(part))
-
-    def field_that_shares(self) -> str:
-        """Return a field that has got an object which is also in another place; empty if there is none."""
-        suspects = self._suspects
-        self._suspects = {}
-        return next((field for number, field in suspects.items() if self._counts[number] > 1), "")
 
 
 class LiveField:
@@ -74,7 +43,7 @@ class LiveField:
         # The items of a list, as the table has them.
         self._items: list[object] = []
         # By place: the fingerprint of what is there, and its mutable objects. A dict's entry has none until it is used.
-        self._fingerprints: dict[object, object] = {}
+        self._fingerprints: dict[Any, Fingerprint] = {}
         self._mutable: dict[object, list[object]] = {}
         # The keys of a dict that this call has used, each with its value before; and the keys that it has removed.
         self._used: dict[object, object] = {}
@@ -87,17 +56,21 @@ class LiveField:
         self.table = table
         value = self._codec.load(table[_HEAD], self._unknown)
         self._is_split = _is_collection(value) and not value
-        entries = list(islice(table.items(), 1, None))
-        keys = [key for key, _ in entries]
+        entries = dict(islice(table.items(), 1, None))
         self._stored_keys = {}
-        if entries and isinstance(value, dict):
-            self._write_entries(value, dict(entries))
+        if isinstance(value, dict):
+            self._write_entries(value, entries)
         elif entries:
             # An item of a set is its own key. The annotation may have changed from one collection to another.
-            items = [self._codec.items.load(item or key, self._unknown) for key, item in entries]
+            items = [self._codec.items.load(item or key, self._unknown) for key, item in entries.items()]
             value = type(value)(items)
-            self._stored_keys = dict(zip(items, keys, strict=True)) if isinstance(value, set) else {}
-        self._begin_with(value)
+            was_list = all(entries.values())
+            if was_list != isinstance(value, list):
+                self._is_split = False
+            if isinstance(value, set):
+                self._stored_keys = dict(zip(items, entries, strict=True))
+        has_positions = self._is_split and isinstance(value, list)
+        self._begin_with(value, self._first_position() if has_positions else 0)
 
     def follow(self, edit: Edit) -> None:
         """Apply another node's edit to the table and the value."""
@@ -127,7 +100,7 @@ class LiveField:
         for part in parts_of(value) if self._unknown else ():
             self._unknown.pop(id(part), None)
 
-    def _begin_with(self, value: Any) -> None:
+    def _begin_with(self, value: Any, first_position: int) -> None:
         """Take this value as the one that the table stores. A dict gets a stand-in that notes the keys in use."""
         for place in list(self._mutable):
             self._forget(place)
@@ -136,15 +109,25 @@ class LiveField:
             self.value.note_removal = ignore
         self._used = {}
         self._removed.clear()
-        self._items = list(value) if type(value) is list else []
+        self._items = []
         self.value = value
-        if self._is_split and isinstance(value, dict):
+        if not self._is_split or type(value) is set:
+            self._remember(_WHOLE, value)
+        elif type(value) is list:
+            self._items = list(value)
+            self._count_collection([value])
+            for position, item in enumerate(value, first_position):
+                self._remember(position, item)
+        else:
             self.value = noting(value)
             self.value.note = self._note
             self.value.note_removal = self._removed.add
-            self._mutable[_WHOLE] = self._places.add(self.name, [value, self.value])
-        else:
-            self._remember(_WHOLE, value)
+            self._count_collection([value, self.value])
+
+    def _count_collection(self, objects: list[object]) -> None:
+        """Count the field's list or dict itself, whose items and entries are places of their own."""
+        self._forget(_WHOLE)
+        self._mutable[_WHOLE] = self._places.add(self.name, objects)
 
     def _note(self, key: object) -> None:
         """Remember an entry of the dict as it is before the method uses it."""
@@ -156,27 +139,19 @@ class LiveField:
             self._remember(key, value)
 
     def _remember(self, place: object, value: object) -> None:
+        """Remember what is in a place now, and count its mutable objects."""
         self._forget(place)
-        if type(value) not in SCALARS:
-            self._fingerprints[place] = self._fingerprint(value)
-            self._mutable[place] = self._places.add(self.name, parts_of(value))
+        parts = parts_of(value)
+        if parts:
+            self._fingerprints[place] = Fingerprint(parts)
+            self._mutable[place] = self._places.add(self.name, parts)
 
     def _forget(self, place: object) -> None:
         self._fingerprints.pop(place, None)
         self._places.remove(self._mutable.pop(place, []))
 
-    def _fingerprint(self, value: object) -> object:
-        """Return something that is equal to an earlier fingerprint only if the value has not changed."""
-        try:
-            return pickle.dumps(value)
-        except Exception:
-            # Pickle does not know classes that a function defines. A new object differs from every fingerprint.
-            return object()
-
     def _is_unchanged(self, place: object, value: object, former: object) -> bool:
-        if value is not former:
-            return False
-        return type(value) in SCALARS or self._fingerprint(value) == self._fingerprints[place]
+        return value is former and (type(value) in SCALARS or self._fingerprints[place].matches())
 
     # ---- from the value to the table ---------------------------------------------------------------------------------
 
@@ -187,13 +162,13 @@ class LiveField:
         """
         if value is self.value and isinstance(value, NotingDict):
             return self._edit_entries() if self._used else None
+        if self._is_split and type(value) is list and type(self.value) is list:
+            return self._edit_items(value)
+        if value is not self.value:
+            return self._edit_whole(value)
         if self._is_unchanged(_WHOLE, value, self.value):
             return None
-        if value is self.value and self._is_split:
-            edit = self._edit_set() if type(value) is set else self._edit_appended()
-            if edit is not None:
-                return edit
-        return self._edit_whole(value)
+        return self._edit_set() if self._is_split else self._edit_whole(value)
 
     def _edit_entries(self) -> Edit | None:
         """Compare the entries of the dict that the method has used."""
@@ -233,23 +208,34 @@ class LiveField:
         removed = sorted(self._stored_keys.pop(item) for item in self._stored_keys.keys() - self.value)
         added = {item: self._codec.items.dump(item, {}) for item in self.value - self._stored_keys.keys()}
         self._stored_keys |= added
-        self._fingerprints[_WHOLE] = self._fingerprint(self.value)
+        self._fingerprints[_WHOLE] = Fingerprint([self.value])
         return Edit(self.name, removed, dict.fromkeys(sorted(added.values()), b"")) if removed or added else None
 
-    def _edit_appended(self) -> Edit | None:
-        """Return the new items at the end of the list; None unless they are its only change."""
-        appended = self.value[len(self._items) :]
-        first = self._first_position()
-        if not appended or first is None:
-            return None
-        if self._fingerprint(self.value[: len(self._items)]) != self._fingerprints[_WHOLE]:
-            return None
-        positions = enumerate(appended, first + len(self._items))
-        written = {encode(position): self._codec.items.dump(item, self._unknown) for position, item in positions}
-        self._items = list(self.value)
-        self._fingerprints[_WHOLE] = self._fingerprint(self.value)
-        self._mutable[_WHOLE] += self._places.add(self.name, parts_of(appended)[1:])
-        return Edit(self.name, [], written)
+    def _edit_items(self, items: list[object]) -> Edit | None:
+        """Compare a list by position. The items of a queue keep their positions when the first ones leave."""
+        former = self._items
+        former_first = self._first_position()
+        former_end = former_first + len(former)
+        dropped_count = next((index for index, item in enumerate(former) if item is items[0]), 0) if items else 0
+        first = former_first + dropped_count
+        end = first + len(items)
+        removed = [*range(former_first, first), *range(end, former_end)]
+        for position in removed:
+            self._forget(position)
+        replaced = compress(count(first), map(is_not, former[dropped_count:], items))
+        altered = [position for position, fingerprint in self._fingerprints.items() if not fingerprint.matches()]
+        written = {}
+        for position in sorted({*replaced, *altered, *range(former_end, end)}):
+            item = items[position - first]
+            stored = self.table.get(encode(position))
+            encoded = self._dump(self._codec.items, item, stored)
+            self._remember(position, item)
+            if encoded != stored:
+                written[encode(position)] = encoded
+        self.value = items
+        self._items = list(items)
+        self._count_collection([items])
+        return Edit(self.name, list(map(encode, removed)), written) if removed or written else None
 
     def _edit_whole(self, value: Any) -> Edit | None:
         """Encode the whole value, and return what differs from the table."""
@@ -259,7 +245,7 @@ class LiveField:
         table = {_HEAD: self._dump(self._codec, head, self.table.get(_HEAD))}
         if self._is_split:
             table |= self._entries_of(value)
-        self._begin_with(value)
+        self._begin_with(value, first_position=0)
         if isinstance(self.value, NotingDict):
             for key, entry in pairs_of(value):
                 self._mutable[key] = self._places.add(self.name, parts_of(entry))
@@ -271,24 +257,18 @@ class LiveField:
             self._stored_keys = {item: self._codec.items.dump(item, {}) for item in value}
             return dict.fromkeys(sorted(self._stored_keys.values()), b"")
         if type(value) is list:
-            # The items of a queue keep their keys when the first ones leave.
-            dropped_count = next((index for index, item in enumerate(self._items) if value and item is value[0]), 0)
-            keys = map(encode, count((self._first_position() or 0) + dropped_count))
             codec = self._codec.items
-            items = zip(keys, value, strict=False)
+            items = zip(map(encode, count()), value, strict=False)
         else:
             self._stored_keys = {key: self._codec.keys.dump(key, {}) for key in value}
             codec = self._codec.values
             items = zip(self._stored_keys.values(), dict.values(value), strict=True)
         return {key: self._dump(codec, item, self.table.get(key)) for key, item in items}
 
-    def _first_position(self) -> int | None:
-        """Return the number in the key of a list's first item; None if the table was written for a set or a dict."""
-        first = next(islice(self.table.items(), 1, None), None)
-        if first is None:
-            return 0
-        key, item = first
-        return int(decode(key)) if item and self._items else None
+    def _first_position(self) -> int:
+        """Return the number in the key of a list's first item."""
+        key = next(islice(self.table, 1, None), None)
+        return 0 if key is None else decode(key, type=int)
 
     def _dump(self, codec: Codec, value: object, stored: bytes | None) -> bytes:
         """Return the value's encoding. It is the stored one if that has the same value, whoever wrote it."""

@@ -1,8 +1,17 @@
-"""Dicts that note which keys a method uses, so that the runner compares only those entries after the call."""
+"""What the runner notes around a call, so that it need not encode the whole state afterwards.
 
-from collections import defaultdict
-from collections.abc import Callable, Iterator
+- A `NotingDict` notes which keys a method uses.
+- A `Fingerprint` tells whether a method has changed a value in place.
+- `Places` tells whether a method has put one object into two places.
+"""
+
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache
+from operator import is_
 from typing import Any
+
+from redpaxos.paxos.machines.exact import declared_fields, is_record
 
 Note = Callable[[Any], None]
 """Is told a key before its entry is handed out, written or removed."""
@@ -51,7 +60,7 @@ class NotingDict(dict[Any, Any]):
     def __ror__(self, other: Any) -> Any:
         return other | self.copy()
 
-    def __ior__(self, other: Any) -> Any:  # type: ignore[misc]
+    def __ior__(self, other: Any) -> Any:
         self.update(other)
         return self
 
@@ -132,3 +141,79 @@ def noting(mapping: dict[Any, Any]) -> NotingDict:
     if isinstance(mapping, defaultdict):
         return NotingDefaultDict(mapping.default_factory, dict.items(mapping))
     return NotingDict(dict.items(mapping))
+
+
+class Fingerprint:
+    """The objects that each part of a value holds. A part that holds an equal object in place of one has changed."""
+
+    __slots__ = ("_contents", "_parts")
+
+    def __init__(self, parts: list[object]) -> None:
+        self._parts = [(part, read) for part in parts if (read := _reader_of(part.__class__))]
+        self._contents = self._read()
+
+    def matches(self) -> bool:
+        """Return whether every part holds the same objects as before."""
+        contents = self._read()
+        return len(contents) == len(self._contents) and all(map(is_, contents, self._contents))
+
+    def _read(self) -> list[object]:
+        contents: list[object] = []
+        for part, read in self._parts:
+            # The part itself shows where its contents begin.
+            contents.append(part)
+            contents += read(part)
+        return contents
+
+
+@cache
+def _reader_of(kind: type) -> Callable[[Any], Iterable[object]] | None:
+    """Return a function that lists what an object of this type holds; None if that cannot change."""
+    if issubclass(kind, OrderedDict):
+        return lambda mapping: [*mapping, *mapping.values()]
+    if issubclass(kind, dict):
+        return lambda mapping: [*dict.keys(mapping), *dict.values(mapping)]
+    if not is_record(kind):
+        return iter if issubclass(kind, list | set | deque | bytearray) else None
+    if not any(getattr(base, "__slots__", ()) for base in kind.__mro__):
+        return lambda record: getattr(record, "__dict__", {}).values()
+    names = list(declared_fields(kind))
+    return lambda record: [*(getattr(record, name) for name in names), *getattr(record, "__dict__", {}).values()]
+
+
+class Places:
+    """Counts in how many places of the state each mutable object is. Bytes cannot bring one back in two places."""
+
+    def __init__(self) -> None:
+        self._counts = Counter[int]()
+        # The objects that were counted twice since the last check, each with the field that got it last.
+        self._suspects: dict[int, str] = {}
+
+    def add(self, field: str, parts: list[object]) -> list[object]:
+        """Count the mutable ones of these objects, and return them. The caller keeps them until it removes them."""
+        mutable = [part for part in parts if _is_mutable(part.__class__)]
+        for part in mutable:
+            self._counts[id(part)] += 1
+            if self._counts[id(part)] > 1:
+                self._suspects[id(part)] = field
+        return mutable
+
+    def remove(self, mutable: list[object]) -> None:
+        """Stop counting what add() has returned."""
+        for part in mutable:
+            self._counts[id(part)] -= 1
+            if not self._counts[id(part)]:
+                self._counts.pop(id(part))
+
+    def field_that_shares(self) -> str:
+        """Return a field that has got an object which is also in another place; empty if there is none."""
+        suspects = self._suspects
+        self._suspects = {}
+        return next((field for number, field in suspects.items() if self._counts[number] > 1), "")
+
+
+@cache
+def _is_mutable(kind: type) -> bool:
+    """Return whether objects of this type may change. A dataclass may, though it has a hash, unless it is frozen."""
+    options = getattr(kind, "__dataclass_params__", None)
+    return not options.frozen if options else kind.__hash__ in (None, object.__hash__)

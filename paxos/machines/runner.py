@@ -21,7 +21,8 @@ from redpaxos.paxos.machines.changes import (
     next_version,
 )
 from redpaxos.paxos.machines.exact import Codec, Unknown
-from redpaxos.paxos.machines.live import LiveField, Places
+from redpaxos.paxos.machines.live import LiveField
+from redpaxos.paxos.machines.noting import Places
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import NO_SUCH_METHOD, Answer, Method, NoResult, bind_call
 

@@ -85,6 +85,7 @@ class _Head(Struct, frozen=True, array_like=True):
     # Machines that the log had operations for, and this replica did not have.
     missing_machines: tuple[str, ...] = ()
     release: int = 1
+    old_calls_end: int = 0
 
 
 class _Piece(Struct, frozen=True, array_like=True):
@@ -178,6 +179,8 @@ class Executor:
         self.raised_slot: int | None = None
         # Grows whenever the state of a machine may have changed.
         self.change_count = 0
+        # The slots below may have calls of a replicated class whose state the log has converted since.
+        self.old_calls_end = 0
         # Every slot below is executed.
         self.end_slot = 0
         self.use = MachineUse(machines)
@@ -272,6 +275,7 @@ class Executor:
             self.leader_ballot,
             tuple(self.use.missing),
             self.release,
+            self.old_calls_end,
         )
         sessions = self.sessions.snapshot()
         machines = [(name, take_snapshot(machine)) for name, machine in self.machines.items()]
@@ -299,6 +303,7 @@ class Executor:
         self.digest = head.digest
         self.end_slot = head.slot + 1
         self.leader_ballot = head.leader_ballot
+        self.old_calls_end = head.old_calls_end
         self.sessions.clock = head.clock
         self.sessions.opened_count = head.opened_count
         self.use.missing = dict.fromkeys(head.missing_machines)
@@ -340,8 +345,9 @@ class Executor:
         if machine is not None:
             machine.met_count += 1
             self.change_count += 1
-            if not call.bodies:
-                machine.apply(change.content)
+            is_conversion = not call.bodies
+            if is_conversion and machine.apply(change.content) is not None:
+                self.old_calls_end = self.end_slot + 1
         session = self.sessions.enter(call, is_late=is_late)
         if session is None:
             return []

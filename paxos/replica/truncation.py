@@ -6,19 +6,28 @@ kept behind the snapshot, for nodes that were away for a moment; a node that was
 (paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots. Chandra,
 Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5. docs/design.md#snapshots-and-truncation says why nothing is
 lost.
+
+*Old calls* are those of a replicated class from before its conversion (paxos/machines/stored.py). Another version of
+the class would give them other results. So they are deleted at once, also in a quiet cluster: each node saves a
+snapshot, and tells the others until it may truncate. A new member then gets the state, and runs no old call.
 """
 
 from typing import get_args
 
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send
-from redpaxos.paxos.messages.local import Executed
+from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer, sending
+from redpaxos.paxos.messages.local import Begin, Executed, Expired
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Truncated
 
-TruncationMessage = Executed | SnapshotSaved
+TruncationMessage = Begin | Executed | SnapshotSaved | Expired
+
+OLD_CALLS = "truncate old calls"
+# The pauses between two tries double, because too few nodes may be up for a long time.
+_FIRST_PAUSE_SECONDS = 0.1
+_LONGEST_PAUSE_SECONDS = 10.0
 
 _MAX_POSITIONS = 4
 """At most this many positions are truncated at a time, so that the store need not delete too much at once."""
@@ -33,7 +42,10 @@ class Truncation:
     def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica) -> None:
         self._node = context.node
         self._group = replica.group
+        self._replica = replica
         self._snapshots = replica.snapshots
+        # The pause of the timer for old calls; 0 while it does not run.
+        self._pause_seconds = 0.0
         quorum = context.quorum
         # If this node is a member, only snapshots of members count: other nodes may leave at any time.
         self._members = quorum.members
@@ -54,14 +66,45 @@ class Truncation:
     def handle(self, source: str, message: TruncationMessage) -> Effects:
         """Note the snapshots of other nodes, and truncate the log when the replica has a new position."""
         if isinstance(message, SnapshotSaved):
-            counts = source in self._members or self._node not in self._members
-            if counts and source != self._node:
-                self._saved_slots[source] = message.saved_slot
-            return NOTHING
+            return self._note_saved(source, message)
+        if isinstance(message, Expired):
+            return self._truncate_old_calls() if message.timer == OLD_CALLS else NOTHING
+        effects = NOTHING
+        if self._replica.executor.old_calls_end > self._truncated_slot and not self._pause_seconds:
+            effects = self._try_after(_FIRST_PAUSE_SECONDS)
         if self._snapshots.log_positions[-1] == self._last_position:
-            return NOTHING
+            return effects
         self._last_position = self._snapshots.log_positions[-1]
-        return self._truncate()
+        return effects + self._truncate()
+
+    def _note_saved(self, source: str, message: SnapshotSaved) -> Effects:
+        """Note another node's snapshot. Answer a node that still has old calls, if this one has stopped telling."""
+        counts = source in self._members or self._node not in self._members
+        if counts and source != self._node:
+            self._saved_slots[source] = message.saved_slot
+        is_awaited = message.truncated_end < self._replica.executor.old_calls_end <= self._truncated_slot
+        if not is_awaited:
+            return NOTHING
+        return sending(source, SnapshotSaved(self._snapshots.durable_slot, self._truncated_slot))
+
+    def _truncate_old_calls(self) -> Effects:
+        """Save a snapshot that covers the old calls, and truncate them once enough nodes have one."""
+        end_slot = self._replica.executor.old_calls_end
+        saving = self._replica.begin_saving() if self._snapshots.saved_slot < end_slot else NOTHING
+        # The message is sent again, since the last one may have been lost.
+        self._last_sent = SnapshotSaved(0, 0)
+        truncated_slot = self._truncated_slot
+        effects = saving + self._truncate()
+        if self._truncated_slot >= end_slot:
+            self._pause_seconds = 0.0
+            return effects
+        has_advanced = self._truncated_slot > truncated_slot
+        pause_seconds = _FIRST_PAUSE_SECONDS if has_advanced else 2 * self._pause_seconds
+        return effects + self._try_after(min(pause_seconds, _LONGEST_PAUSE_SECONDS))
+
+    def _try_after(self, pause_seconds: float) -> Effects:
+        self._pause_seconds = pause_seconds
+        return Effects(timers=(StartTimer(OLD_CALLS, pause_seconds),))
 
     def _truncate(self) -> Effects:
         """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
@@ -70,15 +113,19 @@ class Truncation:
         limit_slot = min(self._snapshots.durable_slot, shared)
         # A node that missed less than a snapshot's size catches up faster from the log.
         limit_bytes = self._snapshots.executed_bytes - max(self._kept_bytes, self._snapshots.saved_bytes)
+        old_calls_end = self._replica.executor.old_calls_end
         slot = self._truncated_slot
         log_positions = self._snapshots.log_positions
         position_count = len(log_positions)
         # The last position stays, since the distance to the next one is counted from there.
         for position in log_positions[:-1][:_MAX_POSITIONS]:
-            if position.slot <= limit_slot and position.executed_bytes <= limit_bytes:
+            is_due = position.executed_bytes <= limit_bytes or position.slot <= old_calls_end
+            if position.slot <= limit_slot and is_due:
                 slot = max(slot, position.slot)
                 log_positions.remove(position)
         self.is_idle = position_count - len(log_positions) < _MAX_POSITIONS
+        if self.is_idle and old_calls_end <= limit_slot:
+            slot = max(slot, old_calls_end)
         is_shorter = slot > self._truncated_slot
         self._truncated_slot = slot
         former = self._last_sent

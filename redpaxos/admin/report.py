@@ -212,6 +212,7 @@ _COMBINED: dict[str, Callable[..., Any]] = {
     "refused": lambda counts: dict(sum(map(Counter, counts), Counter[str]())),
     # The reason for a refusal may quote the refused message.
     "refused_members": lambda reasons: {name: printable(reason) for name, reason in ChainMap(*reasons).items()},
+    "classes": lambda troubles: {name: printable(text) for name, text in ChainMap(*troubles).items()},
     "old_copies": lambda stores: {name: printable(store) for name, store in ChainMap(*stores).items()},
     "refused_leader": lambda reasons: printable(max(reasons)),
     "loss": lambda reasons: printable(max(reasons)),

@@ -60,7 +60,9 @@ class Shop:
 
 def run(machine, name, *args, **kwargs):
     method = methods_of(Shop)[name]
-    encoded = (machine.query if method.is_read else machine.execute)(method.encode(*args, **kwargs))
+    encoded = (machine.query if method.is_read else machine.execute)(
+        method.with_defaults(method.encode(*args, **kwargs))
+    )
     answer = msgspec.msgpack.decode(encoded, type=Answer)
     return method.result.decode(answer) if isinstance(answer, bytes) else answer
 
@@ -142,10 +144,7 @@ def test_a_cache_that_a_read_fills_in_a_dataclass_is_no_part_of_the_digest(shop)
 
 
 def test_a_command_is_described_as_a_call():
-    assert (
-        describe_call(methods_of(Shop)["add"].encode("a", "x", rate=2))
-        == "add(name='a', tags=['x'], rate=2.0, more={})"
-    )
+    assert describe_call(methods_of(Shop)["add"].encode("a", "x", rate=2)) == "add(name='a', tags=['x'], rate=2.0)"
     assert describe_call(b"\xff") is describe_call(msgspec.msgpack.encode(["add", {"name": b"\xc1"}])) is None
 
 
@@ -189,7 +188,7 @@ def test_a_call_that_does_not_fit_changes_nothing(shop, call):
     assert shop.digest() == before
 
 
-def test_only_an_error_of_the_system_stops_the_node(shop):
+def test_a_call_that_every_replica_runs_tells_the_methods_errors_from_the_systems(shop):
     execute, spoil = batch_executor(shop, 4), methods_of(Shop)["spoil"].encode
     assert execute([spoil("raise PermissionError('not yours')")]) == [Raised("PermissionError", "not yours")]
     with pytest.raises(OSError, match="full"):
@@ -243,7 +242,7 @@ async def coroutine(self) -> None: ...
         ({}, {"total": int}, "needs a first value"),
         ({"total": "0"}, {"total": int}, "Expected `int`, got `str`"),
         ({"locks": []}, {"locks": list[threading.Thread]}, "msgspec cannot encode"),
-        ({"counts": defaultdict(int)}, {"counts": dict[str, int]}, "as another value"),
+        ({"counts": defaultdict(lambda: 0)}, {"counts": dict[str, int]}, "'counts' cannot be stored"),
         (
             dict.fromkeys(("execute", "query", "digest", "snapshot"), method),
             {},

@@ -3,12 +3,12 @@
 from types import SimpleNamespace
 from typing import cast
 
-from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send
+from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Executed
+from redpaxos.paxos.messages.local import Executed, Expired
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.replica.truncation import Truncation
+from redpaxos.paxos.replica.truncation import OLD_CALLS, Truncation
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import LogPosition
@@ -25,6 +25,7 @@ class Node:
             durable_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)]
         )
         self.state = SimpleNamespace(group=LOG, next_slot=begins_at, snapshots=self.snapshots)
+        self.state.executor = SimpleNamespace(old_calls_end=0)
         self.stride_bytes = kept_slots * SLOT_BYTES // 32
         settings = Settings(kept_log_bytes=max(1, kept_slots * SLOT_BYTES))
         names = tuple(f"a{number}" for number in range(1, members + 1))
@@ -130,3 +131,29 @@ def test_the_last_log_position_is_kept_after_a_restart() -> None:
     node.snapshots.log_positions[:] = [LogPosition(7, SLOT_BYTES)]
     node.truncation.handle("a1", Executed(8, FIRST, ()))
     assert node.snapshots.log_positions == [LogPosition(7, SLOT_BYTES)]
+
+
+def test_old_calls_of_a_class_are_truncated_in_a_quiet_cluster_as_soon_as_enough_nodes_have_a_snapshot():
+    node = Node(kept_slots=64)
+    saving = Effects(timers=(StartTimer("save", 0.0),))
+    node.state.begin_saving = lambda: saving
+    node.snapshots.saved_slot = 0
+    node.execute(12, saves=False)
+    node.state.executor.old_calls_end = 13
+    first, second = node.execute(2, saves=False)
+    assert (first.timers, second.timers) == ((StartTimer(OLD_CALLS, 0.1),), ())
+    assert node.truncation.handle("a1", Expired("other")) is NOTHING
+
+    def retry():
+        return node.truncation.handle("a1", Expired(OLD_CALLS))
+
+    assert retry().timers == (*saving.timers, StartTimer(OLD_CALLS, 0.2))
+    node.snapshots.saved_slot = 14
+    node.snapshots.durable_slot = 14
+    assert retry() == reports(14, 0) + Effects(timers=(StartTimer(OLD_CALLS, 0.4),))
+    assert retry().send == reports(14, 0).send
+    node.report("a2", 14)
+    assert retry() == truncates(14, 6) + Effects(timers=(StartTimer(OLD_CALLS, 0.1),))
+    assert retry() == truncates(14, 13)
+    assert node.truncation.handle("a3", SnapshotSaved(14, 0)).send == (Send("a3", SnapshotSaved(14, 13)),)
+    assert node.truncation.handle("a3", SnapshotSaved(14, 13)) is NOTHING

@@ -1,0 +1,291 @@
+"""The leader runs a call of a replicated class until the log has its change, and reads see only executed changes."""
+
+from itertools import count
+
+import pytest
+from msgspec.msgpack import decode
+
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.batch import action_size
+from redpaxos.paxos.consensus.log_proposer import LogProposer
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.machines.port import checked
+from redpaxos.paxos.machines.replicated import methods_of, read
+from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Propose, RunJob
+from redpaxos.paxos.messages.reads import Answer, Read
+from redpaxos.paxos.messages.wire import OVERLOADED, Call, CallDeclined, ResultKind, Results
+from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.replica.sessions import KEPT_RESULT_BYTES
+from redpaxos.paxos.requests.classes import ClassHandler
+from redpaxos.paxos.requests.operations import OperationHandler
+from redpaxos.paxos.requests.queries import QueryHandler
+from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.values import Batch, Change, CloseSession, OpenSession, Operations, Upgrade
+from tests.unit.node_context import FIRST, context, empty_store
+
+LATER = Ballot(3, "p1")
+
+
+class Sum:
+    total: int = 0
+    lists: list[list[int]] = []  # noqa: RUF012
+
+    def add(self, amount: int) -> int:
+        self.total += amount
+        return self.total
+
+    def share(self) -> None:
+        self.lists = [[]] * 2
+
+    @read
+    def get(self) -> int:
+        return self.total
+
+
+class Texts:
+    total: str = ""
+
+    def add(self, amount: int) -> int: ...
+
+
+def add(amount, number, session=1):
+    return Operations(session, number, 0, "sum", (methods_of(Sum)["add"].encode(amount),))
+
+
+def number_in(body):
+    return decode(decode(body))
+
+
+class Node:
+    """The handlers of one node. The test decides when a job runs, and what the log has."""
+
+    def __init__(self, kind=Sum, *, release=5, settings=None):
+        self.context = context(settings=settings or Settings())
+        self.executor = Executor({"sum": checked("sum", kind()), "kv": KeyValue()})
+        self.classes = ClassHandler(self.context, self.executor)
+        proposer = LogProposer(LOG, self.context, empty_store())
+        self.operations = OperationHandler(self.context, proposer, self.executor, self.classes.queues)
+        queries = QueryHandler(self.context, self.executor, 0, None, self.classes.queues)
+        self.roles = RoleGroup("p1", [self.operations, self.classes, queries])
+        self.jobs = []
+        self.proposed = []
+        self.sent = []
+        self._numbers = count(1)
+        self.execute(Upgrade(release), OpenSession("c1", 1, 60_000), OpenSession("c1", 2, 60_000))
+
+    def tell(self, message):
+        """Run a cycle with this message."""
+        effects = self.roles.handle("c1", message) + self.roles.flush()
+        self.sent += [send.message for send in effects.send]
+        self.jobs += [local for local in effects.send_local if isinstance(local, RunJob)]
+        self.proposed += [one for local in effects.send_local if isinstance(local, Propose) for one in local.commands]
+
+    def lead(self, ballot=FIRST, free_slot=0):
+        self.tell(Elected(ballot, free_slot))
+        return self
+
+    def call(self, *operations):
+        self.tell(Call(operations, 1, 1))
+
+    def ask(self, number=None):
+        self.tell(Read(number or next(self._numbers), "sum", methods_of(Sum)["get"].encode(), linearizable=False))
+
+    def run(self):
+        """Run the jobs, and return what is proposed since the last time."""
+        while self.jobs:
+            self.tell(self.jobs.pop().work())
+        proposed = self.proposed
+        self.proposed = []
+        return proposed
+
+    def execute(self, *actions):
+        slot = self.executor.end_slot
+        self.tell(Executed(slot, FIRST, (), self.executor.execute(slot, Batch(FIRST, actions))))
+
+    @property
+    def results(self):
+        results = [result for sent in self.sent if isinstance(sent, Results) for result in sent.results]
+        return [(result.number, number_in(result.bodies[0])) for result in results if result.kind is ResultKind.DONE]
+
+    @property
+    def answers(self):
+        return [number_in(sent.body) if sent.known else None for sent in self.sent if isinstance(sent, Answer)]
+
+
+def changes_of(*calls):
+    """Return what another leader proposes for these calls on the first state."""
+    leader = Node().lead()
+    leader.call(*calls)
+    return leader.run()
+
+
+def test_waiting_calls_run_in_one_job_and_the_next_job_waits_for_their_changes():
+    node = Node().lead()
+    node.call(add(1, 1), add(2, 2))
+    changes = node.run()
+    assert [change.call for change in changes] == [add(1, 1), add(2, 2)]
+    assert action_size(changes[0]) > len(changes[0].content)
+    node.call(add(1, 1), add(4, 3))
+    node.execute(changes[0])
+    assert node.run() == []
+    node.execute(changes[1])
+    node.execute(*node.run())
+    assert (node.results, node.run(), node.operations.waiting_count) == ([(1, 1), (2, 3), (3, 7)], [], 0)
+
+
+def test_the_lane_and_the_short_way_take_no_call_of_a_class():
+    node = Node().lead()
+    assert not node.operations.is_usual("c1", Call((add(1, 1),), 1, 1))
+    assert node.operations.is_usual("c1", Call((Operations(1, 1, 0, "kv", (b"",)),), 1, 1))
+    node.call(add(1, 1))
+    assert [type(action) for action in node.run()] == [Change]
+
+
+def test_a_new_leader_runs_no_call_whose_change_a_former_leader_has_left():
+    node = Node().lead(free_slot=2)
+    node.call(add(1, 1))
+    assert node.run() == []
+    node.execute(*changes_of(add(1, 1)))
+    assert (node.run(), node.results) == ([], [(1, 1)])
+
+
+def test_a_call_counts_once_though_two_leaders_changes_for_it_are_chosen():
+    node = Node().lead()
+    first, second = changes_of(add(1, 1), add(2, 2))
+    node.execute(first, first, second, *changes_of(add(2, 2)))
+    node.ask()
+    node.run()
+    assert (node.results, node.answers) == ([(1, 1), (1, 1), (2, 3), (2, 3)], [3])
+
+
+def test_a_stale_change_tells_its_client_nothing_and_its_call_runs_again():
+    node = Node().lead(free_slot=2)
+    _, stale = changes_of(add(1, 1), add(2, 2))
+    node.execute(*changes_of(add(10, 3)), stale)
+    assert node.results == [(3, 10)]
+    node.call(add(2, 2))
+    node.execute(*node.run())
+    assert node.results == [(3, 10), (2, 12)]
+
+
+def test_the_leader_runs_a_call_again_when_the_change_before_it_was_not_applied():
+    node = Node().lead()
+    node.call(add(1, 1, session=2), add(2, 1))
+    node.execute(CloseSession(2), *node.run())
+    assert node.results == []
+    node.execute(*node.run())
+    assert node.results == [(1, 2)]
+
+
+def test_a_change_is_refused_if_its_session_has_no_room_for_the_result():
+    node = Node().lead()
+    node.executor.sessions.remember(1, 9, (bytes(KEPT_RESULT_BYTES),))
+    node.call(add(1, 1))
+    node.execute(*node.run())
+    node.ask()
+    assert node.run() == []
+    assert (node.sent[-2].results[0].kind, node.answers) == (ResultKind.REFUSED, [0])
+
+
+def test_a_job_of_a_term_that_has_ended_proposes_nothing_and_leaves_no_trace():
+    node = Node().lead()
+    node.call(add(1, 1))
+    node.tell(Deposed(LATER))
+    node.lead(LATER)
+    node.call(add(5, 2))
+    node.execute(*node.run())
+    assert node.results == [(2, 5)]
+
+
+def test_a_read_does_not_see_a_change_that_is_only_proposed():
+    node = Node().lead()
+    node.call(add(1, 1))
+    node.run()
+    node.ask(7)
+    node.ask(7)
+    assert (node.run(), node.answers) == ([], [])
+    node.tell(Deposed(LATER))
+    node.run()
+    assert node.answers == [0]
+
+
+def test_an_answer_names_the_slot_of_the_state_that_it_shows():
+    node = Node()
+    node.ask()
+    node.execute(*changes_of(add(1, 1)))
+    node.run()
+    assert (node.answers, node.sent[-1].end_slot) == ([0], 1)
+
+
+def test_a_class_that_hangs_is_named_and_fills_only_its_own_room():
+    node = Node(settings=Settings(waiting_bytes=100)).lead()
+    node.call(*(add(1, number) for number in range(1, 5)))
+    assert node.classes.troubles() == {}
+    node.context.time.milliseconds += 3000
+    assert node.classes.troubles()["sum"].startswith("has been busy for 3 s")
+    node.call(add(1, 5))
+    node.ask()
+    assert (node.sent[-2], node.answers) == (CallDeclined(1, OVERLOADED, ""), [None])
+    put = Operations(1, 6, 0, "kv", (b"",))
+    node.call(put)
+    assert node.proposed == [put]
+
+
+def test_a_new_leader_finds_without_a_call_that_its_class_cannot_load_the_state():
+    node = Node(Texts)
+    node.execute(*changes_of(add(1, 1)))
+    node.lead().run()
+    assert "field 'total' cannot be loaded" in node.classes.troubles()["sum"]
+
+
+def test_before_the_turn_the_log_has_the_calls_and_then_the_leader_converts_the_state():
+    node = Node(release=4).lead()
+    node.call(add(1, 1))
+    assert node.run() == [add(1, 1)]
+    node.execute(add(1, 1))
+    node.ask()
+    assert (node.jobs, node.answers) == ([], [1])
+    node.call(add(2, 2))
+    (late,) = node.run()
+    node.execute(Upgrade(5))
+    node.call(add(4, 3))
+    (outdated,) = node.run()
+    node.execute(late, outdated)
+    assert node.executor.old_calls_end == 0
+    node.execute(*node.run())
+    assert node.executor.old_calls_end == node.executor.end_slot
+    node.execute(add(100, 4), *node.run())
+    assert node.results == [(1, 1), (2, 3), (3, 7)]
+    restored = Executor({"sum": checked("sum", Sum()), "kv": KeyValue()})
+    restored.restore(node.executor.snapshot(node.executor.end_slot - 1))
+    assert restored.old_calls_end == node.executor.old_calls_end
+
+
+def test_a_state_that_cannot_be_stored_at_the_turn_goes_on_as_before_and_is_named():
+    node = Node(release=4).lead()
+    node.execute(Operations(2, 1, 0, "sum", (methods_of(Sum)["share"].encode(),)), Upgrade(5))
+    node.sent.clear()
+    node.call(add(1, 1))
+    assert node.run() == [add(1, 1)]
+    node.execute(add(1, 1))
+    node.ask()
+    assert (node.results, node.answers) == ([(1, 1)], [1])
+    assert "field 'lists' cannot be stored" in node.classes.troubles()["sum"]
+
+
+def test_reads_that_wait_when_an_old_state_comes_are_asked_again():
+    node = Node()
+    node.ask()
+    node.ask()
+    node.execute(add(1, 1))
+    node.run()
+    assert node.answers == [0, None]
+
+
+@pytest.mark.parametrize("change", [*changes_of(add(1, 1)), Change(Operations(0, 0, 0, "sum", ()), b"")])
+def test_a_replica_without_the_class_treats_a_change_as_a_call_of_a_missing_machine(change):
+    executor = Executor({"kv": KeyValue()})
+    replies = executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c1", 1, 1000), change)))
+    assert [result.bodies for _, result in replies[1:]] == [(b"",)] * len(change.call.bodies)
