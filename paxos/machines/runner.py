@@ -21,9 +21,10 @@ from redpaxos.paxos.machines.changes import (
     next_version,
 )
 from redpaxos.paxos.machines.exact import Codec, Unknown
+from redpaxos.paxos.machines.exceptions import details_of
 from redpaxos.paxos.machines.live import LiveField, Places
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import NO_SUCH_METHOD, Answer, Method, NoResult, bind_call
+from redpaxos.paxos.machines.replicated import NO_SUCH_METHOD, Answer, Method, NoResult, bind_call, result_of_exception
 
 # After so many bytes of answers, the other reads wait for the next job.
 _ANSWER_BYTES = 512 * 1024
@@ -210,6 +211,8 @@ class Runner:
         if not method.is_read:
             return b""
         result = self._result(method, call)
+        if isinstance(result, BaseException):
+            result = NoResult(f"it raised {Raised.of(result)}", Raised.of(result), details_of(result))
         try:
             changed = [edit.field for edit in live.edits()]
         except UnstorableError as error:
@@ -217,7 +220,7 @@ class Runner:
         if changed:
             self._live = None
             return NoResult(f"it is marked as a read, but changed field {changed[0]!r}; the change was undone")
-        return NoResult(f"it raised {result}", result) if isinstance(result, Raised) else result
+        return result
 
     def _call(self, command: bytes) -> Outcome:
         """Call a method, and keep what it has changed if that can be stored."""
@@ -227,7 +230,11 @@ class Runner:
         bound = _bound(live.instance, command)
         if isinstance(bound, NoResult):
             return self._rejection(bound)
-        result = self._result(*bound)
+        ending = self._result(*bound)
+        if isinstance(ending, NoResult):
+            self._live = None
+            return self._rejection(ending)
+        result = result_of_exception(command, ending) if isinstance(ending, BaseException) else encode(ending)
         try:
             edits = live.with_first_values(live.edits())
             encoded = encode(edits) if edits else b""
@@ -235,7 +242,7 @@ class Runner:
         except UnstorableError as error:
             self._live = None
             return self._rejection(NoResult(f"{error}; the call was undone"))
-        outcome = Outcome(self.version, encoded, result if isinstance(result, Raised) else encode(result))
+        outcome = Outcome(self.version, encoded, result)
         if edits:
             live.keep(edits)
             self.version = next_version(self.version, encoded)
@@ -245,15 +252,23 @@ class Runner:
         """Return the outcome of a call that has changed nothing. The log carries it too, so that it stays true."""
         return Outcome(self.version, b"", encode(reason))
 
-    def _result(self, method: Method, call: Callable[[], object]) -> bytes | Raised:
-        """Return a method's encoded result, or whatever it raises."""
+    def _result(self, method: Method, call: Callable[[], object]) -> Answer | BaseException:
+        """Return a method's encoded result, why that cannot be sent, or whatever the method raises."""
         self.method = method.name
         try:
-            return method.result.encode(call())
+            return _encoded(method, call())
         except BaseException as error:
-            return Raised.of(error)
+            return error
         finally:
             self.method = ""
+
+
+def _encoded(method: Method, result: object) -> Answer:
+    """Return a method's encoded result, or why it would not arrive as it is."""
+    try:
+        return method.result.encode(result)
+    except TypeError as error:
+        return NoResult(f"{Raised.of(error).text}; the call was undone", Raised.of(error))
 
 
 def _bound(instance: object, body: bytes) -> tuple[Method, Callable[[], object]] | NoResult:

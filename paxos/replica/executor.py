@@ -339,6 +339,7 @@ class Executor:
         machine = self.classes.get(call.machine)
         if machine is not None:
             machine.met_count += 1
+            self.use.uncalled.discard(call.machine)
             self.change_count += 1
             if not call.bodies:
                 machine.apply(change.content)

@@ -5,6 +5,8 @@ import io
 import pickle
 from contextlib import ExitStack
 from copy import copy
+from datetime import date
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -28,6 +30,7 @@ from tests.integration.test_own_machine import Averages, Sum
 class FullError(Exception):
     def __init__(self, *, limit):
         super().__init__(f"at most {limit}")
+        self.limit = limit
 
 
 class Notes:
@@ -115,20 +118,58 @@ def test_a_call_that_does_not_fit_stays_out_of_the_log(start, monkeypatch):
 
 def test_the_caller_gets_the_exceptions_that_the_class_knows_and_can_tell_that_the_command_ran(start):
     notes = start("one", notes=Notes)[1].machine("notes").proxy(Notes)
-    for name, kind in {"full": FullError, "own": Notes.OwnError, "denied": PermissionError}.items():
+    kinds = {"full": FullError, "own": Notes.OwnError, "denied": PermissionError, "foreign": pickle.PickleError}
+    for name, kind in kinds.items():
         with pytest.raises(kind) as caught:
             notes.fail(name)
         assert isinstance(caught.value, CommandRaisedError)
         assert (copy(caught.value).type_name, notes.line(-1)) == (kind.__name__, name)
         assert str(caught.value) == caught.value.text
         assert caught.value.__notes__[-1].startswith("the command ran")
-    for name in ("exit", "not done", "foreign"):
+    for name in ("exit", "not done"):
         with pytest.raises(CommandRaisedError) as caught:
             notes.fail(name)
         assert type(caught.value) is CommandRaisedError
     with pytest.raises(IndexError, match="out of range") as caught:
         notes.line(99)
     assert isinstance(caught.value, RejectedError)
+
+
+class Shelf:
+    counts: dict[str, int] = {}  # noqa: RUF012
+
+    def put(self, name: str) -> dict[str, int]:
+        self.counts[name] = 1
+        return self.counts
+
+    def put_and_tell_day(self, name: str) -> dict[str, Any]:
+        self.counts[name] = 1
+        return {"day": date(2030, 1, 1)}
+
+    def overfill(self) -> None:
+        raise FullError(limit=self.counts)
+
+    @read
+    def check(self) -> None:
+        raise FullError(limit=3)
+
+
+def test_a_call_whose_result_would_arrive_as_another_value_is_undone(start):
+    shelf = start("one", shelf=Shelf)[1].machine("shelf").proxy(Shelf)
+    with pytest.raises(TypeError, match="date would become str; the call was undone") as caught:
+        shelf.put_and_tell_day("a")
+    assert isinstance(caught.value, RejectedError)
+    assert shelf.put("b") == {"b": 1}
+
+
+def test_the_attributes_of_an_exception_reach_the_caller(start):
+    shelf = start("one", shelf=Shelf)[1].machine("shelf").proxy(Shelf)
+    shelf.put("a")
+    for method, limit, outcome in [(shelf.overfill, {"a": 1}, CommandRaisedError), (shelf.check, 3, RejectedError)]:
+        with pytest.raises(FullError) as caught:
+            method()
+        assert (caught.value.limit, caught.value.args) == (limit, (f"at most {limit}",))
+        assert isinstance(caught.value, outcome)
 
 
 def test_a_proxy_sends_no_command_to_a_cluster_that_has_not_turned(start, monkeypatch):
