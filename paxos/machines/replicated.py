@@ -202,7 +202,8 @@ class ReplicatedClass:
             arguments = method.decode(call.arguments)
         except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError):
             # Replicas compare this text, so it has nothing that depends on the version of Python or msgspec.
-            return encode(NoResult("the class that the nodes run has no such method, or it takes other arguments"))
+            # It is a NoResult with only the fields of release 4, whose replicas compare it too.
+            return encode(("the class that the nodes run has no such method, or it takes other arguments", None))
         return encode(run(method, partial(getattr(self._instance, method.name), *arguments.args, **arguments.kwargs)))
 
     def _change(self, method: Method, call: Callable[[], object]) -> Answer:

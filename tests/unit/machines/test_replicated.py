@@ -254,3 +254,8 @@ async def coroutine(self) -> None: ...
 def test_a_class_that_cannot_be_replicated_is_refused_at_the_start(members, hints, why):
     with pytest.raises(ConfigurationError, match=why):
         checked("mine", type("Mine", (), {"add": method, "__annotations__": hints} | members)())
+
+
+def test_the_answer_to_a_call_that_does_not_fit_has_the_bytes_of_release_4(shop):
+    reason = "the class that the nodes run has no such method, or it takes other arguments"
+    assert shop.execute(msgspec.msgpack.encode(["gone", {}])) == msgspec.msgpack.encode([reason, None])
