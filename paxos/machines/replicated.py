@@ -220,7 +220,10 @@ class ReplicatedClass:
     def _answer(self, body: bytes, run: Callable[[Method, Callable[[], object]], Answer]) -> bytes:
         """Decode a call, have `run` make it, and return the encoded answer."""
         bound = bind_call(self._instance, body)
-        return encode(NO_SUCH_METHOD if bound is None else run(*bound))
+        if bound is None:
+            # A NoResult with only the fields of release 4, whose replicas compare these bytes too.
+            return encode((NO_SUCH_METHOD.reason, None))
+        return encode(run(*bound))
 
     def _change(self, method: Method, call: Callable[[], object]) -> Answer:
         """Make a call that may change the fields, and return its encoded result."""
