@@ -20,7 +20,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import eventually
+from tests.integration.cluster import DEADLINE_SECONDS, eventually
 
 MEMBERS = ("n1", "n2", "n3")
 
@@ -134,7 +134,7 @@ def use_until_it_ends(numbers: MachineClient, node: Node) -> None:
 def call_once_and_wait(numbers: MachineClient, node: Node) -> None:
     """Add zero, and then leave the cluster quiet until the node ends."""
     numbers.call(b"0")
-    eventually(lambda: node.wait(0.0))
+    node.wait(DEADLINE_SECONDS)
 
 
 @pytest.mark.parametrize("use", [use_until_it_ends, call_once_and_wait])
