@@ -344,6 +344,7 @@ class Executor:
         machine = self.classes.get(call.machine)
         if machine is not None:
             machine.met_count += 1
+            self.use.uncalled.discard(call.machine)
             self.change_count += 1
             is_conversion = not call.bodies
             if is_conversion and machine.apply(change.content) is not None:
