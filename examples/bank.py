@@ -21,7 +21,7 @@ class OverdrawnError(Exception):
 
 
 class Bank:
-    """Every node has one of these, and calls the same methods on it in the same order."""
+    """The leader runs these methods, and every node stores what they change."""
 
     cents: dict[str, int] = {}  # noqa: RUF012 - each node gets a copy.
 

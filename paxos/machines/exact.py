@@ -160,11 +160,10 @@ class Codec:
 
 
 def _codec_of(hint: Any) -> Codec:
-    try:
+    with suppress(TypeError):
         return _shared_codec(hint)
-    except TypeError:
-        # The annotation cannot be hashed, or msgspec does not know it. Tags then say what it would have said.
-        return _shared_codec(Any)
+    # The annotation cannot be hashed, or msgspec does not know it. Tags then say what it would have said.
+    return _shared_codec(Any)
 
 
 @cache

@@ -6,6 +6,8 @@ A machine is deterministic: its state and its results depend only on the command
 - An exception of `execute` is the result of that command, and what the command has changed stays. MemoryError and
   OSError stop the node instead, and so does every exception before the cluster has turned to release 4.
 - Replicas regularly compare digests of their results and machines. A replica that differs from the majority stops.
+
+The author of a replicated class need not know this: its machine only applies what the leader's calls have changed.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

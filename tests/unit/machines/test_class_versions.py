@@ -99,6 +99,12 @@ def test_an_old_follower_keeps_up_with_new_rows_and_a_new_version_fills_in_defau
     assert new.read("show", "self.rows[3].tags, self.rows[3].note, self.rows[4].tags") == "([], None, [])"
 
 
+def test_an_attribute_that_a_method_has_added_may_be_declared_later():
+    old = Host(OLD)
+    old.call("do", "self.rows[1] = Row(1); self.rows[1].tags = ['x']")
+    assert Host(NEW, old.machine).read("show", "self.rows[1].tags") == "['x']"
+
+
 def test_a_tagged_struct_and_a_dict_with_records_as_keys_load_in_another_version():
     @dataclass(frozen=True)
     class Key:

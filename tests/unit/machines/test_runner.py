@@ -59,6 +59,11 @@ class Taxed:
         self.cents += 19
 
 
+@dataclass
+class Noted:
+    value: Annotated[Any, ["metadata without a hash"]]
+
+
 class Point(Struct, rename="upper", dict=True):
     x: int
     y: Any = None
@@ -109,6 +114,10 @@ class Shop:
         exec(code, globals() | NAMES | {"self": self})
 
     def post(self, letter: Letter) -> None: ...
+
+    def wrong(self) -> int:
+        self.rate = 1.0
+        return "text"
 
     def large(self, size: int) -> bytes:
         return bytes(size)
@@ -218,7 +227,8 @@ def test_collections_can_be_emptied_and_filled_again():
         "datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo('Europe/Berlin'))",
         "datetime(2030, 1, 1, tzinfo=timezone(timedelta(hours=2), 'east'))",
         "[datetime(2030, 1, 1), time(1, tzinfo=UTC), date(2030, 1, 1), timedelta(3), Decimal('1.10')]",
-        "[Colour.RED, Pair(1, 2), Point(1, (2,)), Slim(1), Special(1, why='so')]",
+        "[Colour.RED, Pair(1, 2), Point(1, (2,)), Slim(1), Special(1, why='so'), Noted(2**70)]",
+        "[(1, 2)] * 2",
     ],
 )
 def test_a_value_comes_back_the_same(value):
@@ -276,6 +286,25 @@ def test_a_change_that_cannot_be_stored_is_undone_and_names_its_field(step, name
     assert reason.startswith(f"field {name!r}")
     assert reason.endswith("the call was undone")
     assert (host.read("look"), host.machine.digest()) == before
+
+
+def test_a_call_whose_result_does_not_fit_is_undone():
+    host = Host(Shop)
+    assert host.call("wrong").raised.type_name == "TypeError"
+    assert host.read("look") == Host(Shop).read("look")
+
+
+def test_an_object_that_was_shared_may_leave_one_of_its_places():
+    require_same_everywhere(
+        FILL, "self.rows[7] = self.rows[1]; self.rows[1] = Row()", "self.anything = [[1]]; self.anything = {1: (2,)}"
+    )
+
+
+def test_a_set_inside_a_row_is_no_change_in_another_order():
+    host = Host(Shop)
+    host.call("do", "self.anything = {1: {0, 8, 16}}; self.rows[1] = Row(at={0, 8, 16})")
+    host.call("do", "self.rows[1].at = {16, 8, 0}")
+    assert decode_outcome(host.last_change).edits == b""
 
 
 def test_a_result_that_no_slot_can_carry_is_rejected():

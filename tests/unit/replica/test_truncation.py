@@ -153,7 +153,7 @@ def test_old_calls_of_a_class_are_truncated_in_a_quiet_cluster_as_soon_as_enough
     assert retry() == reports(14, 0) + Effects(timers=(StartTimer(OLD_CALLS, 0.4),))
     assert retry().send == reports(14, 0).send
     node.report("a2", 14)
-    assert retry() == truncates(14, 6) + Effects(timers=(StartTimer(OLD_CALLS, 0.1),))
+    assert retry() == truncates(14, 8) + Effects(timers=(StartTimer(OLD_CALLS, 0.1),))
     assert retry() == truncates(14, 13)
     assert node.truncation.handle("a3", SnapshotSaved(14, 0)).send == (Send("a3", SnapshotSaved(14, 13)),)
     assert node.truncation.handle("a3", SnapshotSaved(14, 13)) is NOTHING

@@ -1,0 +1,128 @@
+"""A replicated class runs on the leader alone, where its faults harm only its own callers."""
+
+import io
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from random import SystemRandom
+
+import pytest
+
+from redpaxos.admin.backup.file import BackupFile
+from redpaxos.admin.backup.restore import restore_backup
+from redpaxos.admin.backup.source import take_backup
+from redpaxos.admin.health import Health
+from redpaxos.errors import OutcomeUnknownError, RejectedError
+from redpaxos.machine import read
+from redpaxos.testing import LocalCluster
+from tests.integration.cluster import DEADLINE_SECONDS, eventually
+
+ENTERED = threading.Event()
+LET_GO = threading.Event()
+
+
+class Lottery:
+    draws: dict[int, float] = {}  # noqa: RUF012
+
+    def draw(self, ticket: int, *, waits: bool = False) -> float:
+        if waits:
+            ENTERED.set()
+            LET_GO.wait()
+        self.draws[ticket] = self.draws.get(ticket, 0) + SystemRandom().random()
+        return self.draws[ticket]
+
+    @read
+    def all(self) -> dict[int, float]:
+        return self.draws
+
+
+class Unfit:
+    draws: dict[int, str] = {}  # noqa: RUF012
+
+    def draw(self, ticket: int) -> float: ...
+
+
+@pytest.fixture
+def cluster():
+    ENTERED.clear()
+    LET_GO.clear()
+    with LocalCluster("memory", machines={"lottery": Lottery, "other": Lottery}) as cluster:
+        yield cluster
+        LET_GO.set()
+
+
+def warnings(client):
+    return [trouble.text for trouble in Health(client.status()).troubles() if trouble.kind == "class_impaired"]
+
+
+def test_every_node_and_a_restored_cluster_have_what_the_caller_was_told(cluster):
+    client = cluster.connect()
+    told = {ticket: client.machine("lottery").proxy(Lottery).draw(ticket) for ticket in range(3)}
+    for _ in range(2):
+        leader = cluster.leader()
+        cluster.stop(leader)
+        assert client.machine("lottery").proxy(Lottery, timeout=DEADLINE_SECONDS).all() == told
+        cluster.start(leader)
+    assert client.machine("lottery").proxy(Lottery, consistency="session").all() == told
+    file = io.BytesIO()
+    take_backup(client, cluster.name, file)
+    with LocalCluster("memory", machines={"lottery": Lottery, "other": Lottery}) as new:
+        restore_backup(new.connect(), BackupFile(file))
+        lottery = new.connect().machine("lottery").proxy(Lottery)
+        assert lottery.draw(1) > told[1]
+        assert lottery.all()[2] == told[2]
+
+
+def test_a_method_that_hangs_is_named_and_holds_up_neither_locks_nor_other_classes_nor_the_stop(cluster):
+    """A class is named after two seconds."""
+    client = cluster.connect(timeout=DEADLINE_SECONDS)
+    leader = cluster.leader()
+    with ThreadPoolExecutor() as pool:
+        hanging = pool.submit(client.machine("lottery").proxy(Lottery).draw, 1, waits=True)
+        try:
+            assert ENTERED.wait(DEADLINE_SECONDS)
+            with client.lock("door"):
+                client.kv.put("key", "value")
+                client.machine("other").proxy(Lottery).draw(1)
+            eventually(lambda: any("'lottery'" in text and "draw()" in text for text in warnings(client)))
+            ENTERED.clear()
+            cluster.stop(leader)
+            assert ENTERED.wait(DEADLINE_SECONDS)
+        finally:
+            LET_GO.set()
+        told = hanging.result()
+    assert client.machine("lottery").proxy(Lottery).all() == {1: told}
+
+
+def test_a_caller_that_gives_up_on_a_slow_method_does_not_know_the_outcome(cluster):
+    client = cluster.connect()
+    lottery = client.machine("lottery").proxy(Lottery, timeout=0.5)
+    eventually(lambda: lottery.draw(0))
+    with pytest.raises(OutcomeUnknownError):
+        lottery.draw(1, waits=True)
+    LET_GO.set()
+    eventually(lambda: 1 in lottery.all())
+
+
+def test_a_version_that_cannot_load_the_state_is_named_and_the_former_one_finds_all_again():
+    deployed = [Lottery]
+
+    def make():
+        return deployed[-1]()
+
+    with LocalCluster("memory", members=["n1"], machines={"lottery": make}) as cluster:
+        client = cluster.connect(timeout=DEADLINE_SECONDS)
+        lottery = client.machine("lottery").proxy(Lottery)
+        told = lottery.draw(1)
+
+        def deploy(kind):
+            deployed.append(kind)
+            cluster.stop("n1")
+            cluster.start("n1")
+
+        deploy(Unfit)
+        eventually(lambda: any("field 'draws' cannot be loaded" in text for text in warnings(client)))
+        with pytest.raises(RejectedError, match="field 'draws' cannot be loaded"):
+            lottery.draw(2)
+        client.kv.put("key", "value")
+        deploy(Lottery)
+        assert (lottery.all(), warnings(client)) == ({1: told}, [])
