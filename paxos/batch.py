@@ -14,7 +14,7 @@ from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import (
     Action,
     Batch,
-    Change,
+    ClassChange,
     CloseSession,
     Command,
     DigestRequest,
@@ -47,7 +47,7 @@ def action_size(action: Action) -> int:
     match action:
         case Operations():
             return operations_size(action)
-        case Change():
+        case ClassChange():
             return operations_size(action.call) + len(action.content)
         case Command():
             return len(action.value) + len(action.id) + 8
@@ -117,7 +117,7 @@ def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
     """
     batch = decode_batch(learned.value)
     known = [action for action in batch.actions if not isinstance(action, Upgrade | Trim | Tick)]
-    actions = tuple(action.call if isinstance(action, Change) else action for action in known)
+    actions = tuple(action.call if isinstance(action, ClassChange) else action for action in known)
     return ChosenSlot(
         learned.ballot,
         encode_batch(batch.ballot, actions, batch.timestamp),

@@ -46,8 +46,8 @@ class Edit(Struct, frozen=True, array_like=True, gc=False):
         table.update(self.written)
 
 
-class Outcome(Struct, frozen=True, array_like=True, gc=False):
-    """What a call has led to. It is the content of a `Change` in the log."""
+class CallOutcome(Struct, frozen=True, array_like=True, gc=False):
+    """What a call has led to. It is the content of a `ClassChange` in the log."""
 
     # The version on which the call ran.
     base: int
@@ -56,7 +56,7 @@ class Outcome(Struct, frozen=True, array_like=True, gc=False):
     result: bytes | Raised
 
 
-decode_outcome = msgspec.msgpack.Decoder(Outcome).decode
+decode_outcome = msgspec.msgpack.Decoder(CallOutcome).decode
 decode_edits = msgspec.msgpack.Decoder(list[Edit]).decode
 
 

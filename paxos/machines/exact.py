@@ -42,7 +42,7 @@ Unknown = dict[int, tuple[object, dict[str, bytes]]]
 """By the id of a record: the record, and its encoded attributes that this version of the class does not declare."""
 
 
-class Codec:
+class ValueCodec:
     """Encodes and decodes the values of one annotation. Its methods may raise any exception of the user's code."""
 
     def __init__(self, hint: Any) -> None:
@@ -73,19 +73,19 @@ class Codec:
         return value
 
     @cached_property
-    def keys(self) -> "Codec":
+    def keys(self) -> "ValueCodec":
         """The codec for the keys of a mapping."""
         arguments = self._arguments(is_mapping=True)
         return _codec_of(arguments[0] if len(arguments) == 2 else Any)
 
     @cached_property
-    def values(self) -> "Codec":
+    def values(self) -> "ValueCodec":
         """The codec for the values of a mapping."""
         arguments = self._arguments(is_mapping=True)
         return _codec_of(arguments[1] if len(arguments) == 2 else Any)
 
     @cached_property
-    def items(self) -> "Codec":
+    def items(self) -> "ValueCodec":
         """The codec for the items of a list, a set, or a tuple of one type."""
         arguments = [argument for argument in self._arguments(is_mapping=False) if argument is not ...]
         return _codec_of(arguments[0] if len(arguments) == 1 else Any)
@@ -159,7 +159,7 @@ class Codec:
         return records[0]
 
 
-def _codec_of(hint: Any) -> Codec:
+def _codec_of(hint: Any) -> ValueCodec:
     with suppress(TypeError):
         return _shared_codec(hint)
     # The annotation cannot be hashed, or msgspec does not know it. Tags then say what it would have said.
@@ -167,8 +167,8 @@ def _codec_of(hint: Any) -> Codec:
 
 
 @cache
-def _shared_codec(hint: Any) -> Codec:
-    return Codec(hint)
+def _shared_codec(hint: Any) -> ValueCodec:
+    return ValueCodec(hint)
 
 
 def _options_of(hint: Any) -> Iterator[Any]:
@@ -241,7 +241,7 @@ def declared_fields(record: type) -> dict[str, Field]:
 
 
 @cache
-def _codecs(record: type) -> dict[str, Codec]:
+def _codecs(record: type) -> dict[str, ValueCodec]:
     hints = get_type_hints(record, include_extras=True)
     return {name: _codec_of(hints.get(name, Any)) for name in declared_fields(record)}
 

@@ -16,7 +16,7 @@ from typing import Any
 from msgspec.msgpack import decode, encode
 
 from redpaxos.paxos.machines.changes import Edit, Table, edit_between
-from redpaxos.paxos.machines.exact import SCALARS, Codec, Unknown, is_same, pairs_of, parts_of
+from redpaxos.paxos.machines.exact import SCALARS, Unknown, ValueCodec, is_same, pairs_of, parts_of
 from redpaxos.paxos.machines.noting import Fingerprint, NotingDict, Places, ignore, noting
 
 _HEAD = b""
@@ -28,7 +28,7 @@ _WHOLE = object()
 class LiveField:
     """One field: its value in the user's object, and the table that stores it."""
 
-    def __init__(self, name: str, codec: Codec, places: Places, unknown: Unknown) -> None:
+    def __init__(self, name: str, codec: ValueCodec, places: Places, unknown: Unknown) -> None:
         self.name = name
         self._codec = codec
         self._places = places
@@ -270,7 +270,7 @@ class LiveField:
         key = next(islice(self.table, 1, None), None)
         return 0 if key is None else decode(key, type=int)
 
-    def _dump(self, codec: Codec, value: object, stored: bytes | None) -> bytes:
+    def _dump(self, codec: ValueCodec, value: object, stored: bytes | None) -> bytes:
         """Return the value's encoding. It is the stored one if that has the same value, whoever wrote it."""
         encoded = codec.dump(value, self._unknown)
         if not stored or encoded == stored:

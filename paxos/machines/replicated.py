@@ -183,13 +183,13 @@ class ReplicatedClass:
     """Runs the calls in the log on an object, as every replica does until the log carries changes (stored.py)."""
 
     def __init__(self, instance: object) -> None:
-        self._instance = instance
+        self.instance = instance
         kind: type = type(instance)
         methods_of(kind)
-        self._fields = Fields(instance)
+        self.fields = Fields(instance)
         # Both take time in proportion to the state, so they are kept until it changes.
-        self._digest = cache(self._fields.digest)
-        self._saved = cache(self._fields.save)
+        self._digest = cache(self.fields.digest)
+        self._saved = cache(self.fields.save)
 
     def execute(self, command: bytes) -> bytes:
         """Call a method. The result is encoded at once, so later commands cannot change it."""
@@ -198,10 +198,6 @@ class ReplicatedClass:
     def query(self, question: bytes) -> bytes:
         """Call a read, and undo what it changes, since only this replica would have that."""
         return self._answer(question, self._read)
-
-    def waiter(self, question: bytes) -> Callable[[], bytes]:
-        """Return a function that answers at once, since no method waits."""
-        return partial(self.query, question)
 
     def digest(self) -> int:
         """Return a checksum of the fields."""
@@ -215,11 +211,11 @@ class ReplicatedClass:
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load the fields. One that the snapshot lacks keeps its first value."""
         self._forget()
-        self._fields.load(msgspec.msgpack.decode(b"".join(parts), type=dict[str, bytes | None]))
+        self.fields.load(msgspec.msgpack.decode(b"".join(parts), type=dict[str, bytes | None]))
 
     def _answer(self, body: bytes, run: Callable[[Method, Callable[[], object]], Answer]) -> bytes:
         """Decode a call, have `run` make it, and return the encoded answer."""
-        bound = bind_call(self._instance, body)
+        bound = bind_call(self.instance, body)
         if bound is None:
             # A NoResult with only the fields of release 4, whose replicas compare these bytes too.
             return encode((NO_SUCH_METHOD.reason, None))
@@ -248,7 +244,7 @@ class ReplicatedClass:
         except Exception as error:
             answer = NoResult(f"it raised {Raised.of(error)}", Raised.of(error), details_of(error))
         finally:
-            changed = self._fields.undo(before)
+            changed = self.fields.undo(before)
         if changed:
             self._forget()
             return NoResult(f"it is marked as a read, but changed field {changed[0]!r}; the change was undone")

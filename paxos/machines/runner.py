@@ -14,13 +14,13 @@ from msgspec.msgpack import encode
 from redpaxos.paxos.machines.changes import (
     CHANGE_BYTES,
     FIRST_VERSION,
+    CallOutcome,
     Edit,
-    Outcome,
     Tables,
     decode_edits,
     next_version,
 )
-from redpaxos.paxos.machines.exact import Codec, Unknown
+from redpaxos.paxos.machines.exact import Unknown, ValueCodec
 from redpaxos.paxos.machines.exceptions import details_of
 from redpaxos.paxos.machines.live import LiveField
 from redpaxos.paxos.machines.noting import Places
@@ -31,7 +31,7 @@ from redpaxos.paxos.machines.replicated import NO_SUCH_METHOD, Answer, Method, N
 _ANSWER_BYTES = 512 * 1024
 
 
-class UnstorableError(Exception):
+class FieldError(Exception):
     """A field, or else a result, cannot be stored or loaded."""
 
     def __init__(self, field: str, why: str) -> None:
@@ -39,7 +39,7 @@ class UnstorableError(Exception):
         self.field = field
 
 
-class Job(Struct, frozen=True):
+class RunnerJob(Struct, frozen=True):
     """Reads and calls for a runner, with what brings the runner to the replica's version."""
 
     version: int
@@ -55,12 +55,14 @@ class Blueprint:
 
     def __init__(self, instance: object) -> None:
         hints = get_type_hints(type(instance), include_extras=True)
-        self.codecs = {name: Codec(hint) for name, hint in hints.items() if ClassVar not in (hint, get_origin(hint))}
+        self.codecs = {
+            name: ValueCodec(hint) for name, hint in hints.items() if ClassVar not in (hint, get_origin(hint))
+        }
         self.instance = copy(instance)
         self.first_tables = {edit.field: edit.written for edit in self.whole_state(instance)}
 
     def whole_state(self, instance: object) -> list[Edit]:
-        """Return edits that write all fields of an object, which stays as it is. Raises UnstorableError."""
+        """Return edits that write all fields of an object, which stays as it is. Raises FieldError."""
         places = Places()
         fields = [LiveField(name, codec, places, {}) for name, codec in self.codecs.items()]
         for field in fields:
@@ -70,19 +72,19 @@ class Blueprint:
 
 
 def _edits(instance: object, fields: list[LiveField], places: Places) -> list[Edit]:
-    """Return how the fields of an object differ from their tables. Raises UnstorableError."""
+    """Return how the fields of an object differ from their tables. Raises FieldError."""
     edits = []
     for field in fields:
         try:
             edit = field.edit_for(getattr(instance, field.name))
         except BaseException as error:
-            raise UnstorableError(field.name, f"cannot be stored ({Raised.of(error)})") from None
+            raise FieldError(field.name, f"cannot be stored ({Raised.of(error)})") from None
         if edit is not None:
             edits.append(edit)
     if name := places.field_that_shares():
-        raise UnstorableError(name, "cannot be stored: it has an object that is in two places; store a copy")
+        raise FieldError(name, "cannot be stored: it has an object that is in two places; store a copy")
     if undeclared := getattr(instance, "__dict__", {}).keys() - {field.name for field in fields}:
-        raise UnstorableError(min(undeclared), "needs an annotation in the body of the class")
+        raise FieldError(min(undeclared), "needs an annotation in the body of the class")
     return edits
 
 
@@ -100,7 +102,7 @@ class _LiveObject:
             try:
                 self._fields[name].load(table)
             except BaseException as error:
-                raise UnstorableError(name, f"cannot be loaded ({Raised.of(error)})") from None
+                raise FieldError(name, f"cannot be loaded ({Raised.of(error)})") from None
         self._set_fields()
 
     def follow(self, edit: Edit) -> bool:
@@ -156,7 +158,7 @@ class Runner:
         # The method that is running, if any. Other threads may read this.
         self.method = ""
 
-    def run(self, job: Job) -> tuple[list[bytes], list[bytes]]:
+    def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
         """Return the answers to the job's first reads, and the encoded outcomes of its first calls.
 
         The reads come first, because they must not see changes that the log does not have yet.
@@ -180,7 +182,7 @@ class Runner:
                 break
         return answers, outcomes
 
-    def _catch_up(self, job: Job) -> None:
+    def _catch_up(self, job: RunnerJob) -> None:
         self.version = job.version
         if job.tables is not None:
             self._tables = job.tables
@@ -196,7 +198,7 @@ class Runner:
         if self._live is None and not self.problem:
             try:
                 self._live = _LiveObject(self._blueprint, self._tables)
-            except UnstorableError as error:
+            except FieldError as error:
                 self.problem = f"this node's version of the class does not fit the stored state: {error}"
         return self._live
 
@@ -216,14 +218,14 @@ class Runner:
             result = NoResult(f"it raised {Raised.of(result)}", Raised.of(result), details_of(result))
         try:
             changed = [edit.field for edit in live.edits()]
-        except UnstorableError as error:
+        except FieldError as error:
             changed = [error.field]
         if changed:
             self._live = None
             return NoResult(f"it is marked as a read, but changed field {changed[0]!r}; the change was undone")
         return result
 
-    def _call(self, command: bytes) -> Outcome:
+    def _call(self, command: bytes) -> CallOutcome:
         """Call a method, and keep what it has changed if that can be stored."""
         live = self._load()
         if live is None:
@@ -240,18 +242,18 @@ class Runner:
             edits = live.with_first_values(live.edits())
             encoded = encode(edits) if edits else b""
             _check_size(edits, len(encoded), len(result))
-        except UnstorableError as error:
+        except FieldError as error:
             self._live = None
             return self._rejection(NoResult(f"{error}; the call was undone"))
-        outcome = Outcome(self.version, encoded, result)
+        outcome = CallOutcome(self.version, encoded, result)
         if edits:
             live.keep(edits)
             self.version = next_version(self.version, encoded)
         return outcome
 
-    def _rejection(self, reason: NoResult) -> Outcome:
+    def _rejection(self, reason: NoResult) -> CallOutcome:
         """Return the outcome of a call that has changed nothing. The log carries it too, so that it stays true."""
-        return Outcome(self.version, b"", encode(reason))
+        return CallOutcome(self.version, b"", encode(reason))
 
     def _result(self, method: Method, call: Callable[[], object]) -> Answer | BaseException:
         """Return a method's encoded result, why that cannot be sent, or whatever the method raises."""
@@ -282,12 +284,12 @@ def _bound(instance: object, body: bytes) -> tuple[Method, Callable[[], object]]
 
 
 def _check_size(edits: list[Edit], edit_bytes: int, result_bytes: int) -> None:
-    """Raise UnstorableError if one slot cannot carry a call's edits and its result."""
+    """Raise FieldError if one slot cannot carry a call's edits and its result."""
     size = edit_bytes + result_bytes
     if size <= CHANGE_BYTES:
         return
     limit = f"one call may change and return {CHANGE_BYTES} bytes, and this one has {size}"
     if result_bytes > edit_bytes:
-        raise UnstorableError("", f"its result is too large: {limit}")
+        raise FieldError("", f"its result is too large: {limit}")
     largest = max(edits, key=lambda edit: len(encode(edit)))
-    raise UnstorableError(largest.field, f"has changed too much: {limit}")
+    raise FieldError(largest.field, f"has changed too much: {limit}")

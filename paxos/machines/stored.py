@@ -10,8 +10,9 @@ state that cannot be stored stays, and its calls go on as before.
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain, tee
+from typing import cast
 
 from msgspec.msgpack import decode, encode
 
@@ -19,8 +20,8 @@ from redpaxos.paxos.machines.changes import (
     CHANGE_BYTES,
     CHANGES_RELEASE,
     FIRST_VERSION,
+    CallOutcome,
     Edit,
-    Outcome,
     Tables,
     decode_edits,
     decode_outcome,
@@ -28,7 +29,7 @@ from redpaxos.paxos.machines.changes import (
 )
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import NoResult, ReplicatedClass
-from redpaxos.paxos.machines.runner import Blueprint, Job, Runner, UnstorableError
+from redpaxos.paxos.machines.runner import Blueprint, FieldError, Runner, RunnerJob
 from redpaxos.paxos.storage.snapshot import split_into_parts
 
 # The first part of a snapshot of tables begins with this byte, with which no MessagePack of an old state begins.
@@ -40,19 +41,28 @@ _ENTRY_BYTES = 16
 _NOT_HERE = encode(NoResult("a replica does not run the methods of this class"))
 
 
+def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
+    edits = encode(blueprint.whole_state(old.instance))
+    if len(edits) > CHANGE_BYTES:
+        raise FieldError("", f"its fields have {len(edits)} bytes, and one change may have {CHANGE_BYTES}")
+    # The digest that the replica keeps is not for other threads.
+    return encode(CallOutcome(old.fields.digest(), edits, b""))
+
+
 class StoredClass:
     """The state of one replicated class in one replica."""
 
     def __init__(self, instance: object) -> None:
         """Raises TypeError if the object's class cannot be replicated."""
-        self._instance = instance
         # Runs the calls in the log; None from the first change on.
         self._old: ReplicatedClass | None = ReplicatedClass(instance)
         # Whether calls in the log, or a snapshot of them, have made the state.
         self.has_old_state = False
+        # How many calls and reads have run on the old state since the start.
+        self.old_use_count = 0
         try:
             self.blueprint = Blueprint(instance)
-        except UnstorableError as error:
+        except FieldError as error:
             raise TypeError(str(error)) from None
         self._release = 1
         self._tables: Tables = {}
@@ -84,7 +94,7 @@ class StoredClass:
             self._edit(outcome)
         return outcome.result
 
-    def _edit(self, outcome: Outcome) -> None:
+    def _edit(self, outcome: CallOutcome) -> None:
         for edit in decode_edits(outcome.edits):
             self._edit_table(edit)
         self._version = next_version(outcome.base, outcome.edits)
@@ -105,17 +115,17 @@ class StoredClass:
 
     def _drop_old(self) -> None:
         self._old = None
-        self._instance = None
         self.has_old_state = False
 
-    def conversion(self) -> bytes:
-        """Return the content of the change that ends the old state. Raises UnstorableError if there can be none."""
-        edits = encode(self.blueprint.whole_state(self._instance))
-        if len(edits) > CHANGE_BYTES:
-            raise UnstorableError("", f"its fields have {len(edits)} bytes, and one change may have {CHANGE_BYTES}")
-        return encode(Outcome(self.version, edits, b""))
+    def converter(self) -> Callable[[], bytes]:
+        """Return a function that makes the content of the change that ends the old state, or raises FieldError.
 
-    def job_for(self, runner_version: int, reads: list[bytes], calls: list[bytes]) -> Job:
+        That takes seconds for a large state, so any thread may call it. What it returns or raises counts only if
+        `old_use_count` has not changed meanwhile.
+        """
+        return partial(_conversion, cast(ReplicatedClass, self._old), self.blueprint)
+
+    def job_for(self, runner_version: int, reads: list[bytes], calls: list[bytes]) -> RunnerJob:
         """Return a job on the present state, which must be no old one, for a runner that has this version."""
         missed: list[bytes] = []
         reached = self._version
@@ -125,8 +135,8 @@ class StoredClass:
             missed.append(edits)
             reached = base
         if reached == runner_version:
-            return Job(self._version, None, missed[::-1], reads, calls)
-        return Job(self._version, self._copy_of_tables(), [], reads, calls)
+            return RunnerJob(self._version, None, missed[::-1], reads, calls)
+        return RunnerJob(self._version, self._copy_of_tables(), [], reads, calls)
 
     def _copy_of_tables(self) -> Tables:
         return {field: table.copy() for field, table in self._tables.items()}
@@ -142,11 +152,13 @@ class StoredClass:
         if self._old is None:
             return _NOT_HERE
         self.has_old_state = True
+        self.old_use_count += 1
         return self._old.execute(command)
 
     def query(self, question: bytes) -> bytes:
         """Run a read on the caller's thread. A node does that only for an old state, and a checker for any."""
         if self._old is not None:
+            self.old_use_count += 1
             return self._old.query(question)
         (answer,), _ = self._own_runner.run(self.job_for(self._own_runner.version, [question], []))
         return answer

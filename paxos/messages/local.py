@@ -193,6 +193,8 @@ class JobDone(LocalMessage, frozen=True):
     machine: NodeName
     answers: list[bytes]
     outcomes: list[bytes]
+    # Why a job that was to convert an old state has no outcome.
+    problem: str = ""
 
 
 class RunJob(LocalMessage, frozen=True):

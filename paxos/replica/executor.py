@@ -40,7 +40,7 @@ from redpaxos.paxos.storage.releases import require_known
 from redpaxos.paxos.storage.snapshot import split_into_parts
 from redpaxos.paxos.values import (
     Batch,
-    Change,
+    ClassChange,
     CloseSession,
     DigestRequest,
     ExpireSession,
@@ -214,7 +214,7 @@ class Executor:
                         continue
                     execute = self._execute_new if action.number >= session.end_number else self._execute_repeated
                     replies += zip(repeat(session.client), execute(session, action))
-                case Change():
+                case ClassChange():
                     replies += self._execute_change(action, is_late=not is_current)
                 case OpenSession() | CloseSession():
                     replies += self._open_or_close(action)
@@ -338,7 +338,7 @@ class Executor:
             return []
         return [(action.client, Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",)))]
 
-    def _execute_change(self, change: Change, *, is_late: bool) -> list[Reply]:
+    def _execute_change(self, change: ClassChange, *, is_late: bool) -> list[Reply]:
         """Apply what a call of a replicated class has changed, unless the call has a result or the change is stale."""
         call = change.call
         machine = self.classes.get(call.machine)

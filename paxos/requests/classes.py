@@ -11,6 +11,7 @@ call is still open: this leader runs it again, or the client sends it to the nex
 """
 
 from collections import deque
+from collections.abc import Callable
 from functools import partial
 from itertools import islice
 from typing import assert_never, get_args
@@ -19,13 +20,13 @@ from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending_local
 from redpaxos.paxos.machines.changes import CHANGES_RELEASE
-from redpaxos.paxos.machines.runner import Job, Runner, UnstorableError
+from redpaxos.paxos.machines.runner import Runner, RunnerJob
 from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, RunJob
 from redpaxos.paxos.messages.reads import Read
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.requests.answers import QUERY_BYTES, Asker, answer_with, cannot_answer
-from redpaxos.paxos.values import Change, Operations, merge_operations, operations_size
+from redpaxos.paxos.values import ClassChange, Operations, merge_operations, operations_size
 
 ClassMessage = JobDone | Elected | Deposed
 
@@ -35,8 +36,16 @@ _SLOW_MILLISECONDS = 2000
 _READ_COUNT = 1000
 
 
-def _run(name: str, runner: Runner, job: Job) -> JobDone:
+def _run(name: str, runner: Runner, job: RunnerJob) -> JobDone:
     return JobDone(name, *runner.run(job))
+
+
+def _convert(name: str, converter: Callable[[], bytes]) -> JobDone:
+    try:
+        return JobDone(name, [], [converter()])
+    except Exception as error:
+        # Besides a field that cannot be stored, this may be a call that changes the state just now.
+        return JobDone(name, [], [], problem=str(error) or repr(error))
 
 
 class ClassQueue:
@@ -61,6 +70,9 @@ class ClassQueue:
         self._awaited_count = 0
         # Whether the runner has had a job in this term, so that it has tried to load the state.
         self._has_run = False
+        # Whether the present job converts the old state, and that state's count of uses then; None after its term.
+        self._is_converting = False
+        self._converted_use_count: int | None = None
         # Why this leader cannot convert the machine's old state; empty if it has found no reason.
         self._why_old = ""
 
@@ -73,7 +85,7 @@ class ClassQueue:
     def takes_reads(self) -> bool:
         """Whether reads go to the runner, and not to the replica."""
         has_turned = max(self._context.releases.cluster, self._executor.release) >= CHANGES_RELEASE
-        return has_turned and not self._machine.has_old_state
+        return self._is_converting or (has_turned and not self._machine.has_old_state)
 
     @property
     def trouble(self) -> str:
@@ -110,6 +122,7 @@ class ClassQueue:
         self._job_call_count = 0
         self._awaited_count = 0
         self._has_run = False
+        self._converted_use_count = None
         self._why_old = ""
 
     def go_on(self, *, is_leading: bool) -> Effects:
@@ -117,31 +130,38 @@ class ClassQueue:
         if self._job_began_at is not None or self._machine.met_count < self._awaited_count:
             return NOTHING
         has_turned = self._executor.release >= CHANGES_RELEASE
-        effects = NOTHING
-        if is_leading and (self._machine.has_old_state or not has_turned):
-            effects = self._convert() if has_turned and not self._why_old else self._propose_calls()
-            is_leading = False
+        is_old = self._machine.has_old_state or not has_turned
+        is_convertible = is_old and has_turned and not self._why_old
+        if is_leading and is_convertible:
+            return self._begin_conversion()
+        effects = self._propose_calls() if is_leading and is_old else NOTHING
         if not self.takes_reads:
-            # The old state of a backup has come since these reads did. Their clients ask again.
+            # These reads have waited for a conversion, or an old state has come since. Their clients ask again.
             return effects + cannot_answer([asker for asker, _ in self._take_reads(len(self._reads))])
-        calls = self._open_calls() if is_leading and self._calls else []
-        is_first = is_leading and not self._has_run and not self._machine.takes_calls
-        return effects + self._begin_job(calls) if calls or self._reads or is_first else effects
+        return effects + self._begin_job(has_calls=is_leading and not is_old)
 
-    def _convert(self) -> Effects:
-        """Propose the whole old state as a change. If it cannot be stored, it stays for the rest of this term."""
-        try:
-            content = self._machine.conversion()
-        except UnstorableError as error:
-            self._why_old = str(error)
-            return self._propose_calls()
-        return self._propose([Change(Operations(0, 0, 0, self._name, ()), content)])
+    def _begin_conversion(self) -> Effects:
+        """Begin a job that makes a change of the whole old state. Calls and reads wait, since they would disturb it."""
+        self._job_began_at = self._context.time.milliseconds
+        self._is_converting = True
+        self._converted_use_count = self._machine.old_use_count
+        return sending_local(RunJob(self._name, partial(_convert, self._name, self._machine.converter())))
+
+    def _end_conversion(self, done: JobDone) -> Effects:
+        """Propose the conversion. If the old state cannot be stored, it stays for the rest of this term."""
+        self._is_converting = False
+        if self._converted_use_count != self._machine.old_use_count:
+            # An earlier call has run meanwhile, or the term has ended.
+            return NOTHING
+        self._why_old = done.problem
+        no_call = Operations(0, 0, 0, self._name, ())
+        return NOTHING if done.problem else self._propose([ClassChange(no_call, done.outcomes[0])])
 
     def _propose_calls(self) -> Effects:
         """Propose the calls themselves, for every replica to run on its old state."""
         return sending_local(Propose(merge_operations(self._take_calls()))) if self._calls else NOTHING
 
-    def _propose(self, changes: list[Change]) -> Effects:
+    def _propose(self, changes: list[ClassChange]) -> Effects:
         self._awaited_count = self._machine.met_count + len(changes)
         return sending_local(Propose(tuple(changes)))
 
@@ -166,7 +186,12 @@ class ClassQueue:
             self._waiting_bytes -= QUERY_BYTES + len(read.question)
         return taken
 
-    def _begin_job(self, calls: list[bytes]) -> Effects:
+    def _begin_job(self, *, has_calls: bool) -> Effects:
+        """Begin a job if anything waits. A new leader begins one anyway, to learn whether it can load the state."""
+        calls = self._open_calls() if has_calls and self._calls else []
+        is_first = has_calls and not self._has_run and not self._machine.takes_calls
+        if not (calls or self._reads or is_first):
+            return NOTHING
         questions = [read.question for read in islice(self._reads.values(), _READ_COUNT)]
         job = self._machine.job_for(self._runner.version, questions, calls)
         self._job_began_at = self._context.time.milliseconds
@@ -178,11 +203,13 @@ class ClassQueue:
     def end_job(self, done: JobDone) -> Effects:
         """Send the job's answers, and propose its changes unless the term of their calls has ended."""
         self._job_began_at = None
+        if self._is_converting:
+            return self._end_conversion(done)
         answered = zip(self._take_reads(len(done.answers)), done.answers, strict=True)
         sends = [
             Send(client, answer_with(number, body, self._job_end_slot)) for ((client, number), _), body in answered
         ]
-        changes = list(map(Change, islice(self._calls, self._job_call_count), done.outcomes))
+        changes = list(map(ClassChange, islice(self._calls, self._job_call_count), done.outcomes))
         effects = Effects(send=tuple(sends))
         return effects + self._propose(changes) if changes else effects
 

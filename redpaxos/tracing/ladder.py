@@ -37,7 +37,7 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.values import (
     Action,
-    Change,
+    ClassChange,
     CloseSession,
     Command,
     DigestRequest,
@@ -246,7 +246,7 @@ def _action(action: Action, operation: DescribeOperation | None = None) -> str:
         case Operations():
             last = f"-{action.end_number - 1}" if len(action.bodies) > 1 else ""
             return f"operation {action.session}.{action.number}{last}"
-        case Change(call):
+        case ClassChange(call):
             return f"change by {_action(call, operation)}" if call.bodies else f"conversion of {call.machine}"
         case CloseSession():
             return f"close {action.session}"

@@ -47,7 +47,7 @@ from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.storage.snapshot import Origin, Verdict, check_snapshot, origin_of
-from redpaxos.paxos.values import Batch, Change, Command, MajorityDigest, Operations
+from redpaxos.paxos.values import Batch, ClassChange, Command, MajorityDigest, Operations
 
 _STORES = ("acceptor.sqlite3", "log.sqlite3")
 _PAGE_BYTES = 1024 * 1024
@@ -291,7 +291,7 @@ class _Merged(State):
         """
         batch = decode_batch(value)
         runs = [action for action in batch.actions if isinstance(action, Operations)]
-        runs += [action.call for action in batch.actions if isinstance(action, Change)]
+        runs += [action.call for action in batch.actions if isinstance(action, ClassChange)]
         self._machines.update(run.machine for run in runs)
         for body in (body for run in runs if run.machine == LOADER for body in run.bodies):
             with suppress(msgspec.MsgspecError):

@@ -29,7 +29,16 @@ from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMach
 from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised
 from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.replica.sessions import Session, Sessions
-from redpaxos.paxos.values import Batch, Change, CloseSession, ExpireSession, OpenSession, Operations, Tick, Upgrade
+from redpaxos.paxos.values import (
+    Batch,
+    ClassChange,
+    CloseSession,
+    ExpireSession,
+    OpenSession,
+    Operations,
+    Tick,
+    Upgrade,
+)
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 
 Machines = Mapping[str, Callable[[], Machine]]
@@ -186,10 +195,10 @@ class ReferenceReplica:
                     self._extend(action.session, is_late=is_late)
                     for number, command in enumerate(action.bodies, action.number):
                         executed += self._execute_operation(slot, action, number, command)
-                case Change(call, content) if not call.bodies:
+                case ClassChange(call, content) if not call.bodies:
                     self.has_changed = True
                     cast(StoredClass, self.machines[call.machine]).apply(content)
-                case Change(call, content):
+                case ClassChange(call, content):
                     self._extend(call.session, is_late=is_late)
                     executed += self._execute_operation(slot, call, call.number, call.bodies[0], content)
                 case Tick(revision) if not is_late:

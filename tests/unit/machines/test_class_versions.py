@@ -12,7 +12,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.changes import CHANGE_BYTES, FIRST_VERSION
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.machines.replicated import methods_of, read
-from redpaxos.paxos.machines.runner import UnstorableError
+from redpaxos.paxos.machines.runner import FieldError
 from tests.unit.machines.classes import Host, stored
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -227,18 +227,18 @@ def old_state(code):
 
 def test_an_old_state_is_converted_whole_unless_a_call_comes_between():
     machine = old_state("self.total = 2**70; self.anything = {1: NOON}")
-    outdated = machine.conversion()
+    outdated = machine.converter()()
     machine.execute(methods_of(COUNTER)["do"].encode("self.anything[2] = None"))
     assert machine.apply(outdated) is None
-    assert machine.apply(machine.conversion()) == b""
+    assert machine.apply(machine.converter()()) == b""
     shown = Host(COUNTER, machine).restarted().read("show", "self.total, self.anything")
     assert shown == repr((2**70, {1: NOON, 2: None}))
 
 
 @pytest.mark.parametrize("code", ["self.anything = [[]] * 2", f"self.anything = bytes({CHANGE_BYTES})"])
 def test_an_old_state_that_cannot_be_stored_has_no_conversion(code):
-    with pytest.raises(UnstorableError):
-        old_state(code).conversion()
+    with pytest.raises(FieldError):
+        old_state(code).converter()()
 
 
 def test_a_first_value_that_cannot_be_stored_is_refused_at_the_start():

@@ -296,7 +296,10 @@ def test_a_call_whose_result_does_not_fit_is_undone():
 
 def test_an_object_that_was_shared_may_leave_one_of_its_places():
     require_same_everywhere(
-        FILL, "self.rows[7] = self.rows[1]; self.rows[1] = Row()", "self.anything = [[1]]; self.anything = {1: (2,)}"
+        FILL,
+        "self.rows[7] = self.rows[1]; self.rows[1] = Row()",
+        "self.rate = [1]; self.anything = None",
+        "self.taxed = self.rate; self.rate = 0.0",
     )
 
 

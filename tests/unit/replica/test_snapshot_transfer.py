@@ -216,7 +216,7 @@ def test_a_replica_copies_the_snapshot_of_another_source_if_one_is_damaged(
         other.save()
     first, *rest = bad.store_reader.snapshot_file.saved()
     bad.store_reader.snapshot_file.set_aside()
-    for part in (replace(first, content=first.content[:-1] + b"\0"), *rest):
+    for part in (replace(first, content=first.content[:-1] + b"\xff"), *rest):
         bad.store_reader.snapshot_file.save(part)
     *_, last = copy_snapshot(store_reader, role_group, bad, good)
     assert last.send_local == (Restored(6, "a3"),)

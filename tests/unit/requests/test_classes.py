@@ -22,7 +22,7 @@ from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import QueryHandler
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import Batch, Change, CloseSession, OpenSession, Operations, Upgrade
+from redpaxos.paxos.values import Batch, ClassChange, CloseSession, OpenSession, Operations, Upgrade
 from tests.unit.node_context import FIRST, context, empty_store
 
 LATER = Ballot(3, "p1")
@@ -140,7 +140,7 @@ def test_the_lane_and_the_short_way_take_no_call_of_a_class():
     assert not node.operations.is_usual("c1", Call((add(1, 1),), 1, 1))
     assert node.operations.is_usual("c1", Call((Operations(1, 1, 0, "kv", (b"",)),), 1, 1))
     node.call(add(1, 1))
-    assert [type(action) for action in node.run()] == [Change]
+    assert [type(action) for action in node.run()] == [ClassChange]
 
 
 def test_a_new_leader_runs_no_call_whose_change_a_former_leader_has_left():
@@ -275,6 +275,30 @@ def test_a_state_that_cannot_be_stored_at_the_turn_goes_on_as_before_and_is_name
     assert "field 'lists' cannot be stored" in node.classes.troubles()["sum"]
 
 
+def test_a_conversion_runs_outside_the_actor_and_begins_again_if_a_call_or_an_election_comes_between():
+    node = Node(release=4).lead()
+    node.execute(add(1, 1), Upgrade(5))
+    node.ask()
+    done = node.jobs.pop().work()
+    node.execute(add(2, 2))
+    node.tell(done)
+    assert (node.proposed, node.answers) == ([], [])
+    node.tell(Deposed(LATER))
+    assert (node.run(), node.answers) == ([], [None])
+    node.execute(*node.lead(LATER).run())
+    node.ask()
+    node.run()
+    assert node.answers == [None, 3]
+
+
+def test_a_session_does_not_expire_while_its_client_repeats_a_slow_call():
+    node = Node().lead()
+    for _ in range(4):
+        node.call(add(1, 1))
+        node.context.time.milliseconds += 40_000
+    assert [action.session for action in node.proposed] == [2]
+
+
 def test_reads_that_wait_when_an_old_state_comes_are_asked_again():
     node = Node()
     node.ask()
@@ -284,7 +308,7 @@ def test_reads_that_wait_when_an_old_state_comes_are_asked_again():
     assert node.answers == [0, None]
 
 
-@pytest.mark.parametrize("change", [*changes_of(add(1, 1)), Change(Operations(0, 0, 0, "sum", ()), b"")])
+@pytest.mark.parametrize("change", [*changes_of(add(1, 1)), ClassChange(Operations(0, 0, 0, "sum", ()), b"")])
 def test_a_replica_without_the_class_treats_a_change_as_a_call_of_a_missing_machine(change):
     executor = Executor({"kv": KeyValue()})
     replies = executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c1", 1, 1000), change)))
