@@ -148,7 +148,7 @@ class Fingerprint:
 
     __slots__ = ("_contents", "_parts")
 
-    def __init__(self, parts: list[object]) -> None:
+    def __init__(self, parts: list[Any]) -> None:
         self._parts = [(part, read) for part in parts if (read := _reader_of(part.__class__))]
         self._contents = self._read()
 
@@ -167,7 +167,7 @@ class Fingerprint:
 
 
 @cache
-def _reader_of(kind: type) -> Callable[[Any], Iterable[object]] | None:
+def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
     """Return a function that lists what an object of this type holds; None if that cannot change."""
     if issubclass(kind, OrderedDict):
         return lambda mapping: [*mapping, *mapping.values()]
@@ -189,7 +189,7 @@ class Places:
         # The objects that were counted twice since the last check, each with the field that got it last.
         self._suspects: dict[int, str] = {}
 
-    def add(self, field: str, parts: list[object]) -> list[object]:
+    def add(self, field: str, parts: list[Any]) -> list[object]:
         """Count the mutable ones of these objects, and return them. The caller keeps them until it removes them."""
         mutable = [part for part in parts if _is_mutable(part.__class__)]
         for part in mutable:
@@ -213,7 +213,7 @@ class Places:
 
 
 @cache
-def _is_mutable(kind: type) -> bool:
+def _is_mutable(kind: Any) -> bool:
     """Return whether objects of this type may change. A dataclass may, though it has a hash, unless it is frozen."""
     options = getattr(kind, "__dataclass_params__", None)
     return not options.frozen if options else kind.__hash__ in (None, object.__hash__)

@@ -311,6 +311,13 @@ def test_a_session_with_ephemerals_is_kept_alive_by_an_empty_operation():
     assert rig.after(0.125) == [], "something is under way"
 
 
+def test_a_slow_call_of_a_users_machine_does_not_hold_back_the_keep_alive():
+    rig = idle(keeps=True)
+    rig.after(18.875)
+    rig.submit(2, machines=("counter",))
+    assert actions_in(rig.after(0.125)) == [Operations(SESSION, 3, 2, "", (b"",))]
+
+
 def test_without_a_leader_only_one_keep_alive_waits():
     rig = idle(keeps=True)
     rig.submit(2, timeout=1.0)

@@ -18,17 +18,18 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.values import Batch, OpenSession, Operations, Upgrade
+from tests.unit.machines.classes import Host
 from tests.unit.machines.test_replicated import Shop, run
-from tests.unit.node_context import FIRST, empty_store
+from tests.unit.node_context import FIRST, Unsaved, empty_store
 
 MACHINES = ((KEY_VALUE, KeyValue), ("shop", Shop), ("store", KeyValue))
 
 
 class Node:
-    def __init__(self, release=4):
-        self.replica = Replica(LOG, empty_store(), {name: checked(name, make()) for name, make in MACHINES})
+    def __init__(self, release=4, machines=MACHINES):
+        self.replica = Replica(LOG, empty_store(), {name: checked(name, make()) for name, make in machines})
         self.handler = BackupHandler(
-            NodeContext("n1", Quorum(frozenset(), 0, 0), machines=MACHINES), empty_store(), self.replica
+            NodeContext("n1", Quorum(frozenset(), 0, 0), machines=machines), empty_store(), self.replica
         )
         self.executor, self.number = self.replica.executor, 0
         self.session = self.executor.execute(0, Batch(FIRST, (Upgrade(release), OpenSession("c", 1, 10_000))))[0][
@@ -109,6 +110,21 @@ def test_what_a_machine_kept_for_a_session_ends_with_the_restore():
     store.turn_to(4)
     node.images()["store"].load_into(store)
     assert [key.key for key in store.freeze(0).items] == ["kept"]
+
+
+def test_a_backup_has_a_class_whose_changes_are_in_the_log_and_a_machine_that_knows_no_releases():
+    class Still(Unsaved):
+        execute = query = waiter = print
+
+    machines = (*MACHINES, ("still", Still))
+    node = Node(5, machines)
+    Host(Shop, node.executor.machines["shop"]).call("spoil", "self.anything = 2**70")
+    images = node.images()
+    restored = Node(5, machines)
+    restored.call(KEY_VALUE, Restore("x", 0))
+    assert restored.call(LOADER, LoadPiece("shop", 0, encode(images["shop"]), is_last=True)) is None
+    assert Host(Shop, restored.executor.machines["shop"]).read("names", "assert self.anything == 2**70") == []
+    assert "still" in images
 
 
 def test_a_backup_gets_no_machine_that_cannot_be_restored_and_none_before_the_turn():

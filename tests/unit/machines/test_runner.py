@@ -303,6 +303,10 @@ def test_an_object_that_was_shared_may_leave_one_of_its_places():
     )
 
 
+def test_a_row_may_replace_another_that_it_held():
+    require_same_everywhere("self.rows[1] = Row(at=Row()); self.rows[2] = Row()", "self.rows[2] = self.rows.pop(1).at")
+
+
 def test_a_set_inside_a_row_is_no_change_in_another_order():
     host = Host(Shop)
     host.call("do", "self.anything = {1: {0, 8, 16}}; self.rows[1] = Row(at={0, 8, 16})")
