@@ -41,6 +41,7 @@ class Answers:
         try:
             body = ask()
         except BaseException as error:
+            # The machine is a user's code, and even its SystemExit must not stop the node. failed() lets Ctrl-C pass.
             return failed(number, error)
         return answer_with(number, body, self._executor.end_slot)
 
@@ -49,23 +50,24 @@ def answer_with(number: int, body: object, end_slot: int) -> Answer:
     """Return the answer that has this body, or an error if no frame can carry the body."""
     if not isinstance(body, bytes) or len(body) > _BODY_BYTES:
         return failed(number, ValueError(f"an answer of at most {_BODY_BYTES} bytes was expected"))
-    return Answer(number, True, body, end_slot)
+    return Answer(number, known=True, body=body, end_slot=end_slot)
 
 
 def failed(number: int, error: BaseException) -> Answer:
     """Return the answer for a query that no replica's machine can answer."""
+    # An interrupt comes from the operator, and is no failure of the machine.
     if isinstance(error, KeyboardInterrupt):
         raise error
-    return Answer(number, False, f"the state machine cannot answer: {Raised.of(error)}".encode())
+    return Answer(number, known=False, body=f"the state machine cannot answer: {Raised.of(error)}".encode())
 
 
 def cannot_answer(askers: list[Asker]) -> Effects:
     """Tell the clients that this node cannot answer, but another one may."""
     if not askers:
         return NOTHING
-    return Effects(send=tuple(Send(source, Answer(number, False, b"")) for source, number in askers))
+    return Effects(send=tuple(Send(source, Answer(number, known=False, body=b"")) for source, number in askers))
 
 
 def no_such_machine(read: Read) -> Answer:
     """Return the answer for a query to an unknown machine: no other node has it either."""
-    return Answer(read.number, False, f"no state machine is called {read.machine!r}".encode())
+    return Answer(read.number, known=False, body=f"no state machine is called {read.machine!r}".encode())

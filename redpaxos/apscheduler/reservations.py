@@ -6,6 +6,9 @@ only tells other schedulers to try other jobs.
 
 A *look* is one call of get_due_jobs(). A look reserves one batch of jobs, and only for executors that have a free
 worker. That limits how many runs are lost if the host dies.
+
+With each batch a scheduler writes a *receipt*, in the same transaction. The receipt names the batch, and says since
+when the scheduler has been looking.
 """
 
 import time
@@ -152,6 +155,7 @@ class Reservations:
         reservations = self._plan_next_batch(self._pace.batch_count(free_count), now)
         if not reservations:
             return
+        # A run seems too late. It may only have waited while other schedulers were looking.
         if any(is_missed(reservation.job, self._looking.since) for reservation in reservations):
             self._count_others_looking()
         # A full batch means a burst. The next batch is then picked during this reservation, and read while these jobs
@@ -243,7 +247,8 @@ class Reservations:
     def _send(self) -> None:
         """Ask the cluster to reserve the batch that has no answer yet, if there is one.
 
-        If no answer comes, this raises an exception, and the next look sends the same batch again.
+        If no answer comes, this raises an exception, and the next look sends the same batch again. That is safe: if the
+        first request has succeeded, reserve() finds its receipt in the store, and returns that request's revision.
         """
         if self._unanswered is None:
             return
@@ -252,7 +257,7 @@ class Reservations:
         try:
             revision = self._timetable().reserve(moves, self._name, receipt)
         except RejectedError:
-            if len(reservations) == 1:
+            if len(reservations) == 1:  # No smaller batch could succeed, so leave the job for a while.
                 self._unanswered = None
                 self._backlog.refuse(reservations[0].job.id)
                 raise
@@ -261,7 +266,7 @@ class Reservations:
             reservation.revision = revision
         self._confirmed = deque(reservations if revision else ())
         self._unanswered = None
-        if revision:
+        if revision:  # 0 means that the cluster has reserved nothing.
             self._pace.note_success(reservation.job for reservation in reservations)
         else:
             self._has_failed = True
@@ -325,7 +330,7 @@ def _store_runs_as_jobs(timetable: Timetable, reservation: _Reservation) -> None
     for run in job.run_times:
         single = {**state, "id": f"{job.id}@{text_of(run)}", "trigger": DateTrigger(run, UTC), "next_run_time": run}
         try:
-            timetable.replace(Stored(single["id"], None, None), Value.of(single, job.set_at))
+            timetable.replace(Stored(single["id"], job=None, last=None), Value.of(single, job.set_at))
         except RejectedError as error:
             _log.error("the run of job %.100r at %s is left out: %s", job.id, run, error)
 

@@ -29,6 +29,7 @@ def upgrading(plan: Plan, chance: Random) -> Plan:
     """Return the plan with some nodes of a former release, most of which are stopped and come back with this one."""
     nodes = []
     faults = list(plan.faults)
+    # The seed chooses one of the releases before this one.
     former = 1 + plan.seed % (RELEASE - 1)
     # More than three members may be founded as this release without a silent one, which has to be upgraded before it
     # takes part.
@@ -37,9 +38,10 @@ def upgrading(plan: Plan, chance: Random) -> Plan:
         if node.comes_later or chance.random() < new_share:
             nodes.append(replace(node, release=RELEASE))
         elif chance.random() < 0.15:
+            # This node is never upgraded.
             nodes.append(replace(node, release=former))
         else:
             at = chance.uniform(0.0, plan.chaos_seconds / 2)
             nodes.append(replace(node, release=former, upgraded_at=at))
-            faults.append(Fault(at, chance.choice(("stop", "crash")), (node.name,), chance.choice((0.0, 0.1))))
+            faults.append(Fault(at, chance.choice(("stop", "crash")), (node.name,), seconds=chance.choice((0.0, 0.1))))
     return replace(plan, nodes=tuple(nodes), faults=tuple(sorted(faults, key=lambda fault: fault.at)))
