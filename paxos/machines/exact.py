@@ -249,6 +249,10 @@ def _codecs(record: type) -> dict[str, ValueCodec]:
 def _attributes(record: Any) -> dict[str, object]:
     """Return the attributes that are a record's state: all but cached properties and undeclared private ones."""
     kind = record.__class__
+    own: dict[str, object] | None = getattr(record, "__dict__", None)
+    if own is not None and own.keys() == declared_fields(kind).keys():
+        # Nearly every record has exactly its declared attributes.
+        return own
     attributes = {name: getattr(record, name) for name in declared_fields(kind)}
     for name in getattr(record, "__dict__", attributes).keys() - attributes.keys():
         is_cache = name.startswith("_") or isinstance(getattr(kind, name, None), cached_property)

@@ -193,8 +193,9 @@ class Places:
         """Count the mutable ones of these objects, and return them. The caller keeps them until it removes them."""
         mutable = [part for part in parts if _is_mutable(part.__class__)]
         for part in mutable:
-            self._counts[id(part)] += 1
-            if self._counts[id(part)] > 1:
+            count = self._counts.get(id(part), 0) + 1
+            self._counts[id(part)] = count
+            if count > 1:
                 self._suspects[id(part)] = field
         return mutable
 
