@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
+from redpaxos.actors.class_threads import ClassThreads
 from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.wiring import Wiring
@@ -38,7 +39,9 @@ _TRANSITIONS: dict[type, str] = {
 }
 # A report has so many of the latest changes of leader.
 _CHANGE_COUNT = 10
-NODE_EVENTS = frozenset((*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn))
+NODE_EVENTS = frozenset(
+    (*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn, local.RunJob)
+)
 """The types of the local messages that concern the node."""
 
 
@@ -49,6 +52,7 @@ class NodeEvents:
         self._actor_name = actor_name
         self._wiring = wiring
         self._rejections = rejections
+        self.class_threads = ClassThreads(wiring.context.node, wiring.mailbox, wiring.start_thread)
         self._has_retired = False  # Whether the node has given up leadership in order to stop.
         self._will_restart = False
         self._has_learned_members = False  # Whether a change of members was decided.
@@ -66,7 +70,9 @@ class NodeEvents:
         """Log the transitions at once, and remember what the node has to know."""
         self.has_news = True
         for message in messages:
-            if isinstance(message, local.ReadyToStop):
+            if isinstance(message, local.RunJob):
+                self.class_threads.run(message)
+            elif isinstance(message, local.ReadyToStop):
                 self._has_retired = True
             elif isinstance(message, local.MembersDecided):
                 self._has_learned_members = True

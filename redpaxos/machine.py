@@ -13,19 +13,19 @@ call() raises the same errors as writes to the key-value store, and ask() the sa
 machine itself raises, call() raises CommandRaisedError, and ask() raises RejectedError.
 """
 
-import builtins
 import reprlib
-import sys
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache, partial
+from functools import partial
 from typing import Any, TypeVar, cast
 
 import msgspec
 
 from redpaxos.errors import CommandRaisedError, RedpaxosError, RejectedError
-from redpaxos.paxos.machines.raised import RAISED_RELEASE
-from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, methods_of, read
+from redpaxos.paxos.machines.changes import CHANGES_RELEASE
+from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised
+from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, asking_for_details, methods_of, read
+from redpaxos.raised import also, copy_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.rpc.reads import Consistency
@@ -34,9 +34,6 @@ from redpaxos.rpc.sessions import PendingOperation
 __all__ = ["MachineClient", "Proxy", "read"]
 
 T = TypeVar("T")
-
-# These would end a loop or a generator of the caller in silence, or cannot be made without their parts.
-_NEVER_MATCHED = (RedpaxosError, StopIteration, StopAsyncIteration, BaseExceptionGroup)
 
 
 class MachineClient:
@@ -84,14 +81,16 @@ class MachineClient:
         also a TypeError.
         """
 
-        def call(command: bytes) -> bytes:
+        def call(method: Method, command: bytes) -> bytes:
             # Until the cluster has turned to that release, an exception of a method would stop every node.
             thread = self._session.thread
             thread.require_release(RAISED_RELEASE, "a replicated class", thread.seconds(timeout))
-            return self.call(command, timeout=timeout)
+            is_run_by_replicas = thread.engine.connection.release < CHANGES_RELEASE
+            return self.call(method.with_defaults(command) if is_run_by_replicas else command, timeout=timeout)
 
         ask = partial(self.ask, consistency=consistency, timeout=timeout)
-        return cast(T, Proxy(kind, _Caller(kind, ask, call)))
+        ask_leader = partial(self.ask, timeout=timeout)
+        return cast(T, Proxy(kind, _Caller(kind, ask, ask_leader, call)))
 
 
 class Proxy:
@@ -128,16 +127,23 @@ class Proxy:
             body = method.encode(*args, **kwargs)
         except TypeError as error:
             message = f"{self.__kind.__name__}.{method.name}() was not called: {error}"
-            raise _also(TypeError, RejectedError(message)) from None
+            raise also(TypeError, RejectedError(message)) from None
         return self.__send(method, body)
 
 
 class _Caller:
     """Sends the calls of one proxy, and makes results and exceptions of the answers."""
 
-    def __init__(self, kind: type, ask: Callable[[bytes], bytes], call: Callable[[bytes], bytes]) -> None:
+    def __init__(
+        self,
+        kind: type,
+        ask: Callable[[bytes], bytes],
+        ask_leader: Callable[[bytes], bytes],
+        call: Callable[[Method, bytes], bytes],
+    ) -> None:
         self._kind = kind
         self._ask = ask
+        self._ask_leader = ask_leader
         self._call = call
         # The commands that a node has said it knows.
         self._known: set[str] = set()
@@ -147,14 +153,15 @@ class _Caller:
         if method.is_read:
             return self._result(method, self._ask(body))
         if method.name not in self._known:
-            # Sent as a question, a command is only checked. A command that the nodes refuse must stay out of the log,
-            # because a later version of the class would execute it in a replay.
-            self._encoded_result(method, self._ask(body))
+            # Sent as a question, a command is only checked. While replicas run the calls, one that they refuse must
+            # stay out of the log, because a later version of the class would execute it in a replay.
+            self._encoded_result(method, self._ask_leader(body))
             self._known.add(method.name)
         try:
-            return self._result(method, self._call(body))
+            answer = self._call(method, asking_for_details(body))
         except CommandRaisedError as error:
-            raise _also(self._exception_named(error.type_name), error) from None
+            raise copy_of(Raised(error.type_name, error.text), None, error, self._kind) from None
+        return self._result(method, answer)
 
     def _result(self, method: Method, answer: bytes) -> object:
         """Return the method's result in the nodes' answer, as the type that the method's annotation names."""
@@ -166,11 +173,12 @@ class _Caller:
             if method.is_read:
                 raise RejectedError(message) from None
             # The command was executed, so the error must not say that it was not done.
-            raise CommandRaisedError(message, "TypeError", str(error)) from None
+            raise also(TypeError, CommandRaisedError(message, "TypeError", str(error))) from None
 
     def _encoded_result(self, method: Method, encoded: bytes) -> bytes:
         """Return the result in the nodes' answer, still encoded. Raises RejectedError if the answer has no result.
 
+        Raises CommandRaisedError instead if a command has raised, since what it has changed stays.
         If the method has raised, the error is also an instance of the exception's class.
         """
         answer: Answer = NoResult("the machine of this name is no replicated class")
@@ -178,61 +186,15 @@ class _Caller:
             answer = _decode_answer(encoded)
         if isinstance(answer, bytes):
             return answer
-        error = RejectedError(f"{self._kind.__name__}.{method.name}() has no result: {answer.reason}")
+        error: RedpaxosError = RejectedError(f"{self._kind.__name__}.{method.name}() has no result: {answer.reason}")
         if answer.raised is None:
             raise error
-        vars(error).update(type_name=answer.raised.type_name, text=answer.raised.text)
-        raise _also(self._exception_named(answer.raised.type_name), error)
-
-    def _exception_named(self, name: str) -> type[Exception]:
-        """Return the exception of this name in the class, its bases, their modules or the builtins; or else Exception.
-
-        Imports nothing.
-        """
-        bases = self._kind.__mro__
-        modules = [sys.modules.get(base.__module__) for base in bases]
-        for place in (*bases, *modules, builtins):
-            found = getattr(place, "__dict__", {}).get(name)
-            if not isinstance(found, type):
-                continue
-            if issubclass(found, Exception) and not issubclass(found, _NEVER_MATCHED):
-                return found
-        return Exception
+        if answer.has_run:
+            error = CommandRaisedError(answer.reason, answer.raised.type_name, answer.raised.text)
+        raise copy_of(answer.raised, answer.details, error, self._kind)
 
 
 _decode_answer: Callable[[bytes], Answer] = msgspec.msgpack.Decoder(Answer).decode
-
-
-def _also(kind: type, error: RedpaxosError) -> RedpaxosError:
-    """Return the error as one that `except kind` catches too.
-
-    The constructor of `kind` is not called, since its arguments are unknown.
-    """
-    ours: type = type(error)
-    try:
-        joined = _subclass(ours, kind)
-        # An OSError has fields of its own, for which only its own `__new__` makes room.
-        builtin = OSError if issubclass(kind, OSError) else Exception
-        both: RedpaxosError = builtin.__new__(joined)
-    except TypeError:  # Python cannot join the two classes.
-        return error
-    both.args = error.args
-    both.__dict__ = vars(error)
-    return both
-
-
-@cache
-def _subclass(ours: type, theirs: type) -> Any:
-    """Return a class that inherits from an error of redpaxos and from a program's exception, whose name it takes."""
-    if issubclass(ours, theirs):
-        return ours
-    members = {
-        "__module__": theirs.__module__,
-        "__str__": lambda error: str(error.args[0]),
-        # Pickle cannot find this class by its name, so another process gets the error of redpaxos alone.
-        "__reduce__": lambda error: (ours, error.args, vars(error)),
-    }
-    return type(theirs.__name__, (ours, theirs), members)
 
 
 def _bytes(body: bytes) -> bytes:

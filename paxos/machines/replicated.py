@@ -14,7 +14,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.fields import Annotation, Fields
+from redpaxos.paxos.machines.exceptions import Details, details_of
+from redpaxos.paxos.machines.fields import Fields
+from redpaxos.paxos.machines.passing import Passed
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.storage.snapshot import PART_BYTES
 
@@ -22,14 +24,20 @@ F = TypeVar("F", bound=Callable[..., object])
 
 
 class NoResult(Struct, frozen=True, array_like=True):
-    """Why a call has no result, and has changed nothing; with the exception if a read raised one."""
+    """Why a call has no result, with the exception if its method raised one."""
 
     reason: str
     raised: Raised | None = None
+    details: Details | None = None
+    # Whether what the call has changed stays. Only a caller that has asked for details gets such an answer.
+    has_run: bool = False
 
 
 Answer = bytes | NoResult
 """A method's encoded result, or why it has none."""
+
+# Replicas may compare this text, so it has nothing that depends on the version of Python or msgspec.
+NO_SUCH_METHOD = NoResult("the class that the nodes run has no such method, or it takes other arguments")
 
 _READ_FLAG = "__redpaxos_read__"
 
@@ -50,6 +58,29 @@ def read(method: F) -> F:
 class _Call(Struct, frozen=True, array_like=True):
     method: str
     arguments: dict[str, bytes]
+
+
+class _DetailedCall(_Call, frozen=True, array_like=True):
+    """A call whose caller takes an exception as an answer. Nodes of release 4 ignore the further field."""
+
+    asks_for_details: bool = False
+
+
+def asking_for_details(command: bytes) -> bytes:
+    """Return the same command for a caller that wants the details of an exception."""
+    call = msgspec.msgpack.decode(command, type=_Call)
+    return encode(_DetailedCall(call.method, call.arguments, asks_for_details=True))
+
+
+def result_of_exception(command: bytes, error: BaseException) -> bytes | Raised:
+    """Return the result of a command that has raised, in the form that its caller understands.
+
+    A proxy of release 4 would take any NoResult for a call that was not done, so it gets only the type and the text.
+    """
+    raised = Raised.of(error)
+    if not msgspec.msgpack.decode(command, type=_DetailedCall).asks_for_details:
+        return raised
+    return encode(NoResult(raised.reason.decode(), raised, details_of(error), has_run=True))
 
 
 def describe_call(body: bytes) -> str | None:
@@ -84,20 +115,27 @@ class Method:
             raise TypeError(
                 f"{name}() needs an annotation for {missing[0]!r}, or a name that begins with an underscore"
             )
-        self.result = Annotation(f"the result of {name}()", hints["return"])
+        self.result = Passed(f"the result of {name}()", hints["return"])
         self._arguments = {
-            one.name: Annotation(f"argument {one.name!r} of {name}()", _hint(one, hints[one.name]))
-            for one in parameters
+            one.name: Passed(f"argument {one.name!r} of {name}()", _hint(one, hints[one.name])) for one in parameters
         }
 
     def encode(self, *args: object, **kwargs: object) -> bytes:
         """Return the command or question, or raise TypeError if the arguments do not fit.
 
-        The command includes the defaults, because a later version of the class may change them.
+        An argument that the caller leaves out is not sent: the node that runs the method has its own default.
         """
         bound = self._signature.bind(*args, **kwargs)
-        bound.apply_defaults()
         arguments = {name: self._arguments[name].encode(value) for name, value in bound.arguments.items()}
+        return encode(_Call(self.name, arguments))
+
+    def with_defaults(self, command: bytes) -> bytes:
+        """Return a command with all its defaults, for replicas that run it again after the defaults have changed."""
+        given = msgspec.msgpack.decode(command, type=_Call).arguments
+        defaults = self._signature.bind_partial()
+        defaults.apply_defaults()
+        lacking = {name: value for name, value in defaults.arguments.items() if name not in given}
+        arguments = given | {name: self._arguments[name].encode(value) for name, value in lacking.items()}
         return encode(_Call(self.name, arguments))
 
     def decode(self, arguments: dict[str, bytes]) -> inspect.BoundArguments:
@@ -129,17 +167,29 @@ def methods_of(kind: type) -> dict[str, Method]:
     return methods
 
 
+def bind_call(instance: object, body: bytes) -> tuple[Method, Callable[[], object]] | None:
+    """Return the method that a command or question names, and a function that calls it. None if nothing fits."""
+    kind: type = type(instance)
+    try:
+        call = msgspec.msgpack.decode(body, type=_Call)
+        method = methods_of(kind)[call.method]
+        arguments = method.decode(call.arguments)
+    except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError):
+        return None
+    return method, partial(getattr(instance, method.name), *arguments.args, **arguments.kwargs)
+
+
 class ReplicatedClass:
-    """The state machine whose state is an object's fields, and whose commands and questions are its methods."""
+    """Runs the calls in the log on an object, as every replica does until the log carries changes (stored.py)."""
 
     def __init__(self, instance: object) -> None:
-        self._instance = instance
+        self.instance = instance
         kind: type = type(instance)
-        self._methods = methods_of(kind)
-        self._fields = Fields(instance)
+        methods_of(kind)
+        self.fields = Fields(instance)
         # Both take time in proportion to the state, so they are kept until it changes.
-        self._digest = cache(self._fields.digest)
-        self._saved = cache(self._fields.save)
+        self._digest = cache(self.fields.digest)
+        self._saved = cache(self.fields.save)
 
     def execute(self, command: bytes) -> bytes:
         """Call a method. The result is encoded at once, so later commands cannot change it."""
@@ -148,10 +198,6 @@ class ReplicatedClass:
     def query(self, question: bytes) -> bytes:
         """Call a read, and undo what it changes, since only this replica would have that."""
         return self._answer(question, self._read)
-
-    def waiter(self, question: bytes) -> Callable[[], bytes]:
-        """Return a function that answers at once, since no method waits."""
-        return partial(self.query, question)
 
     def digest(self) -> int:
         """Return a checksum of the fields."""
@@ -165,24 +211,21 @@ class ReplicatedClass:
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load the fields. One that the snapshot lacks keeps its first value."""
         self._forget()
-        self._fields.load(msgspec.msgpack.decode(b"".join(parts), type=dict[str, bytes | None]))
+        self.fields.load(msgspec.msgpack.decode(b"".join(parts), type=dict[str, bytes | None]))
 
     def _answer(self, body: bytes, run: Callable[[Method, Callable[[], object]], Answer]) -> bytes:
         """Decode a call, have `run` make it, and return the encoded answer."""
-        try:
-            call = msgspec.msgpack.decode(body, type=_Call)
-            method = self._methods[call.method]
-            arguments = method.decode(call.arguments)
-        except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError):
-            # Replicas compare this text, so it has nothing that depends on the version of Python or msgspec.
-            return encode(NoResult("the class that the nodes run has no such method, or it takes other arguments"))
-        return encode(run(method, partial(getattr(self._instance, method.name), *arguments.args, **arguments.kwargs)))
+        bound = bind_call(self.instance, body)
+        if bound is None:
+            # A NoResult with only the fields of release 4, whose replicas compare these bytes too.
+            return encode((NO_SUCH_METHOD.reason, None))
+        return encode(run(*bound))
 
     def _change(self, method: Method, call: Callable[[], object]) -> Answer:
         """Make a call that may change the fields, and return its encoded result."""
         self._forget()
         try:
-            return method.result.encode(call())
+            return method.result.encode_unchecked(call())
         except OSError as error:
             if error.errno is not None:
                 raise
@@ -199,9 +242,9 @@ class ReplicatedClass:
         try:
             answer = method.result.encode(call())
         except Exception as error:
-            answer = NoResult(f"it raised {Raised.of(error)}", Raised.of(error))
+            answer = NoResult(f"it raised {Raised.of(error)}", Raised.of(error), details_of(error))
         finally:
-            changed = self._fields.undo(before)
+            changed = self.fields.undo(before)
         if changed:
             self._forget()
             return NoResult(f"it is marked as a read, but changed field {changed[0]!r}; the change was undone")

@@ -24,7 +24,9 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, Loader
 from redpaxos.paxos.machines.port import LeftoverMachine, Machine, SessionMachine, UpgradableMachine, batch_executor
 from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.wire import Result, ResultKind
+from redpaxos.paxos.replica.machine_use import MachineUse
 from redpaxos.paxos.replica.sessions import (
     KEPT_RESULT_COUNT,
     SESSION_COUNT,
@@ -38,6 +40,7 @@ from redpaxos.paxos.storage.releases import require_known
 from redpaxos.paxos.storage.snapshot import split_into_parts
 from redpaxos.paxos.values import (
     Batch,
+    ClassChange,
     CloseSession,
     DigestRequest,
     ExpireSession,
@@ -58,9 +61,6 @@ _SESSION_BYTES = 64
 
 # Tells an exception in the digest from a result that is the name of its type.
 _RAISED_PREFIX = b"\xffraised\0"
-
-# At most this many missing machines are recorded. After that any other machine may have been missing too.
-_MISSING_COUNT = 1000
 
 SLOT_BYTES = 64 * 1024 * 1024
 """When the results of one slot reach this size, its other operations are refused.
@@ -85,6 +85,7 @@ class _Head(Struct, frozen=True, array_like=True):
     # Machines that the log had operations for, and this replica did not have.
     missing_machines: tuple[str, ...] = ()
     release: int = 1
+    old_calls_end: int = 0
 
 
 class _Piece(Struct, frozen=True, array_like=True):
@@ -161,6 +162,7 @@ class Executor:
             name: machine for name, machine in machines.items() if isinstance(machine, SessionMachine)
         }
         self.leftover_machines = [machine for machine in machines.values() if isinstance(machine, LeftoverMachine)]
+        self.classes = {name: machine for name, machine in machines.items() if isinstance(machine, StoredClass)}
         store = machines.get(KEY_VALUE)
         self.key_value = store if isinstance(store, KeyValue) else None
         self._loader = Loader(machines, self.initial_digests, self.key_value)
@@ -177,10 +179,11 @@ class Executor:
         self.raised_slot: int | None = None
         # Grows whenever the state of a machine may have changed.
         self.change_count = 0
+        # The slots below may have calls of a replicated class whose state the log has converted since.
+        self.old_calls_end = 0
         # Every slot below is executed.
         self.end_slot = 0
-        # Machines that the log has operations for, and this replica does not have, in order.
-        self._missing_machines: dict[str, None] = {}
+        self.use = MachineUse(machines)
         # A checksum of all results so far, in order.
         self.digest = 0
         # When the results of all slots reach this size, the rest of this slot is refused.
@@ -211,12 +214,10 @@ class Executor:
                         continue
                     execute = self._execute_new if action.number >= session.end_number else self._execute_repeated
                     replies += zip(repeat(session.client), execute(session, action))
-                case OpenSession() if len(self.sessions) < SESSION_COUNT:
-                    # A client without a reply asks again, and the leader then tells it that there is no room.
-                    opened = Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",))
-                    replies.append((action.client, opened))
-                case CloseSession(session):
-                    self.sessions.close(session)
+                case ClassChange():
+                    replies += self._execute_change(action, is_late=not is_current)
+                case OpenSession() | CloseSession():
+                    replies += self._open_or_close(action)
                 case ExpireSession(session, ends_at) if is_current:
                     self.sessions.expire(session, ends_at)
                 case DigestRequest():
@@ -250,6 +251,14 @@ class Executor:
             return "a backup is being restored into this cluster: wait until redpaxos restore has finished"
         return ""
 
+    def unused_machines(self) -> tuple[str, ...]:
+        """Return the users' machines that were never called and have their first state, so that a node may drop them.
+
+        The state of a machine also changes without a call, as when a backup is restored.
+        """
+        uncalled = sorted(self.use.uncalled)
+        return tuple(name for name in uncalled if self.machines[name].digest() == self.initial_digests[name])
+
     def digest_after(self, slot: int) -> int:
         """Return the digest after a recent slot that requested one, or 0."""
         return self._digests.get(slot, 0)
@@ -264,8 +273,9 @@ class Executor:
             self.sessions.opened_count,
             digests,
             self.leader_ballot,
-            tuple(self._missing_machines),
+            tuple(self.use.missing),
             self.release,
+            self.old_calls_end,
         )
         sessions = self.sessions.snapshot()
         machines = [(name, take_snapshot(machine)) for name, machine in self.machines.items()]
@@ -293,16 +303,17 @@ class Executor:
         self.digest = head.digest
         self.end_slot = head.slot + 1
         self.leader_ballot = head.leader_ballot
+        self.old_calls_end = head.old_calls_end
         self.sessions.clock = head.clock
         self.sessions.opened_count = head.opened_count
-        self._missing_machines = dict.fromkeys(head.missing_machines)
+        self.use.missing = dict.fromkeys(head.missing_machines)
         for name in self.machines.keys() - head.digests.keys():
-            if name in self._missing_machines or len(self._missing_machines) == _MISSING_COUNT:
+            if self.use.has_missed(name):
                 raise RestoreFailedError(
                     f"the log has operations for state machine {name!r} from before this node had it"
                 )
         for name, pieces in groupby(map(_piece_decoder.decode, rest), key=lambda piece: piece.machine):
-            # A backup of a directory has only the key-value store. A node with too few machines does not get here.
+            # A node may lack a machine that was never called, and a backup of a directory may lack any.
             if name in self.machines:
                 _restore(name, self.machines[name], pieces)
             elif name == LOADER:
@@ -316,6 +327,41 @@ class Executor:
         self._execute_some = {name: batch_executor(machine, release) for name, machine in self.machines.items()}
         if release >= LOADING_RELEASE:
             self._execute_some.setdefault(LOADER, batch_executor(self._loader, release))
+
+    def _open_or_close(self, action: OpenSession | CloseSession) -> list[Reply]:
+        """Open or close a session, and return the reply if there is one."""
+        if isinstance(action, CloseSession):
+            self.sessions.close(action.session)
+            return []
+        if len(self.sessions) >= SESSION_COUNT:
+            # A client without a reply asks again, and the leader then tells it that there is no room.
+            return []
+        return [(action.client, Result(self.sessions.open(action), action.nonce, ResultKind.OPENED, (b"",)))]
+
+    def _execute_change(self, change: ClassChange, *, is_late: bool) -> list[Reply]:
+        """Apply what a call of a replicated class has changed, unless the call has a result or the change is stale."""
+        call = change.call
+        machine = self.classes.get(call.machine)
+        if machine is not None:
+            machine.met_count += 1
+            self.use.uncalled.discard(call.machine)
+            self.change_count += 1
+            is_conversion = not call.bodies
+            if is_conversion and machine.apply(change.content) is not None:
+                self.old_calls_end = self.end_slot + 1
+        session = self.sessions.enter(call, is_late=is_late)
+        if session is None:
+            return []
+        if machine is None or not session.awaits(call.number):
+            return [(session.client, result) for result in self._execute_repeated(session, call)]
+        if not session.has_room or self.sessions.remembered_bytes >= self._result_limit_bytes:
+            self.sessions.remember(call.session, call.number, (None,))
+            return [(session.client, refused(call))]
+        body = machine.apply(change.content)
+        if body is None:
+            return []
+        self.sessions.remember(call.session, call.number, (body,))
+        return [(session.client, executed(call.session, call.number, body))]
 
     def _execute_repeated(self, session: Session, run: Operations) -> Iterator[Result]:
         """Execute those of the operations that are new, while the session lasts.
@@ -340,10 +386,12 @@ class Executor:
 
         Stop if the session ends.
         """
+        if run.machine in self.classes and not self.classes[run.machine].takes_calls:
+            # These calls stay open, so the present leader runs them when their client sends them again.
+            return []
         self.change_count += 1
-        is_missing = run.machine and run.machine not in self._execute_some
-        if is_missing and len(self._missing_machines) < _MISSING_COUNT:
-            self._missing_machines[run.machine] = None
+        if run.machine not in self.use.built_in_names:
+            self.use.note_call(run.machine, self.end_slot, is_missing=run.machine not in self._execute_some)
         if (machine := self._session_machines.get(run.machine)) is not None:
             machine.enter_session(run.session)
         results: list[Result] = []
@@ -411,5 +459,6 @@ class Executor:
             )
         if self.raised_slot is not None and majority.slot >= self.raised_slot:
             self.raised_slot = None
+        self.use.note_confirmed(majority.slot)
         if majority.slot in self._digests and not is_replay:
             self.is_confirmed = True

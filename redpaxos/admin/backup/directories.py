@@ -50,7 +50,7 @@ from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.storage.snapshot import Origin, Verdict, check_snapshot, origin_of
-from redpaxos.paxos.values import Batch, Command, MajorityDigest, Operations
+from redpaxos.paxos.values import Batch, ClassChange, Command, MajorityDigest, Operations
 
 _STORES = ("acceptor.sqlite3", "log.sqlite3")
 _PAGE_BYTES = 1024 * 1024
@@ -92,11 +92,13 @@ def back_up_directories(
     cluster_id: str = "",
     force: bool = False,
     machines: Machines = (),
+    allow_missing_machines: bool = False,
 ) -> tuple[Header, Summary]:
     """Write a backup of all that the directories of stopped nodes have together, and return what the backup has.
 
     The directories are not changed. Of the users' state machines the backup has those in `machines`, because only
-    their classes can execute the log.
+    their classes can execute the log. If the nodes had others, this raises RejectedError, unless
+    `allow_missing_machines` is set.
 
     Raises RejectedError if a directory is in use, damaged, or has another name or id than `cluster` and `cluster_id`;
     and if the file is of another history or later, unless `force` is set. Copies of the directories need room beside
@@ -117,7 +119,8 @@ def back_up_directories(
         try:
             empty = SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node)
             stack.callback(empty.close)
-            return save(_Merged(copies, empty, cluster_id, machines), cluster, path, force=force)
+            state = _Merged(copies, empty, cluster_id, machines)
+            return save(state, cluster, path, force=force, allow_missing_machines=allow_missing_machines)
         except StorageError as error:
             raise NotDoneError(f"cannot use the copies of the directories: {error}") from error
         except PaxosError as error:
@@ -302,6 +305,7 @@ class _Merged(State):
         """
         batch = decode_batch(value)
         runs = [action for action in batch.actions if isinstance(action, Operations)]
+        runs += [action.call for action in batch.actions if isinstance(action, ClassChange)]
         self._machines.update(run.machine for run in runs)
         # An operation of the loader restores a piece of another machine, and names that machine.
         for body in (body for run in runs if run.machine == LOADER for body in run.bodies):
