@@ -69,6 +69,7 @@ mutate: $(VENV)/.ready-dev ## When tests have changed, hours: change the protoco
 
 bench: $(VENV)/.ready-dev ## Measure latency and throughput on this machine, in minutes
 	@$(BIN)/python -m benchmarks
+	@$(BIN)/python -m benchmarks classes $(if $(BEFORE),--before $(BEFORE))
 
 bench-peers: $(VENV)/.ready-dev ## The same beside etcd, ZooKeeper and others; installs them (Debian, root)
 	@benchmarks/peers/install.sh $(abspath $(BIN))/python

@@ -11,6 +11,8 @@ from msgspec import structs
 from rich.console import Console
 
 from benchmarks.bench import DEFAULT, QUICK, run_bench
+from benchmarks.classes import Plan as Classes
+from benchmarks.classes import print_classes, run_classes
 from benchmarks.conditions import gather, is_memory
 from benchmarks.endurance import describe_endurance, has_collapsed, run_endurance
 from benchmarks.failover import HOW, print_outcome, run_failover
@@ -21,7 +23,7 @@ from benchmarks.peers.running import run_plan
 from benchmarks.peers.tables import picture, tables
 from benchmarks.report import print_run, write_json
 from benchmarks.server_faults import FAULTS, run_server_faults
-from benchmarks.systems.checkout import find_checkout
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, find_checkout
 
 _RESULTS = Path(__file__).parent / "results"
 
@@ -107,10 +109,7 @@ def peers(
     locks   more about locks
     cpu     one caller, with the CPU time of each process; half a minute
     """
-    try:
-        older = find_checkout(before) if before else None
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="--before") from error
+    older = _older_checkout(before) if before else None
     plans = _choose_plans(names, only, delay)
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
     if "hosts" in plans:
@@ -143,6 +142,14 @@ def peers(
         console.print(f"{time.monotonic() - begin:.0f} s; round by round in {path}")
 
 
+def _older_checkout(before: Path) -> Checkout:
+    """Return the checkout that --before names."""
+    try:
+        return find_checkout(before)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--before") from error
+
+
 def _choose_plans(names: tuple[str, ...], load: str | None, delay_milliseconds: float | None) -> dict[str, Plan]:
     """Return the tables with these names, or all, cut down to the rows of this load and this delay."""
     plans = {name: PLANS[name].only(load) for name in names or PLANS}
@@ -152,6 +159,35 @@ def _choose_plans(names: tuple[str, ...], load: str | None, delay_milliseconds: 
     if not plans:
         raise click.UsageError("these tables have no row that --only and --delay let through")
     return plans
+
+
+@main.command()
+@click.option(
+    "--before",
+    type=click.Path(path_type=Path, exists=True),
+    help="A checkout of release 4 or later, or the Python of its environment, to compare with.",
+)
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/classes.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
+)
+def classes(*, before: Path | None, json_path: Path | None, data_dir: Path | None) -> None:
+    """Change and read one row of a replicated class: does the cost depend on the number of rows?"""
+    checkouts = {"this": THIS_CHECKOUT}
+    if before:
+        checkouts["before"] = _older_checkout(before)
+    console = make_console()
+    with console.status("starting") as status:
+        outcome = run_classes(Classes(), checkouts, status.update, data_dir)
+    print_classes(outcome, console)
+    write_json(outcome, json_path or _RESULTS / "classes.json")
 
 
 @main.command()

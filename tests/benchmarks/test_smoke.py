@@ -3,11 +3,13 @@
 import json
 import os
 
+import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
 from benchmarks.__main__ import main
 from benchmarks.bench import QUICK
+from benchmarks.classes import Case, Plan
 
 
 def test_a_short_run_in_one_process_measures_every_case(tmp_path, monkeypatch):
@@ -20,3 +22,20 @@ def test_a_short_run_in_one_process_measures_every_case(tmp_path, monkeypatch):
     results = json.loads((tmp_path / "run.json").read_text())["results"]
     assert {result["case"]["job"]["load"] for result in results} == {"log", "decree"}
     assert all(measured["total"] > 0 for result in results for measured in result["rounds"])
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_a_short_run_of_a_replicated_class_measures_changes_and_reads(tmp_path, monkeypatch):
+    """Starts three nodes and a load as programs."""
+    plan = Plan(round_count=1, seconds=0.05, cases=(Case("change", 10, caller_count=2), Case("read", 10)))
+    monkeypatch.setattr("os.environ", os.environ.copy())
+    monkeypatch.setattr("benchmarks.__main__.Classes", lambda: plan)
+
+    ran = CliRunner().invoke(main, ["classes", "--json", str(tmp_path / "run.json"), "--data-dir", str(tmp_path)])
+
+    assert ran.exit_code == 0, ran.output
+    cases = json.loads((tmp_path / "run.json").read_text())["cases"]
+    assert [case["kind"] for case, _ in cases] == ["change", "read"]
+    assert all(rounds["this"][0]["calls_per_second"] > 0 for _, rounds in cases)
