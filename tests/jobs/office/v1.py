@@ -1,0 +1,36 @@
+"""The first version of a box office. Its price lacks the tax, by mistake."""
+
+from dataclasses import dataclass, field
+from uuid import UUID, uuid4
+
+from redpaxos.machine import read
+
+
+@dataclass
+class Ticket:
+    id: UUID
+    serial: int
+    cents: int
+    scans: list[str] = field(default_factory=list)
+
+
+@dataclass
+class Office:
+    # An order that was executed twice would have two tickets.
+    tickets: dict[str, list[Ticket]] = field(default_factory=dict)
+    sold_count: int = 0
+
+    def sell(self, order: str) -> Ticket:
+        ticket = Ticket(uuid4(), self.sold_count, cents=1000)
+        self.tickets.setdefault(order, []).append(ticket)
+        self.sold_count += 1
+        return ticket
+
+    def scan(self, order: str, scan: str) -> int:
+        scans = self.tickets[order][0].scans
+        scans.append(scan)
+        return len(scans)
+
+    @read
+    def tickets_of(self, order: str) -> list[Ticket]:
+        return self.tickets.get(order, [])
