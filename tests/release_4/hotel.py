@@ -16,3 +16,10 @@ class Hotel:
     @read
     def guest_list(self) -> dict[int, str]:
         return self.guests
+
+
+class ClosedHotel(Hotel):
+    """A later version, which would refuse every call that the hotel has had."""
+
+    def check_in(self, room: int, guest: str) -> None:
+        raise ValueError("the hotel is closed")
