@@ -151,7 +151,7 @@ class _Caller:
     def __call__(self, method: Method, body: bytes) -> object:
         """Have the nodes run the method with the encoded arguments in `body`, and return its result."""
         if method.is_read:
-            return self._result(method, self._ask(body))
+            return self._result(method, self._ask(asking_for_details(body)))
         if method.name not in self._known:
             # Sent as a question, a command is only checked. While replicas run the calls, one that they refuse must
             # stay out of the log, because a later version of the class would execute it in a replay.

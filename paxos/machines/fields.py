@@ -40,7 +40,7 @@ class Annotation:
 
     def encode(self, value: object) -> bytes:
         """Return the same bytes in every process, also if one has 1 where another has restored 1.0."""
-        return encode(_without_sets(self.copy(value)))
+        return encode(without_sets(self.copy(value)))
 
     def decode(self, encoded: bytes) -> Any:
         """Return a new value."""
@@ -48,7 +48,7 @@ class Annotation:
 
     def copy(self, value: object) -> Any:
         """Return the value as another process would get it."""
-        return self._checked(lambda: self._decode(encode(_without_sets(value))))
+        return self._checked(lambda: self._decode(encode(without_sets(value))))
 
     def _checked(self, convert: Callable[[], Any]) -> Any:
         try:
@@ -176,20 +176,20 @@ def _attributes(record: Any) -> dict[str, bytes | None]:
     return defaults | dict.fromkeys(undeclared)
 
 
-def _without_sets(value: Any) -> Any:
+def without_sets(value: Any) -> Any:
     """Return a value that decodes as this one does, with a sorted tuple for each set."""
     if isinstance(value, set | frozenset):
-        return tuple(sorted(map(_without_sets, value), key=encode))
+        return tuple(sorted(map(without_sets, value), key=encode))
     if isinstance(value, list | tuple):
-        return tuple(map(_without_sets, value))
+        return tuple(map(without_sets, value))
     if isinstance(value, dict):
-        return {_without_sets(key): _without_sets(item) for key, item in value.items()}
+        return {without_sets(key): without_sets(item) for key, item in value.items()}
     if _is_record(value.__class__):
         value = copy(value)
         # A record may be frozen.
         assign = msgspec.structs.force_setattr if isinstance(value, Struct) else object.__setattr__
         for name in _defaults(value.__class__):
-            assign(value, name, _without_sets(getattr(value, name)))
+            assign(value, name, without_sets(getattr(value, name)))
     return value
 
 

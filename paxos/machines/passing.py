@@ -4,12 +4,13 @@ msgspec builds a value from its annotation. So a subclass would arrive as its ba
 `__post_init__` would run once more. The sender therefore decodes its own bytes, and compares.
 
 Where the annotation names a type, a value may become that type if it loses nothing: a tuple becomes a list, 1 becomes
-1.0, and a dict becomes a dataclass. A `datetime` with a zone arrives as the same moment in UTC.
+1.0, and a dict becomes a dataclass. A `datetime` keeps its zone (zones.py).
 """
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import is_dataclass
+from datetime import datetime
 from functools import cache, cached_property
 from itertools import repeat
 from typing import Any, NamedTuple
@@ -19,6 +20,7 @@ from msgspec import inspect as types
 from msgspec.msgpack import encode
 
 from redpaxos.paxos.machines.fields import Annotation
+from redpaxos.paxos.machines.zones import Originals, decode_zoned, is_zoned, with_zones
 
 _ANY = types.AnyType()
 _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
@@ -39,7 +41,10 @@ class Passed(Annotation):
         """Return the value's bytes. Raises TypeError if it does not fit, or would arrive as another value."""
         try:
             encoded = super().encode(value)
-            _compare(_Pair("", value, self.decode(encoded), self._declared))
+            arrived = self.decode(encoded)
+            originals: Originals = {}
+            _compare(_Pair("", value, arrived, self._declared), originals)
+            return with_zones(encoded, arrived, originals) if originals else encoded
         except _DifferenceError as difference:
             raise TypeError(f"{self._what} would not arrive as it is: {difference}") from None
         except TypeError:
@@ -47,7 +52,12 @@ class Passed(Annotation):
         except Exception as error:
             # Decoding runs a program's `__post_init__`, and comparing runs its `__eq__`.
             raise TypeError(f"{self._what} cannot be copied: {error!r}") from error
-        return encoded
+
+    def decode(self, encoded: bytes) -> Any:
+        """Return a new value, with its time zones if the bytes have them."""
+        if is_zoned(encoded):
+            return self._checked(lambda: decode_zoned(encoded, self._decode))
+        return super().decode(encoded)
 
     def encode_unchecked(self, value: object) -> bytes:
         """Return the bytes that release 4 makes of a result, which all replicas of a call in the log must agree on."""
@@ -70,8 +80,11 @@ class _DifferenceError(Exception):
         super().__init__(f"at {pair.place}, {how}" if pair.place else how)
 
 
-def _compare(pair: _Pair) -> None:
-    """Raise _DifferenceError if a value or any part of it would not arrive as it was sent."""
+def _compare(pair: _Pair, originals: Originals) -> None:
+    """Raise _DifferenceError if a value or any part of it would not arrive as it was sent.
+
+    Each `datetime` that would only lose its zone is added to `originals`.
+    """
     kind = type(pair.sent)
     is_same_class = kind is type(pair.arrived)
     if is_same_class and kind in _PLAIN and pair.sent == pair.arrived:
@@ -81,7 +94,10 @@ def _compare(pair: _Pair) -> None:
     if not is_same_class and not _may_convert(pair):
         raise _DifferenceError(pair, f"{kind.__name__} would become {type(pair.arrived).__name__}")
     for part in _parts(pair):
-        _compare(part)
+        _compare(part, originals)
+    is_datetime = isinstance(pair.sent, datetime) and isinstance(pair.arrived, datetime)
+    if is_datetime and pair.sent.tzinfo is not pair.arrived.tzinfo:
+        originals[id(pair.arrived)] = pair.sent
 
 
 def _may_convert(pair: _Pair) -> bool:

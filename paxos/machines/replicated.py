@@ -18,6 +18,7 @@ from redpaxos.paxos.machines.exceptions import Details, details_of
 from redpaxos.paxos.machines.fields import Fields
 from redpaxos.paxos.machines.passing import Passed
 from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.machines.zones import is_zoned, without_zones
 from redpaxos.paxos.storage.snapshot import PART_BYTES
 
 F = TypeVar("F", bound=Callable[..., object])
@@ -61,15 +62,25 @@ class _Call(Struct, frozen=True, array_like=True):
 
 
 class _DetailedCall(_Call, frozen=True, array_like=True):
-    """A call whose caller takes an exception as an answer. Nodes of release 4 ignore the further field."""
+    """A call with further fields. Replicas that run calls ignore them, as all nodes of release 4 do."""
 
+    # Whether the caller takes an exception as an answer, and a result with time zones.
     asks_for_details: bool = False
+    # The arguments that have time zones, once more with them.
+    zoned_arguments: dict[str, bytes] = {}
 
 
 def asking_for_details(command: bytes) -> bytes:
-    """Return the same command for a caller that wants the details of an exception."""
-    call = msgspec.msgpack.decode(command, type=_Call)
-    return encode(_DetailedCall(call.method, call.arguments, asks_for_details=True))
+    """Return the same command or question for a caller that wants time zones and the details of an exception."""
+    call = msgspec.msgpack.decode(command, type=_DetailedCall)
+    return encode(msgspec.structs.replace(call, asks_for_details=True))
+
+
+def result_for_caller(body: bytes, result: bytes) -> bytes:
+    """Return the encoded result of a command or question, without its time zones for a proxy of release 4."""
+    if is_zoned(result) and not msgspec.msgpack.decode(body, type=_DetailedCall).asks_for_details:
+        return without_zones(result)
+    return result
 
 
 def result_of_exception(command: bytes, error: BaseException) -> bytes | Raised:
@@ -127,16 +138,20 @@ class Method:
         """
         bound = self._signature.bind(*args, **kwargs)
         arguments = {name: self._arguments[name].encode(value) for name, value in bound.arguments.items()}
-        return encode(_Call(self.name, arguments))
+        zoned = {name: encoded for name, encoded in arguments.items() if is_zoned(encoded)}
+        if not zoned:
+            return encode(_Call(self.name, arguments))
+        plain = {name: without_zones(encoded) for name, encoded in arguments.items()}
+        return encode(_DetailedCall(self.name, plain, zoned_arguments=zoned))
 
     def with_defaults(self, command: bytes) -> bytes:
         """Return a command with all its defaults, for replicas that run it again after the defaults have changed."""
-        given = msgspec.msgpack.decode(command, type=_Call).arguments
+        call = msgspec.msgpack.decode(command, type=_DetailedCall)
         defaults = self._signature.bind_partial()
         defaults.apply_defaults()
-        lacking = {name: value for name, value in defaults.arguments.items() if name not in given}
-        arguments = given | {name: self._arguments[name].encode(value) for name, value in lacking.items()}
-        return encode(_Call(self.name, arguments))
+        lacking = {name: value for name, value in defaults.arguments.items() if name not in call.arguments}
+        added = {name: without_zones(self._arguments[name].encode(value)) for name, value in lacking.items()}
+        return encode(msgspec.structs.replace(call, arguments=call.arguments | added))
 
     def decode(self, arguments: dict[str, bytes]) -> inspect.BoundArguments:
         """Return the arguments of a call; TypeError if they do not fit."""
@@ -167,13 +182,17 @@ def methods_of(kind: type) -> dict[str, Method]:
     return methods
 
 
-def bind_call(instance: object, body: bytes) -> tuple[Method, Callable[[], object]] | None:
-    """Return the method that a command or question names, and a function that calls it. None if nothing fits."""
+def bind_call(instance: object, body: bytes, *, has_zones: bool) -> tuple[Method, Callable[[], object]] | None:
+    """Return the method that a command or question names, and a function that calls it. None if nothing fits.
+
+    Without `has_zones` each `datetime` arrives in UTC, as in the replicas of release 4.
+    """
     kind: type = type(instance)
     try:
-        call = msgspec.msgpack.decode(body, type=_Call)
+        call = msgspec.msgpack.decode(body, type=_DetailedCall if has_zones else _Call)
         method = methods_of(kind)[call.method]
-        arguments = method.decode(call.arguments)
+        zoned = call.zoned_arguments if isinstance(call, _DetailedCall) else {}
+        arguments = method.decode(call.arguments | zoned)
     except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError):
         return None
     return method, partial(getattr(instance, method.name), *arguments.args, **arguments.kwargs)
@@ -219,7 +238,7 @@ class ReplicatedClass:
 
     def _answer(self, body: bytes, run: Callable[[Method, Callable[[], object]], Answer]) -> bytes:
         """Decode a call, have `run` make it, and return the encoded answer."""
-        bound = bind_call(self._instance, body)
+        bound = bind_call(self._instance, body, has_zones=False)
         if bound is None:
             # A NoResult with only the fields of release 4, whose replicas compare these bytes too.
             return encode((NO_SUCH_METHOD.reason, None))
@@ -244,7 +263,7 @@ class ReplicatedClass:
         before = self._saved()
         answer: Answer
         try:
-            answer = method.result.encode(call())
+            answer = without_zones(method.result.encode(call()))
         except Exception as error:
             answer = NoResult(f"it raised {Raised.of(error)}", Raised.of(error), details_of(error))
         finally:

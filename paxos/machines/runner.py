@@ -25,7 +25,15 @@ from redpaxos.paxos.machines.exceptions import details_of
 from redpaxos.paxos.machines.live import LiveField
 from redpaxos.paxos.machines.noting import Places
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import NO_SUCH_METHOD, Answer, Method, NoResult, bind_call, result_of_exception
+from redpaxos.paxos.machines.replicated import (
+    NO_SUCH_METHOD,
+    Answer,
+    Method,
+    NoResult,
+    bind_call,
+    result_for_caller,
+    result_of_exception,
+)
 
 # After so many bytes of answers, the other reads wait for the next job.
 _ANSWER_BYTES = 512 * 1024
@@ -211,7 +219,7 @@ class Runner:
         method, call = bound
         if not method.is_read:
             return b""
-        result = self._result(method, call)
+        result = self._result(question, method, call)
         if isinstance(result, BaseException):
             result = NoResult(f"it raised {Raised.of(result)}", Raised.of(result), details_of(result))
         try:
@@ -231,7 +239,7 @@ class Runner:
         bound = _bound(live.instance, command)
         if isinstance(bound, NoResult):
             return self._rejection(bound)
-        ending = self._result(*bound)
+        ending = self._result(command, *bound)
         if isinstance(ending, NoResult):
             self._live = None
             return self._rejection(ending)
@@ -253,21 +261,21 @@ class Runner:
         """Return the outcome of a call that has changed nothing. The log carries it too, so that it stays true."""
         return Outcome(self.version, b"", encode(reason))
 
-    def _result(self, method: Method, call: Callable[[], object]) -> Answer | BaseException:
+    def _result(self, body: bytes, method: Method, call: Callable[[], object]) -> Answer | BaseException:
         """Return a method's encoded result, why that cannot be sent, or whatever the method raises."""
         self.method = method.name
         try:
-            return _encoded(method, call())
+            return _encoded(body, method, call())
         except BaseException as error:
             return error
         finally:
             self.method = ""
 
 
-def _encoded(method: Method, result: object) -> Answer:
+def _encoded(body: bytes, method: Method, result: object) -> Answer:
     """Return a method's encoded result, or why it would not arrive as it is."""
     try:
-        return method.result.encode(result)
+        return result_for_caller(body, method.result.encode(result))
     except TypeError as error:
         return NoResult(f"{Raised.of(error).text}; the call was undone", Raised.of(error))
 
@@ -275,7 +283,7 @@ def _encoded(method: Method, result: object) -> Answer:
 def _bound(instance: object, body: bytes) -> tuple[Method, Callable[[], object]] | NoResult:
     """Return a call's method and a function that calls it, or why there is none."""
     try:
-        return bind_call(instance, body) or NO_SUCH_METHOD
+        return bind_call(instance, body, has_zones=True) or NO_SUCH_METHOD
     except BaseException as error:
         # Decoding an argument may run the user's code.
         return NoResult(f"its arguments cannot be decoded ({Raised.of(error)})")

@@ -1,5 +1,8 @@
 """The replicated class whose state and commands are in the stores of release 4."""
 
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
 from redpaxos.machine import read
 
 OPTIONS = ("--machines", "hotel=tests.release_4.hotel:Hotel")
@@ -16,6 +19,9 @@ class Hotel:
     @read
     def guest_list(self) -> dict[int, str]:
         return self.guests
+
+    def wake_call(self, at: datetime) -> tuple[str, datetime]:
+        return str(at.tzinfo), at.astimezone(ZoneInfo("Asia/Tokyo"))
 
 
 class ClosedHotel(Hotel):

@@ -1,8 +1,10 @@
 """Proxies of both releases get results and exceptions in each step of an upgrade, whichever node leads."""
 
+from datetime import datetime
 from functools import partial
 from itertools import count
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -15,8 +17,10 @@ from tests.releases import OldClientError
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
+MORNING = datetime(2030, 7, 1, 7, tzinfo=ZoneInfo("Europe/Berlin"))
 OLD_PROXY = """
 import sys
+from datetime import datetime
 sys.path.append(root)
 from tests.release_4.hotel import Hotel
 hotel = client.machine("hotel").proxy(Hotel, timeout=20)
@@ -38,6 +42,11 @@ class OldHotel:
                 raise ValueError(str(error)) from None
             raise
 
+    def wake_call(self, at):
+        code = "zone, moment = hotel.wake_call(datetime.fromisoformat(at))\nzone, moment.isoformat()"
+        zone, moment = self._old(code, at=at.isoformat())
+        return zone, datetime.fromisoformat(moment)
+
     def guest_list(self):
         return self._old("hotel.guest_list()")
 
@@ -49,6 +58,7 @@ def receive_guests(hotel, first_room, guests):
         guests[room] = f"guest {room}"
         known = dict(guests)
         assert hotel.guest_list().items() >= known.items()
+        assert hotel.wake_call(MORNING)[1] == MORNING
         if room % 10 == first_room:
             with pytest.raises(ValueError, match=f"room {room} is taken"):
                 hotel.check_in(room, "intruder")
@@ -92,6 +102,9 @@ def test_proxies_of_both_releases_work_while_nodes_are_upgraded_and_one_is_set_b
             cluster.start(leader, options=OPTIONS)
             await_more(6)
         load.require_nothing_lost(cluster)
+        answers = [hotel.wake_call(MORNING) for hotel in hotels]
+        zones = [(zone, str(moment.tzinfo)) for zone, moment in answers]
+        assert zones == [("Europe/Berlin", "Asia/Tokyo"), ("UTC", "UTC")]
         assert [hotel.guest_list() for hotel in hotels] == [guests, guests]
 
         # No node runs a former call again, not even one from before the turn, so the rules may change now.

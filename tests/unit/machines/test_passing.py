@@ -16,6 +16,7 @@ from msgspec import Meta, Struct
 
 from redpaxos.paxos.machines.fields import Annotation
 from redpaxos.paxos.machines.passing import Passed
+from redpaxos.paxos.machines.zones import without_zones
 
 DAY = date(2030, 5, 6)
 
@@ -147,7 +148,7 @@ def with_attribute(record):
 def arrived(hint, value):
     annotation = Passed("it", hint)
     encoded = annotation.encode(value)
-    assert encoded == Annotation("it", hint).encode(value), "nodes and proxies of release 4 read these bytes"
+    assert without_zones(encoded) == Annotation("it", hint).encode(value), "release 4 reads these bytes"
     return annotation.decode(encoded)
 
 
@@ -167,6 +168,7 @@ def arrived(hint, value):
         (Point, Point(1, [2])),
         (Film, {"actors": ["a"]}),
         (datetime, datetime(2030, 1, 1, tzinfo=UTC)),
+        (datetime, datetime(2030, 1, 1, 2, tzinfo=timezone(timedelta(hours=2)))),
         (float, math.nan),
         (int | None, None),
     ],
@@ -197,7 +199,6 @@ def test_a_value_arrives_as_it_was(hint, value):
         (Animal, make_dataclass("Animal", ["legs"])(4), Animal(4)),
         (Person, {"firstName": "a"}, Person("a")),
         (Row, ["a"], Row("a")),
-        (datetime, datetime(2030, 1, 1, 2, tzinfo=timezone(timedelta(hours=2))), datetime(2030, 1, 1, tzinfo=UTC)),
     ],
 )
 def test_a_value_becomes_the_annotated_type_if_it_loses_nothing(hint, value, expected):

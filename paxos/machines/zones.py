@@ -1,0 +1,105 @@
+"""The time zones in an argument or a result of a replicated class.
+
+MessagePack has only the moment of a `datetime`, which is decoded in UTC, and release 4 knows no other form. So those
+*plain* bytes stay as they are, and a *zoned* encoding wraps them, with each `datetime` as it was by its place.
+"""
+
+from collections.abc import Callable
+from datetime import datetime, timezone
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import msgspec
+from msgspec import Struct
+from msgspec.msgpack import encode
+
+from redpaxos.paxos.machines.exact import Codec, declared_fields, is_record
+from redpaxos.paxos.machines.fields import without_sets
+
+Originals = dict[int, datetime]
+"""By the id of a decoded `datetime`: the same moment as it was sent, in another zone."""
+
+# No MessagePack begins with this byte.
+_ZONED = b"\xc1"
+_EXACT = Codec(datetime)
+
+
+class _Zoned(Struct, frozen=True, array_like=True):
+    plain: bytes
+    # By the encoded attribute names, keys and positions that lead to each `datetime`.
+    times: dict[bytes, bytes]
+
+
+def is_zoned(encoded: bytes) -> bool:
+    """Return whether release 4 could not decode this argument or result."""
+    return encoded.startswith(_ZONED)
+
+
+def with_zones(plain: bytes, decoded: object, originals: Originals) -> bytes:
+    """Return the zoned encoding of a value, from its plain bytes and what they are decoded as."""
+    times = {}
+
+    def note(place: bytes, moment: datetime) -> datetime:
+        if id(moment) in originals:
+            times[place] = _EXACT.dump(_in_known_zone(originals[id(moment)]), {})
+        return moment
+
+    _with_times(decoded, b"", note)
+    return _ZONED + encode(_Zoned(plain, times))
+
+
+def without_zones(encoded: bytes) -> bytes:
+    """Return the plain bytes of any argument or result."""
+    return _unwrapped(encoded).plain if is_zoned(encoded) else encoded
+
+
+def decode_zoned(encoded: bytes, decode_plain: Callable[[bytes], object]) -> object:
+    """Return the value of a zoned encoding. Raises TypeError if this host does not know one of its zones."""
+    zoned = _unwrapped(encoded)
+
+    def original(place: bytes, moment: datetime) -> Any:
+        try:
+            return _EXACT.load(zoned.times[place], {}) if place in zoned.times else moment
+        except KeyError as error:
+            raise TypeError(f"this host lacks a time zone ({error}): install the package tzdata") from None
+
+    return _with_times(decode_plain(zoned.plain), b"", original)
+
+
+def _unwrapped(encoded: bytes) -> _Zoned:
+    return msgspec.msgpack.decode(encoded[1:], type=_Zoned)
+
+
+def _in_known_zone(moment: datetime) -> datetime:
+    """Return a plain `datetime`. A zone of another library, such as pytz or pydantic, becomes its offset."""
+    zone = moment.tzinfo
+    has_key = type(zone) is ZoneInfo and zone.key is not None
+    offset = moment.utcoffset()
+    if not has_key and type(zone) is not timezone:
+        zone = None if offset is None else timezone(offset)
+    return datetime.combine(moment.date(), moment.time(), zone)
+
+
+def _with_times(value: Any, place: bytes, replace: Callable[[bytes, datetime], datetime]) -> Any:
+    """Return a value that was just decoded, with each `datetime` replaced. Its records are changed in place."""
+
+    def part(step: object, item: object) -> object:
+        return _with_times(item, place + encode(without_sets(step)), replace)
+
+    kind: Any = type(value)
+    if kind is datetime:
+        return replace(place, value)
+    if is_record(kind):
+        # A record may be frozen.
+        assign = msgspec.structs.force_setattr if isinstance(value, Struct) else object.__setattr__
+        for name in declared_fields(kind):
+            assign(value, name, part(name, getattr(value, name)))
+        return value
+    if kind is dict:
+        return {part(("key", key), key): part(("value", key), item) for key, item in value.items()}
+    if kind in (set, frozenset):
+        return kind(part(item, item) for item in value)
+    if isinstance(value, list | tuple):
+        items = [part(position, item) for position, item in enumerate(value)]
+        return kind(*items) if hasattr(kind, "_fields") else kind(items)
+    return value
