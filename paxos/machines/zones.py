@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.exact import Codec, declared_fields, is_record
+from redpaxos.paxos.machines.exact import ValueCodec, declared_fields, is_record
 from redpaxos.paxos.machines.fields import without_sets
 
 Originals = dict[int, datetime]
@@ -21,7 +21,7 @@ Originals = dict[int, datetime]
 
 # No MessagePack begins with this byte.
 _ZONED = b"\xc1"
-_EXACT = Codec(datetime)
+_EXACT = ValueCodec(datetime)
 
 
 class _Zoned(Struct, frozen=True, array_like=True):
