@@ -42,13 +42,20 @@ class Site:
         # The entry "ready" of each node's latest host, which has its version and its port.
         self._ready = {}
 
-    def start(self, version, *nodes):
-        """Start a host for each node, and wait until all of them serve."""
-        for node in nodes:
+    def start(self, version):
+        """Start a host for each node, and return them when they are ready. A node stands by while its old host runs."""
+        hosts = {}
+        for node in MEMBERS:
             arguments = ("-m", "tests.jobs.office.web", node, str(version), str(self._directory / node))
-            (self._hosts[node],) = self.fleet.start(*arguments, awaits_ready=False)
-        for node in nodes:
-            (self._ready[node],) = self.fleet.await_entries("ready", host=self._hosts[node].number)
+            (hosts[node],) = self.fleet.start(*arguments, awaits_ready=False)
+        for host in hosts.values():
+            self.fleet.await_entries("ready", host=host.number)
+        return hosts
+
+    def use(self, node, host):
+        """Send the calls for a node to this host."""
+        self._hosts[node] = host
+        (self._ready[node],) = self.fleet.ledger.entries("ready", host=host.number)
 
     def end(self, node, signal):
         """End a node's host, which must not have ended by itself."""
@@ -109,27 +116,29 @@ def site(tmp_path):
 
 
 def test_each_call_counts_once_while_three_versions_are_deployed_forward_and_back(site):
-    """Starts 18 web servers, most of them one after the other."""
+    """Starts 18 web servers, three at a time."""
     ledger = site.fleet.ledger
 
     def lead_and_work(node):
         eventually(lambda: client.transfer_lead(node), PATIENCE_SECONDS)
         await_more(3)
 
-    site.start(1, *MEMBERS)
+    for node, host in site.start(1).items():
+        site.use(node, host)
     with site.fleet.cluster.client() as client:
         client.kv.put("visits", "0", timeout=PATIENCE_SECONDS)
         with working(site.visit, *(partial(site.sell, seller) for seller in range(SELLER_COUNT))) as await_more:
             for version in LATER_VERSIONS:
+                successors = site.start(version)
                 for node, signal in ENDINGS.items():
                     # So the old and the new version lead in alternation, each on what the other has written.
                     lead_and_work(node)
                     site.end(node, signal)
-                    site.start(version, node)
+                    site.use(node, successors[node])
                     lead_and_work(node)
         for node in MEMBERS:
             site.end(node, SIGKILL)
-        site.start(3, *MEMBERS)
+        site.start(3)
         tickets, tips = client.machine("office").proxy(Office, timeout=PATIENCE_SECONDS).books()
         visit_count = int(client.kv.get("visits").value)
         eventually(lambda: len(Health(client.status()).reports) == len(MEMBERS))
