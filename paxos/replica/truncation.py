@@ -7,6 +7,8 @@ kept behind the snapshot, for nodes that were away for a moment; a node that was
 Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5. docs/design.md#snapshots-and-truncation says why nothing is
 lost.
 
+A *position* is a slot at which the log may be cut. The replica notes one at regular distances in bytes (snapshots.py).
+
 *Old calls* are those of a replicated class from before its conversion (paxos/machines/stored.py). Another version of
 the class would give them other results. So they are deleted at once, also in a quiet cluster: each node saves a
 snapshot, and tells the others until it may truncate. A new member then gets the state, and runs no old call.
@@ -59,8 +61,8 @@ class Truncation:
         self._last_sent = SnapshotSaved(0, 0)
         # The slot of the snapshot that each other node has on disk.
         self._saved_slots: dict[str, int] = {}
-        # False after a step of the greatest length, which may have left more. One step for many slots would not keep up
-        # with them.
+        # Whether this role may miss slots (paxos/role_group.py). It may not after a step that truncated _MAX_POSITIONS,
+        # because more may be left, and one step for many slots would not keep up.
         self.is_idle = True
 
     def handle(self, source: str, message: TruncationMessage) -> Effects:
@@ -109,6 +111,7 @@ class Truncation:
     def _truncate(self) -> Effects:
         """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
         saved = sorted(self._saved_slots.values(), reverse=True)
+        # Enough other nodes have a snapshot of every slot below this one.
         shared = saved[self._needed_snapshots - 1] if len(saved) >= self._needed_snapshots else 0
         limit_slot = min(self._snapshots.durable_slot, shared)
         # A node that missed less than a snapshot's size catches up faster from the log.

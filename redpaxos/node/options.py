@@ -86,7 +86,8 @@ def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
         raise AddressError(str(error)) from error
     except StorageError as error:
         raise NodeFailedError(f"the node cannot start: {error}") from error
-    AFTER_LAST_UNLOCK.append(WeakMethod(node.leave))  # A node that has ended may be collected.
+    # The node leaves when the process exits. The reference is weak, so that a node that has ended may be collected.
+    AFTER_LAST_UNLOCK.append(WeakMethod(node.leave))
     return node
 
 
@@ -95,7 +96,7 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
 
     Each option is a value, or text as in a variable. Raises ConfigurationError if one is invalid.
     """
-    target = Target.find(dict(options), None, None, options.get("secret"), None)
+    target = Target.find(dict(options), url=None, cluster=None, secret=options.get("secret"), timeout=None)
     transport = _checked_transport(options.get("transport"), target.servers)
     for key in ("name", "members"):
         if key not in options:
@@ -114,9 +115,10 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
         raise ConfigurationError("--data-dir: must not be empty; leave it out to use redpaxos-data/NAME")
     directory = Path(given).absolute()  # An application may change its working directory.
     with usable(directory):
-        # A node that has voted may have joined later than its members say; its store has the current ones.
-        is_newcomer = (directory / "acceptor.sqlite3").exists() and "acceptor" in config.roles
-    config = msgspec.structs.replace(config, is_newcomer=is_newcomer)
+        has_acceptor_store = (directory / "acceptor.sqlite3").exists() and "acceptor" in config.roles
+    # An acceptor that has run before may have joined after the `members` option was written, and its store has the
+    # current members. `is_newcomer` lets it start although that option does not name it.
+    config = msgspec.structs.replace(config, is_newcomer=has_acceptor_store)
     machines = load_machines(options.get("machines", ()))
     return Node(
         config,
@@ -136,18 +138,21 @@ def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTranspo
         find_addresses(servers)
         return partial(open_transport, servers)
     if callable(own):
-        open_own(own).close()
+        open_own(own).close()  # Only a trial, which raises if the function gives no transport.
     return own
 
 
 def load_machines(given: Any) -> Machines:
     """Return the machines of a mapping, of pairs, or of text like `votes=tally:Votes,…`.
 
-    Raises ConfigurationError if one is none.
+    Each machine is made once as a trial. Raises ConfigurationError if one of them is not a state machine.
     """
     if isinstance(given, str):
-        # Text cannot replace the key-value store.
-        return (*STANDARD_MACHINES, *load_machines(given.split(","))) if given.strip() else ()
+        if not given.strip():
+            return ()
+        # A node adds the key-value store itself, unless a machine has its name and so replaces it. Text may not replace
+        # it. So the store is listed here: if the text names it too, with_standard_machines() refuses the double name.
+        return (*STANDARD_MACHINES, *load_machines(given.split(",")))
     parts = given.items() if isinstance(given, Mapping) else given
     machines = tuple(_imported(part.strip()) if isinstance(part, str) else part for part in parts)
     for name, make in machines:
@@ -163,6 +168,7 @@ def load_machines(given: Any) -> Machines:
 
 
 def _imported(part: str) -> tuple[str, Any]:
+    """Return the name and the class that text of the form NAME=MODULE:CLASS stands for."""
     name, _, path = part.partition("=")
     module, _, attribute = path.partition(":")
     if not (module and attribute):
@@ -184,6 +190,7 @@ def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
         raise ConfigurationError("give either redis or transport")
     found = read_options(given.get("config"))
     changes = given.get("settings")
+    # A mapping changes only the settings that it names, while a Settings object replaces them all.
     if isinstance(changes, Mapping):
         if unknown := sorted(changes.keys() - set(Settings.__struct_fields__)):
             raise ConfigurationError(f"there is no setting {unknown[0]!r}")

@@ -7,6 +7,9 @@ time to live instead of a session.
 
 The store finds and claims the first free item in one command. Before release 4 workers race for that item, with the
 same keys.
+
+A *holding* (locks/holding.py) keeps one claim, and a *line* tells it which claim to make. A *release* is a version of
+redpaxos.
 """
 
 import queue
@@ -39,10 +42,11 @@ from redpaxos.locks.holding import Holding
 from redpaxos.paxos.machines.kv.claims import claimed_key
 from redpaxos.paxos.machines.kv.messages import CLAIM_MARK, CLAIM_RELEASE, ClaimFree, Free
 from redpaxos.recipes.keys import Deadline, is_whole, prefix_of
-from redpaxos.rpc.futures import CLIENT_TIMEOUT
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
 from redpaxos.rpc.kv_messages import checked_value, expect, with_ttl
 
 _PAGE_COUNT = 64
+"""How many keys a worker that races reads at first."""
 
 
 class EmptyError(NotDoneError, queue.Empty):
@@ -188,14 +192,19 @@ class Queue:
         deadline = Deadline(self._store, timeout)
         # A line says which claim to make. Each one is one attempt, which fails if other workers are faster.
         lines = self._race_lines(deadline) if self._store.release < CLAIM_RELEASE else self._search_lines(deadline)
+        was_late = False
         for line in lines:
+            # As in acquire(), a late worker's last try is never taken back, or a slow one would never get an item.
+            is_last_try = was_late and not deadline.left()
+            patience = FOREVER_SECONDS if is_last_try else deadline.left()
             holding = Holding(self._store.session, line, f"an item of queue {self.name!r}")
             try:
-                if holding.acquire(0.0, deadline.answer_seconds(), patience=deadline.left()):
+                if holding.acquire(wait=0.0, timeout=deadline.answer_seconds(), patience=patience):
                     return self._item_of(holding)
             except BaseException:
                 holding.give_up()
                 raise
+            was_late |= holding.was_late
         raise EmptyError(f"queue {self.name!r} had no free item within {timeout} s")
 
     def size(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
@@ -212,7 +221,7 @@ class Queue:
         while True:
             # A worker that expects no item reads first, so an idle queue writes nothing to the log.
             if is_likely or deadline.has_free(free):
-                yield Line(self._order, b"", search=ClaimFree(free, holder_value(""), attached=self._values))
+                yield Line(self._order, value=b"", search=ClaimFree(free, holder_value(""), attached=self._values))
             self._had_item = False
             if not deadline.left():
                 return
@@ -244,6 +253,8 @@ class Queue:
                 yield self._line_to(entry)
                 if deadline.is_overdue():
                     return
+                # The failed try may have made a claim. Until that is gone, its item would look claimed.
+                deadline.await_removals(entry.key)
             elif deadline.left():
                 deadline.await_change(self._order, page.revision)
             else:
@@ -254,7 +265,8 @@ class Queue:
         unchanged = Condition(entry.key, Subject.REVISION, "=", entry.revision)
         # Each claim writes the entry again, so that its version counts the attempts. _keys_of() uses the two reads.
         counting = (Put(entry.key, b""), Get(entry.key), Get(appended_key(self._values, entry.created)))
-        return Line(entry.key + CLAIM_MARK, holder_value(""), opening=Transaction((unchanged,), counting, ()))
+        opening = Transaction((unchanged,), then=counting, otherwise=())  # Is carried out once the claim is first.
+        return Line(entry.key + CLAIM_MARK, holder_value(""), opening=opening)
 
     def _first_free_entry(self, page: Found, deadline: Deadline) -> Item | None:
         """Return the first entry that no claim follows, from this page on."""

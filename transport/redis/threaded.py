@@ -1,4 +1,8 @@
-"""Run a transport with a thread of its own, which polls it."""
+"""Run a transport with a thread of its own, which polls it.
+
+A client may run on that thread too, as its *guest*, which saves waking a second thread for each payload. In one *pass*
+the guest does all its work that is due, without blocking.
+"""
 
 import threading
 from collections.abc import Callable, Sequence
@@ -28,11 +32,11 @@ class ThreadedTransport(PolledTransport):
     """
 
     server_check_seconds = 60.0
-    """Longer than for actors, because clients are many, and the nodes tell them."""
+    """Longer than for actors, because clients are many, and the nodes tell them of a fail-over."""
 
     def __init__(self, addresses: Sequence[Address], wait_seconds: float = 0.0) -> None:
         super().__init__(addresses)
-        self._guest: Guest | None = None
+        self._guest: Guest | None = None  # Work that runs on this transport's thread, between two polls.
         self._thread = make_thread(f"transport {addresses[0].name}", self._run)
         self._thread.start()
         try:
@@ -61,9 +65,14 @@ class ThreadedTransport(PolledTransport):
     _wait = PolledTransport._wait_aside  # noqa: SLF001 - no caller polls.
 
     def _run(self) -> None:
+        """Be the transport's thread: poll and run the guest's passes until close(), and then free the connections."""
         try:
             while not self._subscriptions.is_stopped:
-                self.poll(_POLL_SECONDS if self._guest is None else min(self._guest.run_pass(), _POLL_SECONDS))
+                wait_seconds = _POLL_SECONDS
+                if self._guest is not None:
+                    next_pass_seconds = self._guest.run_pass()
+                    wait_seconds = min(next_pass_seconds, _POLL_SECONDS)
+                self.poll(wait_seconds)
         finally:
             if self._guest is not None:
                 self._guest.end()

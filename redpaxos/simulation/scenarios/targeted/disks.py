@@ -12,6 +12,10 @@ Random faults rarely happen in these orders.
 
 A few runs use production stores on real files, and take as long as several others. They have additional disk faults:
 power cuts during writes and, on nodes outside the core, flipped bits and old copies.
+
+The *guard* is the file beside a store that detects an old copy of it. The *core* is the nodes that have to make
+progress once the faults are over. In a *duel*, several proposers compete. The *owner of first ballots* is the one node
+that may propose for a decree without phase 1.
 """
 
 from random import Random
@@ -42,8 +46,8 @@ def roll_back_in_duel(plan: Plan, chance: Random) -> Plan:
         at = chance.uniform(0.2, duel.chaos_seconds)
         stands_still = chance.choice([name for name in duel.members if name != forgetful])
         faults += [
-            Fault(at - chance.uniform(0.0, 0.05), "pause", (stands_still,), chance.choice((0.02, 0.1, 0.3))),
-            Fault(at, "old log", (forgetful,), chance.choice((0.0, 0.01, 0.1))),
+            Fault(at - chance.uniform(0.0, 0.05), "pause", (stands_still,), seconds=chance.choice((0.02, 0.1, 0.3))),
+            Fault(at, "old log", (forgetful,), seconds=chance.choice((0.0, 0.01, 0.1))),
         ]
     return _with_faults(faults, forgetful, replace(duel, chaos_seconds=duel.chaos_seconds + 0.3))
 
@@ -62,10 +66,12 @@ def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
     paused = chance.choice([name for name in names if name != owner])
     pause_seconds = again_at - first_at + chance.uniform(-0.02, 0.06)
     faults = [
-        Fault(first_at - 0.01, "pause", (paused,), pause_seconds),
-        Fault(first_at - 0.01, "patchwork", names, seconds + 0.01, chance.choice((0.005, 0.02))),
-        Fault(first_at + seconds, "old log", (owner,), 0.0),
-        Fault(again_at - 0.01, "patchwork", names, chance.choice((0.03, 0.1)), chance.choice((0.005, 0.02))),
+        Fault(first_at - 0.01, "pause", (paused,), seconds=pause_seconds),
+        Fault(first_at - 0.01, "patchwork", names, seconds=seconds + 0.01, amount=chance.choice((0.005, 0.02))),
+        Fault(first_at + seconds, "old log", (owner,), seconds=0.0),
+        Fault(
+            again_at - 0.01, "patchwork", names, seconds=chance.choice((0.03, 0.1)), amount=chance.choice((0.005, 0.02))
+        ),
     ]
     forgetting = replace(
         plan,
@@ -75,7 +81,7 @@ def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
         links=LinkPlan(delay_seconds=0.001, spread_seconds=chance.choice((0.0, 0.005)), reorders=True),
         clients=(
             ClientPlan("c1", _make_requests(chance, "1", count, first_at, seconds), owner, lane_count=count),
-            ClientPlan("c2", _make_requests(chance, "2", count, again_at, 0.5), owner, lane_count=count),
+            ClientPlan("c2", _make_requests(chance, "2", count, again_at, timeout=0.5), owner, lane_count=count),
         ),
         chaos_seconds=again_at + 0.6,
     )
@@ -113,9 +119,10 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
     lost_at = decided_at + chance.uniform(0.1, 0.6)
     healed_at = lost_at + chance.uniform(-0.1, 0.3)
     faults = (
-        Fault(cut_at, "split", tuple(names), healed_at - cut_at, float(size)),
-        Fault(lost_at, "crash", tuple(rest), 9.0),
-        Fault(lost_at, "wipe", (forgetful,), chance.uniform(0.0, 0.1)),
+        Fault(cut_at, "split", tuple(names), seconds=healed_at - cut_at, amount=float(size)),
+        # The other voters stay down until all faults are over.
+        Fault(lost_at, "crash", tuple(rest), seconds=9.0),
+        Fault(lost_at, "wipe", (forgetful,), seconds=chance.uniform(0.0, 0.1)),
     )
     clients = (
         deciding_client("c1", chance.choice(deciding), b"1", decided_at),
@@ -141,9 +148,9 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
 def deciding_client(name: str, node: str, value: bytes, at: float) -> ClientPlan:
     """Return a client that has decrees decided through one node, and then proposes an entry to the log."""
     wants = tuple(
-        Request(at, "decide", f"d{number}", f"{name}-{number}", value, 0.3) for number in range(_DECREE_COUNT)
+        Request(at, "decide", f"d{number}", f"{name}-{number}", value, timeout=0.3) for number in range(_DECREE_COUNT)
     )
-    return ClientPlan(name, (*wants, Request(at, "propose", "", name, value, 0.5)), node)
+    return ClientPlan(name, (*wants, Request(at, "propose", id=name, value=value, timeout=0.5)), node)
 
 
 def with_real_stores(plan: Plan) -> Plan:
@@ -164,7 +171,7 @@ def on_real_stores(plan: Plan, chance: Random) -> Plan:
     if spare and chance.random() < 0.8:
         strikes.append((chance.choice((FLIPPED, FLIPPED, "old copy")), chance.choice(spare)))
     faults = [
-        Fault(chance.uniform(0.1, plan.chaos_seconds), kind, (name,), chance.uniform(0.0, 0.3))
+        Fault(chance.uniform(0.1, plan.chaos_seconds), kind, (name,), seconds=chance.uniform(0.0, 0.3))
         for kind, name in strikes
     ]
     return replace(
