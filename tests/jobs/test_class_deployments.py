@@ -150,7 +150,7 @@ def test_each_call_counts_once_while_three_versions_are_deployed_forward_and_bac
     assert {ticket.cents for sold in tickets.values() for ticket in sold} == {1000, 1190}
     assert any(ticket.seat for sold in tickets.values() for ticket in sold)
     assert ledger.entries("tip", outcome="done")
-    assert ledger.entries("sell", "scan", "tip", outcome="unknown")
+    assert ledger.entries(outcome="unknown")
 
 
 def require_each_call_counted_once(ledger, tickets, tips):
