@@ -55,6 +55,7 @@ def _is_next_run_reserved(job: Job, last_run: datetime, now: datetime) -> bool:
 def with_stored_schedule(job: Job, value: Value) -> Value | None:
     """Return what to store for the job, but with the trigger and the next run that the stored `value` has.
 
+    This keeps the run that waits when a job is added again with the same trigger, or only its other fields change.
     Returns None if this process cannot read the stored value.
     """
     former = _readable_state(value)

@@ -419,7 +419,10 @@ class Holding(Event):
         self._requests.making = None
 
     async def _remove(self, making: PendingOperation | None, handover: object, removed: Reply[bool]) -> bool:
-        """Remove the claim of one try, if `making` has made one, and return whether the claim was held until now."""
+        """Remove the claim of one try, and return whether the claim was held until now.
+
+        `making` is the operation that was sent to make the claim, or None if the try has sent none.
+        """
         try:
             if self.has_left:
                 return True  # The holder's own transaction has removed the claim.

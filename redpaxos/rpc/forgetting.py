@@ -88,6 +88,7 @@ def list_decrees(
     thread.require_release(release, "listing decrees", timeout)
     after: str | None = ""
     while after is not None:
+        # The answer repeats the number, so a random one tells it from the answers to other questions.
         request = ListDecrees(secrets.randbits(60), prefix, after)
         pages = thread.run(_pages, thread.engine.connection, request, budget.left)
         # Beyond the end of a full page, too few acceptors have answered. So the next request begins there.

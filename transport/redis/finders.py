@@ -51,6 +51,7 @@ class _Sentinels(Finder):
             try:
                 return self._find_primary()
             except TransportDownError as error:
+                # The errors of redis-py arrive here as text, so only their words show a refused login.
                 is_about_login = "password" in str(error) or "Authentication" in str(error)
                 advice = "; check sentinel_username and sentinel_password" if is_about_login else ""
                 reasons.append(f"Sentinel {self._sentinels[0].name}: {error}{advice}")

@@ -150,9 +150,14 @@ def explain_failure(error: Exception, connection: Any) -> str:
 
 
 def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
-    """Return what to do about a failure, or an empty string."""
+    """Return what to do about a failure, or an empty string.
+
+    `text` is the message of redis-py's error, and `cause` is the error of the socket or of TLS behind it.
+    """
     has_tls = isinstance(connection, redis.SSLConnection)
     files = ", ".join(filter(None, (connection.ca_certs, connection.certfile, connection.keyfile))) if has_tls else ""
+    # Python's ssl module has no class for a failed handshake, and only names it in its message.
+    names_handshake = "handshake" in str(cause)
     match cause:
         case ssl.SSLCertVerificationError(verify_code=18 | 19 | 20 | 21):  # From an unknown issuer.
             return "set the trusted certificates with rediss://…?ssl_ca_certs=FILE"
@@ -166,14 +171,18 @@ def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
             return f"check the PEM files of the URL: {files}"
         case OSError(errno=errno.EMFILE | errno.ENFILE):
             return OPEN_FILES_ADVICE
-        case _ if text.startswith("Timeout") and "handshake" not in str(cause):
+        case _ if text.startswith("Timeout") and not names_handshake:
             return _SLOW_ADVICE
     # No cause above fits. A server that hangs up without a word often disagrees with the URL about TLS.
     has_hung_up = isinstance(cause, ssl.SSLError | ConnectionResetError | BrokenPipeError) or "closed by server" in text
-    if has_tls and "connecting" in text:
+    # redis-py says "connecting" until the socket is open and the handshake is over.
+    was_connecting = "connecting" in text
+    if has_tls and was_connecting:
+        if not (has_hung_up or names_handshake):
+            return ""  # The failure came before TLS began, as when nothing listens on the port.
         # A server that is out of connections cannot say so before the handshake.
-        other = _SLOW_ADVICE if isinstance(cause, TimeoutError) else "it may be out of connections (maxclients)"
-        return f"{other}; if it does not speak TLS, use redis://" if has_hung_up or "handshake" in str(cause) else ""
+        first_guess = _SLOW_ADVICE if isinstance(cause, TimeoutError) else "it may be out of connections (maxclients)"
+        return f"{first_guess}; if it does not speak TLS, use redis://"
     if has_tls and has_hung_up:
         return "if it wants a certificate of each client, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE"
     # A server that speaks TLS hangs up on plain text.

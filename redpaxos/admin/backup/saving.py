@@ -53,7 +53,9 @@ class State(ABC):
         self.cluster_id = cluster_id
         self.has_quorum = has_quorum
         self.summary = Summary()
-        self._number = secrets.randbits(60)
+        # The first read makes the replica freeze its state under this number, and later reads name it again.
+        # It is random, so that backups that run at the same time do not share one.
+        self._backup_number = secrets.randbits(60)
         moment = self._read(Section.MOMENT, 0).moment
         assert moment is not None
         self.moment = moment
@@ -110,7 +112,7 @@ class State(ABC):
             yield decree
 
     def _read(self, section: Section, position: int) -> BackupPage:
-        page = self._ask(ReadBackup(0, self._number, section, position))
+        page = self._ask(ReadBackup(0, self._backup_number, section, position))
         if page.problem:
             raise NotDoneError(f"node {self.node} cannot go on, because {page.problem}: try again")
         return page
@@ -248,6 +250,7 @@ def _more_decrees(file: BinaryIO, summary: Summary) -> str:
     except RejectedError:
         # A damaged file cannot be restored, and its header has allowed to replace it.
         return ""
+    # An unconfirmed decree was only voted for, and may never have been chosen. So the new backup need not have it.
     then = former.decrees + former.forgotten_decrees - former.unconfirmed_decrees
     now = summary.decrees + summary.forgotten_decrees
     return f"it is later: it has {then} decrees, and the new backup only {now}" if then > now else ""

@@ -37,6 +37,7 @@ def ask(
     Raises NotDoneError if the node does not answer within `timeout` seconds.
     """
     thread = thread_of(client)
+    # The answer repeats the number, so a random one tells it from the answers to other questions.
     numbered = replace(request, number=secrets.randbits(60))
     ask_node = partial(
         thread.engine.connection.ask, accept=lambda source, _: source == node, repeat_seconds=ATTEMPT_SECONDS

@@ -47,13 +47,20 @@ def judge(told: list[RecordedRequest], log: Group, machines: Machines) -> Incons
 
 
 def histories(told: list[RecordedRequest], log: Group) -> Iterator[tuple[Model[Any], list[Operation]]]:
-    """Yield the histories of the log, of decrees and of the key-value store, each with its model."""
-    plain = [one for one in told if one.request.verb not in MACHINE_VERBS]
-    # This is false if an id has expired and was used again, which the model does not allow. Then only the invariants
-    # "one log" and "outcomes" check the log.
-    if len(log.revisions) == sum(1 for entry in log.entries if entry.id):
-        yield AppendOnlyLog(), log_history([one for one in plain if not one.request.key], log)
-    yield Decree(), [operation for one in plain if one.request.key for operation in decree_history(one)]
+    """Yield four histories, each with its model: of the log, of decrees, of the key-value store, and of its sums.
+
+    A *sum* is a number in the store to which clients add, or the count of a key's claims.
+    """
+    without_machines = [one for one in told if one.request.verb not in MACHINE_VERBS]
+    # The `key` of these requests names a decree, or is empty for the log.
+    to_log = [one for one in without_machines if not one.request.key]
+    to_decrees = [one for one in without_machines if one.request.key]
+    # An id that has expired may be used again, which the model does not allow. Then only the invariants "one log" and
+    # "outcomes" check the log.
+    are_ids_unique = len(log.revisions) == sum(1 for entry in log.entries if entry.id)
+    if are_ids_unique:
+        yield AppendOnlyLog(), log_history(to_log, log)
+    yield Decree(), [operation for one in to_decrees for operation in decree_history(one)]
     yield KeyValueModel(), store_history(told)
     yield Sum(), list(sum_history(told))
 

@@ -1,6 +1,6 @@
 """In some runs, let several clients add to one number and claim the same few keys.
 
-The clients do so whether or not the cluster has the release for that.
+The clients do not wait until the cluster has turned to the release that has these commands, so some ask too early.
 
 The keys are created once and never written otherwise, so the number is the sum of the additions, and a key's version
 counts its claims.
@@ -33,7 +33,10 @@ _REQUEST_COUNT = 8
 
 
 def with_contention(plan: Plan) -> Plan:
-    """Return the same plan or, if it uses the key-value store, perhaps one with such clients.
+    """Add clients that contend for the same keys to a share of the plans. Return any other plan unchanged.
+
+    A plan qualifies if it uses the key-value store, and some node has or gets the release with additions and claims.
+    Without that release, every one of these commands would be refused.
 
     A separate random stream leaves all other draws unchanged.
     """

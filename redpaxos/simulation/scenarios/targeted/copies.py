@@ -41,6 +41,9 @@ from redpaxos.simulation.scenarios.workloads import with_fresh_values
 TURN_SECONDS = 0.8
 # How long members have to hear a store, until they have recorded its life.
 _WITNESS_SECONDS = 1.0
+# How many of its requests a client repeats after all disks were emptied, and how long it waits for each.
+_REPEATED_COUNT = 2
+_REPEATED_TIMEOUT_SECONDS = 0.3
 QUICK = Settings(
     heartbeat_seconds=0.05,
     election_timeout_seconds=0.3,
@@ -95,7 +98,10 @@ def copying(plan: Plan, chance: Random) -> Plan:
 
 
 def emptying(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with all disks emptied, or the same plan if it loses other disks.
+    """Add a fault that empties all disks, so that the nodes found a second cluster. Let each client ask both clusters.
+
+    The first cluster's clients must leave no trace in the second. Return the same plan if it has too few members, or
+    loses disks or changes members already.
 
     Requests on the JSON channel ("door") are left out, because they name no cluster's id.
     """
@@ -106,17 +112,10 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         replace(client, requests=tuple(one for one in client.requests if "door" not in one.verb))
         for client in plan.clients
     )
-    # Each client meets the first cluster, and comes back when the second one answers.
-    first = Request(0.9 * TURN_SECONDS, "read", value=b"1", timeout=0.2)
-    last = plan.chaos_seconds + TURN_SECONDS
-    again = [
-        tuple(replace(one, at=last, id=one.id and f"{one.id}-again", timeout=0.3) for one in each.requests[:2])
-        for each in clients
-    ]
-    clients = tuple(
-        replace(client, requests=(first, *client.requests, *more)) for client, more in zip(clients, again, strict=True)
-    )
-    # With an amount, frames of the former cluster may still reach the new one.
+    # By then the second cluster has had time for its own turn, however late the disks were emptied.
+    return_at = plan.chaos_seconds + TURN_SECONDS
+    clients = tuple(_asking_both_clusters(client, return_at) for client in clients)
+    # The nodes are down for `seconds`. With an `amount` of 1, frames of the former cluster may still reach the new one.
     fault = Fault(
         chance.uniform(TURN_SECONDS, plan.chaos_seconds),
         EMPTIED,
@@ -130,9 +129,20 @@ def emptying(plan: Plan, chance: Random) -> Plan:
     longer_seconds = (
         wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
     )
-    return _with_faults(
-        replace(plan, clients=clients, chaos_seconds=last + 0.6, calm_seconds=plan.calm_seconds + longer_seconds), fault
+    chaos_seconds = return_at + _REPEATED_COUNT * _REPEATED_TIMEOUT_SECONDS
+    calm_seconds = plan.calm_seconds + longer_seconds
+    return _with_faults(replace(plan, clients=clients, chaos_seconds=chaos_seconds, calm_seconds=calm_seconds), fault)
+
+
+def _asking_both_clusters(client: ClientPlan, return_at: float) -> ClientPlan:
+    """Return the client with a read before the disks are emptied, and its first requests repeated at `return_at`."""
+    # No disk is emptied before TURN_SECONDS, so this read from revision 1 goes to the first cluster.
+    early_read = Request(0.9 * TURN_SECONDS, "read", value=b"1", timeout=0.2)
+    repeated = (
+        replace(one, at=return_at, id=f"{one.id}-again" if one.id else "", timeout=_REPEATED_TIMEOUT_SECONDS)
+        for one in client.requests[:_REPEATED_COUNT]
     )
+    return replace(client, requests=(early_read, *client.requests, *repeated))
 
 
 def revert_voter(plan: Plan, chance: Random) -> Plan:
