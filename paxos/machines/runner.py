@@ -20,7 +20,7 @@ from redpaxos.paxos.machines.changes import (
     decode_edits,
     next_version,
 )
-from redpaxos.paxos.machines.exact import Unknown, ValueCodec
+from redpaxos.paxos.machines.exact import Unknown, ValueCodec, is_same
 from redpaxos.paxos.machines.exceptions import details_of
 from redpaxos.paxos.machines.live import LiveField
 from redpaxos.paxos.machines.noting import Places
@@ -181,6 +181,19 @@ class Runner:
             if size >= CHANGE_BYTES:
                 break
         return answers, outcomes
+
+    def field_that_differs(self) -> str:
+        """Return a field of the object that is not what the tables have; empty if none is.
+
+        This loads and compares the whole state, so only the simulator asks.
+        """
+        if self._live is None:
+            return ""
+        stored = _LiveObject(self._blueprint, self._tables).instance
+        for name in self._blueprint.codecs:
+            if not is_same(getattr(self._live.instance, name), getattr(stored, name)):
+                return name
+        return ""
 
     def _catch_up(self, job: RunnerJob) -> None:
         self.version = job.version

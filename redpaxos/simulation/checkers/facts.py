@@ -64,6 +64,8 @@ class Group:
         self.first_revision = 1
         # The ids of entries below this revision may be used again.
         self.first_id_revision = 1
+        # What the runners of replicated classes have answered, by machine, version of its state and question.
+        self.runner_answers: dict[tuple[str, int, bytes], set[bytes]] = {}
 
     @property
     def chosen_through(self) -> int:

@@ -16,6 +16,7 @@
   of decrees.
 - one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same.
 - one state: After the same slot all replicas have the same digest, and the sessions that follow from the log.
+- whole change: The log gets all that a method of a replicated class has changed (runners.py).
 - releases: The log names a release only when every member has it, and no node speaks or executes as that release
   before.
 - one history: A cluster on emptied disks never has the id of the one before.

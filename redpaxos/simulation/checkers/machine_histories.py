@@ -4,6 +4,9 @@ The log has the order of all commands, so it shows whether answers are lineariza
 - A fresh answer must be what the machine answers after some slot. That slot was chosen before the answer.
 - It is not before any slot whose effect a client had already seen when the query began.
 - A stale answer must be right after any slot.
+
+A read of a replicated class may draw random numbers, and nodes may have other code than the reference replica. So its
+answer is also right after a slot if a node's runner gave that answer on the version of the state after that slot.
 """
 
 import contextlib
@@ -37,6 +40,7 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
     question_decoder,
 )
+from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest
@@ -73,7 +77,7 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
         if one.request.verb == "ask":
             least = max((end for when, end in known if when < one.invoked), default=0)
         answers = states[one.request.key, one.request.value]
-        right = [end for end in range(least, one.chosen_through + 1) if answers[end] == one.body]
+        right = [end for end in range(least, one.chosen_through + 1) if one.body in answers[end]]
         if not right:
             return Inconsistency(
                 f"{one.client} {_describe_answer(one)}, which is right after no slot from {least} on", one
@@ -115,14 +119,24 @@ def _describe_answer(one: RecordedRequest) -> str:
 
 def _answers_over_time(
     queries: list[RecordedRequest], log: Group, machines: Machines
-) -> dict[tuple[str, bytes], list[bytes]]:
-    """Return the answers to each query before the first slot, and after each slot."""
+) -> dict[tuple[str, bytes], list[set[bytes]]]:
+    """Return the right answers to each query before the first slot, and after each slot."""
     asked = {(one.request.key, one.request.value) for one in queries if one.request.verb != "watch"}
-    answers: dict[tuple[str, bytes], list[bytes]] = {query: [] for query in sorted(asked)}
+    answers: dict[tuple[str, bytes], list[set[bytes]]] = {query: [] for query in sorted(asked)}
     for reference in _replay(log, machines):
         for (machine, query), found in answers.items():
             # The answer can differ only if the slot has changed a state machine.
-            found.append(reference.machines[machine].query(query) if reference.has_changed or not found else found[-1])
+            may_differ = reference.has_changed or not found
+            found.append(_right_answers(reference, machine, query, log) if may_differ else found[-1])
+    return answers
+
+
+def _right_answers(reference: ReferenceReplica, name: str, query: bytes, log: Group) -> set[bytes]:
+    """Return the answers that a query may get in the present state of the reference replica."""
+    machine = reference.machines[name]
+    answers = {machine.query(query)}
+    if isinstance(machine, StoredClass):
+        answers |= log.runner_answers.get((name, machine.version, query), set())
     return answers
 
 

@@ -12,6 +12,7 @@ from typing import cast
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import ZERO
+from redpaxos.paxos.machines.changes import decode_outcome
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     CompareAndSet,
@@ -153,6 +154,8 @@ class ReferenceReplica:
         self.opened: dict[tuple[str, int], list[int]] = {}
         self.opened_count = 0
         self.release = 1
+        # How many changes of replicated classes did nothing, because their calls had run on another state.
+        self.stale_count = 0
         # How long each session lasts without an operation, including ended sessions.
         self.expiry_seconds: dict[int, float] = {}
         # The state machines after the last slot.
@@ -198,7 +201,7 @@ class ReferenceReplica:
                         executed += self._execute_operation(slot, action, number, command)
                 case ClassChange(call, content) if not call.bodies:
                     self.has_changed = True
-                    cast(StoredClass, self.machines[call.machine]).apply(content)
+                    self._apply(cast(StoredClass, self.machines[call.machine]), content)
                 case ClassChange(call, content):
                     self._extend(call.session, is_late=is_late)
                     executed += self._execute_operation(slot, call, call.number, call.bodies[0], content)
@@ -257,7 +260,10 @@ class ReferenceReplica:
     ) -> tuple[ExecutedOperation, ...]:
         """Execute one of these operations.
 
-        Return nothing if it was executed or settled before, or its session has ended.
+        For a replicated class, `change` has what the call has changed on the leader.
+
+        Return nothing if the operation was executed or settled before, or its session has ended. Also return nothing
+        if its change is stale, or if the class needs a change and there is none: then the operation stays open.
         """
         state = self._sessions.get(run.session)
         if state is None:
@@ -271,8 +277,10 @@ class ReferenceReplica:
         if isinstance(machine, SessionMachine):
             machine.enter_session(run.session)
         body: bytes | None = b""
-        if isinstance(machine, StoredClass) and (change or not machine.takes_calls):
-            body = _applied(machine, change)
+        if isinstance(machine, StoredClass) and change:
+            body = self._apply(machine, change)
+        elif isinstance(machine, StoredClass) and not machine.takes_calls:
+            body = None
         elif machine is not None:
             body = self._result(machine, command)
         if body is None:
@@ -282,6 +290,15 @@ class ReferenceReplica:
         done = ExecutedOperation(slot, run.machine, command, body)
         self.done[run.session, number] = done
         return (done,)
+
+    def _apply(self, machine: StoredClass, change: bytes) -> bytes | None:
+        """Apply a change and return its result, or return None if the change is stale."""
+        outcome = decode_outcome(change)
+        if outcome.base != machine.version:
+            self.stale_count += 1
+            return None
+        machine.apply(change)
+        return raised_body(outcome.result.type_name) if isinstance(outcome.result, Raised) else outcome.result
 
     def _result(self, machine: Machine, command: bytes) -> bytes:
         """Execute a command. An exception at which nodes stop ends the run."""
@@ -295,12 +312,6 @@ class ReferenceReplica:
 
     def _checksum(self) -> int:
         return _checksum(self._clock, self.opened_count, self._sessions.items())
-
-
-def _applied(machine: StoredClass, change: bytes) -> bytes | None:
-    """Return the result of a change. A stale change has none, nor has a call that comes without a change."""
-    result = machine.apply(change) if change else None
-    return raised_body(result.type_name) if isinstance(result, Raised) else result
 
 
 def checksum_of(sessions: Sessions) -> int:

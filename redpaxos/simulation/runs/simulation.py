@@ -25,6 +25,7 @@ from redpaxos.simulation.checkers.invariants import Invariants, Violation, place
 from redpaxos.simulation.checkers.message_checker import MessageChecker
 from redpaxos.simulation.checkers.recorded_request import RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import Machines
+from redpaxos.simulation.checkers.runners import RunnerChecker
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.clients.membership_change import MembershipChanger
 from redpaxos.simulation.runs.copies import Copies
@@ -136,6 +137,7 @@ class Simulation:
         cluster.on_disk_copied = self.invariants.copied
         cluster.is_outlived = self.invariants.lives.is_outlived
         cluster.on_replica_progress = self.invariants.replicas.executed
+        cluster.on_job_done = RunnerChecker(self.invariants.group(LOG), self.invariants.fail).job_done
         self._observer = MessageChecker(self.invariants, cluster.codec, CHANNELS)
         self.network.inspect = self._observer.inspect
         self.network.corrupt = self._observer.corrupt

@@ -3,6 +3,7 @@
 world            the virtual clock and the queue of events
 node             a node of production actors, wired as in redpaxos/node/incarnation.py
 actors           runs the actors of a node, with their lanes and visits
+jobs             runs the methods of replicated classes, which take virtual time
 cluster          the objects that all nodes share
 network          links that lose, repeat, delay and reorder messages
 servers          several Redis servers, and their outages

@@ -22,6 +22,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.simulation.scenarios.fault_kinds import IN_LANE, OWN_VOTE, SILENT_PARTNER, TO_PARTNERS, VISIT
 from redpaxos.simulation.world.cluster import SimulatedCluster
+from redpaxos.simulation.world.jobs import VirtualJobs
 from redpaxos.simulation.world.network import Endpoint, PowerCutError
 
 
@@ -178,6 +179,7 @@ class ActorRunner:
         for other in self.actors:
             self._entrances.connect(endpoint, other.wiring, wiring)
         simulated_actor = SimulatedActor(kind, wiring)
+        simulated_actor.actor._node_events.class_threads = VirtualJobs(wiring, self._cluster)
         self.actors.append(simulated_actor)
         if self._cluster.offers_frames:
             endpoint.offer_lone_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_actor))

@@ -9,7 +9,9 @@ from redpaxos.actors.proposer import ProposerActor
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.machines.runner import Runner, RunnerJob
 from redpaxos.paxos.messages.codec import Codec, Envelope
+from redpaxos.paxos.messages.local import JobDone
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
@@ -83,6 +85,8 @@ class SimulatedCluster:
         self.is_outlived: Callable[[Disk], bool] = lambda disk: False
         # Called when the log's replica on a node has executed slots.
         self.on_replica_progress: Callable[[str, Replica], None] = lambda node, replica: None
+        # Called when the runner of a replicated class on a node has finished a job.
+        self.on_job_done: Callable[[str, Runner, RunnerJob, JobDone], None] = lambda node, runner, job, done: None
         # Called when a node fails and no injected fault explains it.
         self.on_unexplained_failure: Callable[[str, BaseException], None] = lambda node, error: None
 

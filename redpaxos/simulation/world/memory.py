@@ -11,6 +11,8 @@ from functools import partial
 from types import CellType, FunctionType, GeneratorType, ModuleType
 from typing import Any
 
+from redpaxos.paxos.machines.noting import NotingDict
+
 _UNCHANGING = (type, ModuleType, Enum, str, bytes, int, float)
 
 
@@ -53,7 +55,10 @@ def _restorers(found: Any) -> Iterator[Callable[[], object]]:
 
     Attributes in a `__dict__` come back with that dictionary.
     """
-    if isinstance(found, dict | set):
+    if isinstance(found, NotingDict):
+        # Its own methods would take this for a call of the replicated class.
+        yield from (partial(dict.clear, found), partial(dict.update, found, list(dict.items(found))))
+    elif isinstance(found, dict | set):
         yield from (found.clear, partial(found.update, found.copy()))
     elif isinstance(found, list | deque | bytearray):
         yield from (found.clear, partial(found.extend, found.copy()))

@@ -1,0 +1,28 @@
+"""Check the runners of replicated classes after each job: the invariant "whole change".
+
+A runner compares only the entries that a method was seen to use. This checker compares everything. A change that the
+runner has missed would be in no slot, so it would be lost at the next change of leader.
+"""
+
+from redpaxos.paxos.machines.runner import Runner, RunnerJob
+from redpaxos.paxos.messages.local import JobDone
+from redpaxos.simulation.checkers.facts import Fail, Group
+
+
+class RunnerChecker:
+    """Compare each runner's object with its stored state, and note what the runners have answered."""
+
+    def __init__(self, log: Group, fail: Fail) -> None:
+        self._log = log
+        self._fail = fail
+
+    def job_done(self, node: str, runner: Runner, job: RunnerJob, done: JobDone) -> None:
+        """Check a runner that has just finished this job."""
+        for question, answer in zip(job.reads, done.answers, strict=False):
+            self._log.runner_answers.setdefault((done.machine, job.version, question), set()).add(answer)
+        if field := runner.field_that_differs():
+            self._fail(
+                "whole change",
+                f"field {field!r} of {done.machine!r} on {node} is not what the log would bring back: "
+                "a method has changed it in a way that the node does not notice",
+            )

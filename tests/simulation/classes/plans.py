@@ -1,0 +1,107 @@
+"""Draw a cluster with any faults, the versions of the class that its nodes get, and the callers of the class."""
+
+from random import Random
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from redpaxos.paxos.machines.changes import CHANGES_RELEASE
+from redpaxos.paxos.machines.replicated import methods_of
+from redpaxos.simulation.runs.simulation import plan_of
+from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, Plan, Request
+from redpaxos.simulation.scenarios.swarm import draw_any
+from redpaxos.simulation.scenarios.targeted.dueling_proposers import duel_for_the_store
+from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
+from tests.simulation.classes.books import FirstBook, MisfitBook, SecondBook
+
+BOOK = "book"
+"""The name of the state machine."""
+_METHODS = ("pay", "gamble", "gamble", "gamble", "tip", "tip", "fail", "spoil", "reorder")
+_VERSIONS = (*[FirstBook] * 4, *[SecondBook] * 5, MisfitBook)
+
+
+class Deployment(Struct, frozen=True):
+    """A node gets a version of the class. Unless that is at time 0, a fault of the plan restarts the node then."""
+
+    at: float
+    node: str
+    version: type
+
+
+def call_of(method: str, token: str, account: str) -> bytes:
+    return methods_of(SecondBook)[method].encode(token, account)
+
+
+def question_of(method: str) -> bytes:
+    return methods_of(SecondBook)[method].encode()
+
+
+def draw(seed: int) -> tuple[Plan, list[Deployment]]:
+    """Return the plan of a seed, and its deployments. One cluster in four begins as release 4."""
+    chance = Random(f"classes {seed}")
+    kind = chance.choice(("any", "duel", "duel", "upgrade"))
+    if kind == "any":
+        plan = upgraded(plan_of(seed))
+    elif kind == "duel":
+        plan = upgraded(duel_for_the_store(draw_any(chance, seed), chance))
+    else:
+        plan = _upgrading(draw_any(chance, seed), chance)
+    deployments = _draw_deployments(chance, plan)
+    restarts = [_restart(chance, one.node, one.at) for one in deployments if one.at]
+    plan = replace(
+        plan,
+        clients=tuple(_draw_caller(chance, f"c{number}", plan) for number in range(chance.randint(2, 4))),
+        faults=tuple(sorted([*plan.faults, *restarts], key=lambda fault: fault.at)),
+        settings=replace(plan.settings, value_bytes=1024),
+        # It was the former clients that gave the members something to witness.
+        has_witnesses=False,
+        is_admitted=True,
+    )
+    return plan, deployments
+
+
+def _upgrading(plan: Plan, chance: Random) -> Plan:
+    """Return a longer plan with nodes of release 4, which are upgraded one by one after the first calls."""
+    chaos_seconds = 2.5 + plan.chaos_seconds / 2
+    nodes = [replace(node, release=CHANGES_RELEASE - 1, upgraded_at=chance.uniform(0.7, 1.2)) for node in plan.nodes]
+    # The other faults come late, so that some of them meet the turn.
+    faults = [replace(fault, at=1.0 + fault.at / 2) for fault in plan.faults]
+    faults += [_restart(chance, node.name, node.upgraded_at) for node in nodes]
+    return replace(plan, nodes=tuple(nodes), faults=tuple(faults), chaos_seconds=chaos_seconds)
+
+
+def _restart(chance: Random, node: str, at: float) -> Fault:
+    return Fault(at, chance.choice(("stop", "crash")), (node,), chance.choice((0.0, 0.05)))
+
+
+def _draw_deployments(chance: Random, plan: Plan) -> list[Deployment]:
+    """Draw each node's first version, and some later ones. These may be older: a rollback."""
+    names = [node.name for node in plan.nodes]
+    first = [Deployment(0.0, name, chance.choice(_VERSIONS)) for name in names]
+    times = [plan.chaos_seconds * chance.triangular(0.1, 1.0, 0.8) for _ in range(chance.choice((0, 2, 5)))]
+    return first + [Deployment(at, chance.choice(names), chance.choice(_VERSIONS)) for at in times]
+
+
+def _draw_caller(chance: Random, name: str, plan: Plan) -> ClientPlan:
+    """Draw a client whose calls all have different tokens. Many come at the same time, so that they share a job."""
+    readers = [node.name for node in plan.nodes if {"proposer", "learner"} & set(node.roles)]
+    # The last requests are made in the calm.
+    moments = [chance.uniform(0.0, plan.chaos_seconds + 0.3) for _ in range(8)]
+    requests = []
+    for number, at in enumerate(sorted(chance.choices(moments, k=chance.randint(6, 16)))):
+        token = f"{name}-{number}"
+        timeout = chance.choice((0.3, 1.0, 3.0))
+        if chance.random() < 0.35:
+            verb = chance.choice(("ask", "ask", "ask", "ask-stale"))
+            node = chance.choice(("", chance.choice(readers)))
+            requests.append(Request(at, verb, BOOK, token, question_of("totals"), timeout, node=node))
+        else:
+            call = call_of(chance.choice(_METHODS), token, chance.choice("abc"))
+            requests.append(Request(at, "call", BOOK, token, call, timeout))
+    return ClientPlan(
+        name,
+        tuple(requests),
+        lane_count=chance.choice((1, 3, 6)),
+        expiry_seconds=chance.choice((0.5, 2.0, 60.0)),
+        patience_seconds=chance.choice((0.02, 0.25)),
+    )

@@ -1,0 +1,115 @@
+"""Run the cluster of one seed: deploy the versions of the class, and check the history at the end."""
+
+from collections import Counter
+from functools import partial
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.changes import CHANGES_RELEASE
+from redpaxos.paxos.machines.port import checked
+from redpaxos.paxos.machines.replicated import NoResult
+from redpaxos.simulation.runs.simulation import Result, Simulation
+from redpaxos.simulation.scenarios.plan import ClientPlan, Request
+from tests.parts import Ended
+from tests.simulation.classes.books import DICE, FirstBook, SecondBook
+from tests.simulation.classes.history import answer_to, has_raised, untruths
+from tests.simulation.classes.plans import BOOK, Deployment, call_of, draw, question_of
+
+SITUATIONS = ("deployment", "old state converted", "stale change", "call raised", "call rejected", "receipt")
+"""What the runs have to reach, as `Result.fired` counts it."""
+
+
+def _machines(version: type):
+    return {BOOK: lambda: checked(BOOK, version())}
+
+
+class ClassSimulation(Simulation):
+    """A cluster whose users keep the rules of release 4 for as long as that may run their calls.
+
+    Until then all nodes have the first version, and callers only pay.
+    """
+
+    def __init__(self, seed: int) -> None:
+        plan, deployments = draw(seed)
+        super().__init__(plan, machines=_machines(SecondBook))
+        DICE.seed(seed)
+        self._is_new_cluster = all(node.release >= CHANGES_RELEASE for node in plan.nodes)
+        self._had_old_state = False
+        for node in self.nodes.values():
+            node.machines = tuple(_machines(FirstBook).items())
+        for deployment in deployments:
+            if deployment.at:
+                self.world.at(deployment.at, partial(self._deploy, deployment))
+            else:
+                self._deploy(deployment)
+        for client in (*self.clients, self.prober):
+            client._serve = partial(self._serve, client, client._serve)
+
+    @property
+    def _book(self):
+        return self.invariants.group(LOG).reference.machines[BOOK]
+
+    def _deploy(self, deployment: Deployment) -> None:
+        if self._is_new_cluster or not self._book.takes_calls:
+            self.nodes[deployment.node].machines = tuple(_machines(deployment.version).items())
+            self.world.note(deployment.node, f"gets {deployment.version.__name__}")
+            self.world.fired["deployment"] += 1 if deployment.at else 0
+
+    async def _serve(self, client, serve, request: Request):
+        """Send a request as a proxy would: no call before the cluster knows classes."""
+        if request.verb != "call" or request.key != BOOK:
+            return await serve(request)
+        self._had_old_state |= self._book.has_old_state
+        if self._is_new_cluster:
+            # The proxy of a new cluster waits until it hears of a release that has classes.
+            await serve(replace(request, verb="ask", id=f"before {request.id}", value=question_of("totals")))
+            if client.engine.connection.release < CHANGES_RELEASE:
+                return None
+        elif self._book.takes_calls:
+            request = replace(request, value=call_of("pay", request.id, "a"))
+        return await serve(request)
+
+    def _probe(self) -> ClientPlan:
+        """Also require that the class answers a call and a read in the calm."""
+        probe = super()._probe()
+        last = probe.requests[-1]
+        call = replace(last, key=BOOK, id="probe-call", value=call_of("spoil", "probe-call", "a"))
+        read = replace(last, verb="ask", key=BOOK, id="probe-totals", value=question_of("totals"))
+        return replace(probe, requests=(*probe.requests, call, read))
+
+    def judge(self) -> None:
+        """Check the book of each history too. A cluster whose disks were emptied has two."""
+        clients = (*self.clients, self.prober)
+        for history in dict.fromkeys(client.invariants for client in clients):
+            told = [one for client in clients if client.invariants is history for one in client.told]
+            for untruth in untruths(told, history.group(LOG).reference.machines[BOOK]):
+                self.invariants.fail("told stays true", untruth)
+        super().judge()
+        self._count_situations()
+
+    def _count_situations(self) -> None:
+        fired = self.world.fired
+        fired["old state converted"] += int(self._had_old_state and not self._book.takes_calls)
+        fired["stale change"] += self.invariants.group(LOG).reference.stale_count
+        calls = [one for client in self.clients for one in client.told if one.request.verb == "call"]
+        fired["call raised"] += sum(map(has_raised, calls))
+        fired["call rejected"] += sum(isinstance(answer_to(one), NoResult) for one in calls)
+        fired["receipt"] += sum(isinstance(answer_to(one), tuple) for one in calls)
+
+
+def run(seed: int) -> Result:
+    return ClassSimulation(seed).run()
+
+
+def try_some(first: int, end: int) -> Ended:
+    """Run the seeds from `first` up to `end`."""
+    fired = Counter[str]()
+    found = []
+    for seed in range(first, end):
+        result = run(seed)
+        fired += result.fired
+        if result.violation is not None:
+            found.append(result.report())
+    reached = ", ".join(f"{name}: {fired[name]}" for name in SITUATIONS)
+    return Ended("\n".join([f"{reached}; {len(found)} violations", *found]), is_wrong=bool(found))
