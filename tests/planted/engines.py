@@ -10,14 +10,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.simulation.runs.simulation import Result, run
+from tests.planted.catalogue import classes
 from tests.planted.catalogue.all import BY_NAME
 from tests.planted.planting import Mistake, planted
 from tests.recipes.simulation import run as run_recipe
+from tests.simulation.classes.running import run as run_classes
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO
 from tests.simulation.exhaustive.search import EndlessError, search
 
 SEED_COUNT = 400
 RECIPE_SEED_COUNT = 100
+CLASS_SEED_COUNT = 200
 STATE_COUNT = 100_000
 LIMIT_SECONDS = 120
 SHARES = (0.05, 1.0)
@@ -35,6 +38,8 @@ SEARCHED = ("paxos.consensus.", "paxos.replica.replica", "paxos.replica.snapshot
 """The search plays these roles only, so what is wrong elsewhere is not looked for."""
 CLIENTS = ("locks.", "once.", "recipes.")
 """Only the simulation of the recipes plays these."""
+_OF_CLASSES = {mistake.name for mistake in classes.MISTAKES}
+"""Only the simulation of replicated classes reaches these mistakes."""
 
 
 class Finding(Struct, frozen=True):
@@ -84,12 +89,15 @@ ENGINES: dict[str, Callable[[int], Finding]] = {
     "simulation": simulate,
     "search": explore,
     "recipes": partial(simulate, run=run_recipe),
+    "classes": partial(simulate, run=run_classes),
 }
-BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": RECIPE_SEED_COUNT}
+BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": RECIPE_SEED_COUNT, "classes": CLASS_SEED_COUNT}
 
 
 def applies(engine: str, mistake: Mistake) -> bool:
     """Whether the engine plays the code that the mistake is in."""
+    if engine == "classes" or mistake.name in _OF_CLASSES:
+        return engine == "classes" and mistake.name in _OF_CLASSES
     if engine == "recipes" or mistake.module.startswith(CLIENTS):
         return engine == "recipes" and mistake.module.startswith(CLIENTS)
     return engine != "search" or mistake.module.startswith(SEARCHED)

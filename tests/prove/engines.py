@@ -120,6 +120,7 @@ ENGINES = (
     _in_parts("frames", "spoiled frames", 10_000_000, "tests.fuzz"),
     _in_parts("members", "seeds of clusters whose members change", 20_000, "tests.simulation.changing_members"),
     _in_parts("truncation", "clusters that truncate their logs", 20_000, "tests.simulation.truncated_logs"),
+    _in_parts("classes", "clusters with versions of a replicated class", 10_000, "tests.simulation.classes"),
     _in_parts("library", "clusters with real clients", 20_000, "tests.simulation.library"),
     _in_parts("recipes", "clusters in which real clients use a recipe", 20_000, "tests.recipes.simulation"),
     _in_parts(

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.machines.changes import CHANGES_RELEASE
 from redpaxos.paxos.machines.replicated import methods_of
 from redpaxos.simulation.runs.simulation import plan_of
-from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, Plan, Request
+from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import duel_for_the_store
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
@@ -39,13 +39,12 @@ def question_of(method: str) -> bytes:
 def draw(seed: int) -> tuple[Plan, list[Deployment]]:
     """Return the plan of a seed, and its deployments. One cluster in four begins as release 4."""
     chance = Random(f"classes {seed}")
-    kind = chance.choice(("any", "duel", "duel", "upgrade"))
-    if kind == "any":
-        plan = upgraded(plan_of(seed))
-    elif kind == "duel":
-        plan = upgraded(duel_for_the_store(draw_any(chance, seed), chance))
-    else:
-        plan = _upgrading(draw_any(chance, seed), chance)
+    kind = chance.choice(("any", "duel", "rotation", "upgrade"))
+    plan = upgraded(plan_of(seed) if kind == "any" else duel_for_the_store(draw_any(chance, seed), chance))
+    if kind == "rotation":
+        plan = _rotating(plan, chance)
+    elif kind == "upgrade":
+        plan = _upgrading(plan, chance)
     deployments = _draw_deployments(chance, plan)
     restarts = [_restart(chance, one.node, one.at) for one in deployments if one.at]
     plan = replace(
@@ -60,14 +59,32 @@ def draw(seed: int) -> tuple[Plan, list[Deployment]]:
     return plan, deployments
 
 
+def _rotating(plan: Plan, chance: Random) -> Plan:
+    """Return the plan with leaders that are cut off one after the other, and with a slot for each change.
+
+    A leader that is cut off still hears its clients, so it proposes changes that only its own acceptor knows.
+    """
+    names = tuple(node.name for node in plan.nodes)
+    seconds = 2 * plan.settings.election_timeout_seconds + plan.settings.election_jitter_seconds
+    faults = [Fault(0.15 + number * seconds, "isolated", (LEADER, *names), seconds) for number in range(5)]
+    return replace(
+        plan,
+        faults=tuple(faults),
+        chaos_seconds=0.15 + len(faults) * seconds,
+        links=LinkPlan(loss=chance.choice((0.0, 0.05)), spread_seconds=0.004, reorders=True),
+        settings=replace(plan.settings, batch_bytes=1, window_slots=64, window_bytes=100_000, waiting_bytes=100_000),
+        is_founded=True,
+    )
+
+
 def _upgrading(plan: Plan, chance: Random) -> Plan:
     """Return a longer plan with nodes of release 4, which are upgraded one by one after the first calls."""
-    chaos_seconds = 2.5 + plan.chaos_seconds / 2
-    nodes = [replace(node, release=CHANGES_RELEASE - 1, upgraded_at=chance.uniform(0.7, 1.2)) for node in plan.nodes]
-    # The other faults come late, so that some of them meet the turn.
-    faults = [replace(fault, at=1.0 + fault.at / 2) for fault in plan.faults]
+    nodes = [replace(node, release=CHANGES_RELEASE - 1, upgraded_at=chance.uniform(0.3, 0.6)) for node in plan.nodes]
+    # The other faults come later, so that some of them meet the turn.
+    delay_seconds = chance.uniform(0.5, 0.9)
+    faults = [replace(fault, at=fault.at + delay_seconds) for fault in plan.faults]
     faults += [_restart(chance, node.name, node.upgraded_at) for node in nodes]
-    return replace(plan, nodes=tuple(nodes), faults=tuple(faults), chaos_seconds=chaos_seconds)
+    return replace(plan, nodes=tuple(nodes), faults=tuple(faults), chaos_seconds=plan.chaos_seconds + delay_seconds)
 
 
 def _restart(chance: Random, node: str, at: float) -> Fault:
@@ -86,7 +103,7 @@ def _draw_caller(chance: Random, name: str, plan: Plan) -> ClientPlan:
     """Draw a client whose calls all have different tokens. Many come at the same time, so that they share a job."""
     readers = [node.name for node in plan.nodes if {"proposer", "learner"} & set(node.roles)]
     # The last requests are made in the calm.
-    moments = [chance.uniform(0.0, plan.chaos_seconds + 0.3) for _ in range(8)]
+    moments = [chance.uniform(0.0, plan.chaos_seconds + 0.1) for _ in range(8)]
     requests = []
     for number, at in enumerate(sorted(chance.choices(moments, k=chance.randint(6, 16)))):
         token = f"{name}-{number}"

@@ -9,6 +9,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.changes import CHANGES_RELEASE
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.machines.replicated import NoResult
+from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.runs.simulation import Result, Simulation
 from redpaxos.simulation.scenarios.plan import ClientPlan, Request
 from tests.parts import Ended
@@ -62,10 +63,10 @@ class ClassSimulation(Simulation):
             return await serve(request)
         self._had_old_state |= self._book.has_old_state
         if self._is_new_cluster:
-            # The proxy of a new cluster waits until it hears of a release that has classes.
+            # The call is left out while the cluster has not turned, as when a member has never started.
             await serve(replace(request, verb="ask", id=f"before {request.id}", value=question_of("totals")))
             if client.engine.connection.release < CHANGES_RELEASE:
-                return None
+                return OutcomeKind.DONE
         elif self._book.takes_calls:
             request = replace(request, value=call_of("pay", request.id, "a"))
         return await serve(request)
