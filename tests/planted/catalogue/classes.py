@@ -26,8 +26,8 @@ MISTAKES = (
     Mistake(
         "a runner keeps a change that the log never got",
         "StoredClass.job_for",
-        "Job(self._version, self._copy_of_tables(), [], reads, calls)",
-        "Job(self._version, None if self._recent else self._copy_of_tables(), [], reads, calls)",
+        "RunnerJob(self._version, self._copy_of_tables(), [], reads, calls)",
+        "RunnerJob(self._version, None if self._recent else self._copy_of_tables(), [], reads, calls)",
         "a read sees only what is chosen",
         VERSIONS + "test_a_runner_forgets_a_change_that_the_log_never_got",
     ),
