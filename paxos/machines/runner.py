@@ -113,10 +113,10 @@ class _LiveObject:
             return field is None
         try:
             field.follow(edit)
+            self._set_fields()
         except BaseException:
             # The table has the edit, and loading it tells what is wrong.
             return False
-        self._set_fields()
         return True
 
     def edits(self) -> list[Edit]:
@@ -139,8 +139,12 @@ class _LiveObject:
             edit.apply_to(self._tables.setdefault(edit.field, self._fields[edit.field].table))
 
     def _set_fields(self) -> None:
+        """Give the object its fields. Raises FieldError if the class refuses one, as a validator may."""
         for name, field in self._fields.items():
-            setattr(self.instance, name, field.value)
+            try:
+                setattr(self.instance, name, field.value)
+            except BaseException as error:
+                raise FieldError(name, f"cannot be set ({Raised.of(error)})") from None
 
 
 class Runner:

@@ -244,3 +244,28 @@ def test_an_old_state_that_cannot_be_stored_has_no_conversion(code):
 def test_a_first_value_that_cannot_be_stored_is_refused_at_the_start():
     with pytest.raises(ConfigurationError, match="field 'lists' cannot be stored"):
         checked("mine", version(lists=(list[list[int]], [[]] * 2))())
+
+
+class Lenient:
+    level: int = 0
+
+    def lower(self) -> int:
+        self.level -= 1
+        return self.level
+
+
+class Strict(Lenient):
+    def __setattr__(self, name, value):
+        if value < -1:
+            raise ValueError("too low")
+        super().__setattr__(name, value)
+
+
+@pytest.mark.parametrize("has_loaded", [False, True])
+def test_a_version_whose_validator_refuses_the_stored_state_rejects_calls(has_loaded):
+    lenient = Host(Lenient)
+    strict = Host(Strict, lenient.machine)
+    (strict if has_loaded else lenient).call("lower")
+    lenient.call("lower")
+    assert "field 'level' cannot be set (ValueError: too low)" in strict.call("lower").reason
+    assert lenient.call("lower") == -3
