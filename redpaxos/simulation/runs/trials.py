@@ -1,8 +1,8 @@
 """Test your own state machine: replicate it in simulated clusters under all faults, and check everything.
 
 paxos/machines/port.py has the requirements. A trial finds replicas with different results, snapshots that restore
-another state, and answers that no order of the commands explains. The error has the seed, and a drawing of the smallest
-failing run.
+another state, and answers that no order of the commands explains. For a replicated class it also finds changes that the
+log never got. The error has the seed, and a drawing of the smallest failing run.
 """
 
 from collections.abc import Callable, Iterable

@@ -179,7 +179,8 @@ class ActorRunner:
         for other in self.actors:
             self._entrances.connect(endpoint, other.wiring, wiring)
         simulated_actor = SimulatedActor(kind, wiring)
-        simulated_actor.actor._node_events.class_threads = VirtualJobs(wiring, self._cluster)
+        node_events = simulated_actor.actor._node_events  # noqa: SLF001
+        node_events.class_threads = VirtualJobs(wiring, self._cluster)
         self.actors.append(simulated_actor)
         if self._cluster.offers_frames:
             endpoint.offer_lone_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_actor))

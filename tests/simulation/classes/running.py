@@ -45,7 +45,7 @@ class ClassSimulation(Simulation):
             else:
                 self._deploy(deployment)
         for client in (*self.clients, self.prober):
-            client._serve = partial(self._serve, client, client._serve)
+            client._serve = partial(self._serve, client, client._serve)  # noqa: SLF001
 
     @property
     def _book(self):

@@ -1,0 +1,72 @@
+"""Replicated classes in simulated clusters: versions that draw random numbers, and `simulate` for a user's class."""
+
+import uuid
+from collections import Counter
+
+import pytest
+
+from redpaxos.machine import read
+from redpaxos.simulation import Simulate
+from tests.simulation.classes.running import SITUATIONS, run
+
+
+def test_what_callers_were_told_stays_true_and_a_seed_gives_the_same_run():
+    """Runs a whole cluster twice."""
+    first = run(0)
+    assert first.violation is None, first.report()
+    assert first.fired["receipt"] > 0
+    assert [one.body for one in run(0).told] == [one.body for one in first.told]
+
+
+@pytest.mark.slow
+def test_the_runs_reach_deployments_the_turn_and_stale_changes():
+    """Runs clusters until each situation has occurred. A stale change takes dozens of runs."""
+    fired = Counter()
+    for seed in range(400):
+        result = run(seed)
+        assert result.violation is None, result.report()
+        fired += result.fired
+        if all(fired[situation] for situation in SITUATIONS):
+            return
+    raise AssertionError(f"some situations never occurred: {[name for name in SITUATIONS if not fired[name]]}")
+
+
+class Tickets:
+    issued: dict[str, list[str]]
+
+    def __init__(self) -> None:
+        self.issued = {"ann": []}
+
+    def issue(self) -> str:
+        self._of_ann().append(uuid.uuid4().hex)
+        return self._of_ann()[-1]
+
+    @read
+    def count(self) -> tuple[int, str]:
+        return len(self.issued["ann"]), uuid.uuid4().hex
+
+    def _of_ann(self):
+        return self.issued["ann"]
+
+
+class SneakingTickets(Tickets):
+    """Gets a row in a way that the dict does not notice, as an extension in C may."""
+
+    def _of_ann(self):
+        return dict.get(self.issued, "ann")
+
+
+def trial_of(kind):
+    return Simulate().run(1, kind, [lambda tickets: tickets.issue()], [lambda tickets: tickets.count()])
+
+
+def test_simulate_takes_a_class_whose_calls_and_reads_draw_random_numbers():
+    result = trial_of(Tickets)
+    assert result.violation is None, result.report()
+    assert {one.request.verb for one in result.told if one.body} >= {"call", "ask"}
+
+
+def test_simulate_names_a_field_whose_change_the_node_has_missed():
+    violation = trial_of(SneakingTickets).violation
+    assert violation.invariant == "whole change"
+    assert "field 'issued'" in violation.text
