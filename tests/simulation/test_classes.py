@@ -19,6 +19,7 @@ def test_what_callers_were_told_stays_true_and_a_seed_gives_the_same_run():
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(300)
 def test_the_runs_reach_deployments_the_turn_and_stale_changes():
     """Runs clusters until each situation has occurred. A stale change takes dozens of runs."""
     fired = Counter()

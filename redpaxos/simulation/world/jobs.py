@@ -9,6 +9,7 @@ from typing import cast
 
 from redpaxos.actors.class_threads import ClassThreads
 from redpaxos.actors.incoming.mailbox import LocalDelivery
+from redpaxos.actors.timers import TimerSource
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.runner import Runner, RunnerJob
@@ -24,7 +25,7 @@ class VirtualJobs(ClassThreads):
 
     def __init__(self, wiring: Wiring, cluster: SimulatedCluster) -> None:
         super().__init__(wiring.context.node, wiring.mailbox, start_thread=None)
-        self._timers = wiring.timers
+        self._timers = cast(TimerSource, wiring.timers)
         self._cluster = cluster
         self._chance = cluster.world.stream(f"jobs {self._node} {wiring.context.incarnation}")
 
