@@ -231,7 +231,7 @@ MISTAKES = (
     Mistake(
         "a snapshot of other machines is believed",
         "check_snapshot",
-        "set(saved.machines) - set(origin.machines)",
+        "set(saved.machines).difference(origin.machines, saved.unused_machines or ())",
         "False",
         "every replica has the same state at the same slot",
         "tests/unit/storage/test_snapshot.py::test_a_snapshot_with_a_missing_machine_is_not_used",

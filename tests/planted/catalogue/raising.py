@@ -81,8 +81,8 @@ MISTAKES = (
     Mistake(
         "a follower that raised waits for a regular check",
         "Executor._execute_new",
-        "self.end_slot",
-        "None",
+        "self.raised_slot = self.end_slot",
+        "self.raised_slot = None",
         "a replica that alone raises stops",
         RAISING + "test_an_exception_is_in_doubt_until_the_log_confirms_a_digest_that_has_it",
     ),

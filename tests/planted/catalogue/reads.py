@@ -109,8 +109,8 @@ MISTAKES = (
     Mistake(
         "an answered question takes room for ever",
         "QueryHandler._answer",
-        "self._pending_bytes -= _query_bytes(read)\nsends.append",
-        "sends.append",
+        "self._pending_bytes -= _query_bytes(read)\nif read.machine",
+        "if read.machine",
         "progress: room is given back",
         READER + "test_answered_and_refused_reads_release_their_bytes",
     ),
