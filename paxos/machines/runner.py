@@ -20,7 +20,7 @@ from redpaxos.paxos.machines.changes import (
     decode_edits,
     next_version,
 )
-from redpaxos.paxos.machines.exact import Unknown, ValueCodec
+from redpaxos.paxos.machines.exact import Unknown, ValueCodec, is_same
 from redpaxos.paxos.machines.exceptions import details_of
 from redpaxos.paxos.machines.live import LiveField
 from redpaxos.paxos.machines.noting import Places
@@ -121,10 +121,10 @@ class _LiveObject:
             return field is None
         try:
             field.follow(edit)
+            self._set_fields()
         except BaseException:
             # The table has the edit, and loading it tells what is wrong.
             return False
-        self._set_fields()
         return True
 
     def edits(self) -> list[Edit]:
@@ -147,8 +147,12 @@ class _LiveObject:
             edit.apply_to(self._tables.setdefault(edit.field, self._fields[edit.field].table))
 
     def _set_fields(self) -> None:
+        """Give the object its fields. Raises FieldError if the class refuses one, as a validator may."""
         for name, field in self._fields.items():
-            setattr(self.instance, name, field.value)
+            try:
+                setattr(self.instance, name, field.value)
+            except BaseException as error:
+                raise FieldError(name, f"cannot be set ({Raised.of(error)})") from None
 
 
 class Runner:
@@ -189,6 +193,19 @@ class Runner:
             if size >= CHANGE_BYTES:
                 break
         return answers, outcomes
+
+    def field_that_differs(self) -> str:
+        """Return a field of the object that is not what the tables have; empty if none is.
+
+        This loads and compares the whole state, so only the simulator asks.
+        """
+        if self._live is None:
+            return ""
+        stored = _LiveObject(self._blueprint, self._tables).instance
+        for name in self._blueprint.codecs:
+            if not is_same(getattr(self._live.instance, name), getattr(stored, name)):
+                return name
+        return ""
 
     def _catch_up(self, job: RunnerJob) -> None:
         self.version = job.version
