@@ -7,6 +7,8 @@ A store is *admitted* once it may vote (joining/admission.py). An *incarnation* 
 of its stores to its end.
 """
 
+from collections.abc import Mapping
+
 from msgspec.structs import replace
 
 from redpaxos.paxos.consensus.acceptor import Acceptor
@@ -21,13 +23,14 @@ from redpaxos.paxos.election.leader_timeout import Follower
 from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer
 from redpaxos.paxos.election.responder import ElectionResponder
 from redpaxos.paxos.election.transferee import Transferee
-from redpaxos.paxos.errors import RestoreFailedError
+from redpaxos.paxos.errors import ConfigurationError, PaxosError, RestoreFailedError
 from redpaxos.paxos.groups import FOUNDING, decides_members, is_decree
 from redpaxos.paxos.joining.admission import Admission, GuardedRoleGroup
 from redpaxos.paxos.joining.changes import DecisionWatch, FoundingWatch
 from redpaxos.paxos.joining.state_transfer import StateSource, StateTransfer
 from redpaxos.paxos.json_channels import JsonAnnouncer
-from redpaxos.paxos.machines.port import checked
+from redpaxos.paxos.machines.port import Machine, checked
+from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.replica import Replica
@@ -227,11 +230,7 @@ def _learner_roles(
     if former is not None and former.resume_with(store_reader):
         replica = former
     else:
-        try:
-            replica = _replica(context, group, store_reader)
-        except RestoreFailedError as error:
-            # The snapshot could not be loaded, so the second replica executes the whole log instead.
-            replica = _replica(context, group, store_reader, restore_error=str(error))
+        replica = restored_replica(context, group, store_reader)
     roles: list[Role] = [
         CatchingUpLearner(group, context, store_reader, skips_truncated=replica.is_without_state),
         replica,
@@ -244,6 +243,30 @@ def _learner_roles(
     return roles, replica
 
 
+def restored_replica(context: NodeContext, group: str, store_reader: StoreReader) -> Replica:
+    """Return a replica with the store's state. Raises ConfigurationError if that needs a machine which is missing."""
+    try:
+        return _replica(context, group, store_reader)
+    except RestoreFailedError as error:
+        # The snapshot could not be loaded, so the second replica executes the whole log instead.
+        return _replica(context, group, store_reader, restore_error=str(error))
+
+
 def _replica(context: NodeContext, group: str, store_reader: StoreReader, restore_error: str = "") -> Replica:
     machines = {} if is_decree(group) else {name: checked(name, make()) for name, make in context.machines}
-    return Replica(group, store_reader, machines, context.settings, restore_error)
+    try:
+        replica = Replica(group, store_reader, machines, context.settings, restore_error)
+    except PaxosError:
+        # A missing machine makes the snapshot fail or the replay differ, and is then the cause to report.
+        _require_needed_code(machines)
+        raise
+    # A replica without state has no machines. It is checked when the node restarts with another replica's snapshot.
+    _require_needed_code(replica.executor.machines)
+    return replica
+
+
+def _require_needed_code(machines: Mapping[str, Machine]) -> None:
+    """Raise ConfigurationError if a machine is missing, unless it is a replicated class whose state is stored."""
+    for machine in machines.values():
+        if isinstance(machine, StoredClass) and machine.blueprint.why_missing and machine.needs_code:
+            raise ConfigurationError(machine.blueprint.why_missing)

@@ -2,7 +2,7 @@
 
 port        the interface that every machine implements
 raised      an exception of a machine, as the result of its command
-replicated  the methods of a plain class, and how replicas run them before release 5
+replicated  the methods of a plain class, how replicas run them before release 5, and its stand-in if it is missing
 fields      encodes the arguments and results of such a class, and its fields before release 5
 passing     lets the arguments and results of its methods arrive as they are, or refuses them
 zones       carries the time zones in them, which release 4 does not know

@@ -8,12 +8,13 @@ could call that method.
 import inspect
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, ClassVar, TypeVar, get_type_hints
 
 import msgspec
 from msgspec import Struct
 from msgspec.msgpack import encode
 
+from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.exceptions import Details, details_of
 from redpaxos.paxos.machines.fields import Fields
 from redpaxos.paxos.machines.passing import Passed
@@ -273,3 +274,34 @@ class ReplicatedClass:
         """Drop the cached digest and encoding, because the fields may change."""
         self._digest.cache_clear()
         self._saved.cache_clear()
+
+
+class MissingClass:
+    """Stands in for a user's machine that cannot be imported or made, or that is refused.
+
+    A replica needs no code to apply the changes of a replicated class. So a node goes on with this class if its stores
+    have the state as tables (stored.py), and its runner rejects every call and read. Any other machine has to execute
+    the log, so the node does not start without it.
+    """
+
+    reason: ClassVar[str]
+
+    def reject(self) -> None:
+        """Do nothing: a replicated class needs one public method."""
+
+
+def missing_class(reason: str) -> type[MissingClass]:
+    """Return the class that stands in for a machine which could not be loaded for this reason."""
+    return type("MissingClass", (MissingClass,), {"reason": reason})
+
+
+def why_missing(make: Callable[[], object]) -> str:
+    """Return why the machine that this function should make could not be loaded; empty if it could."""
+    return make.reason if isinstance(make, type) and issubclass(make, MissingClass) else ""
+
+
+def require_loaded(machines: Iterable[tuple[str, Callable[[], object]]]) -> None:
+    """Raise ConfigurationError if one of these machines could not be loaded."""
+    for _, make in machines:
+        if reason := why_missing(make):
+            raise ConfigurationError(reason)

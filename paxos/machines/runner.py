@@ -33,6 +33,7 @@ from redpaxos.paxos.machines.replicated import (
     bind_call,
     result_for_caller,
     result_of_exception,
+    why_missing,
 )
 
 # After so many bytes of answers, the other reads wait for the next job.
@@ -67,6 +68,8 @@ class Blueprint:
             name: ValueCodec(hint) for name, hint in hints.items() if ClassVar not in (hint, get_origin(hint))
         }
         self.instance = copy(instance)
+        # Why this node has no code of the class; empty if it has.
+        self.why_missing = why_missing(type(instance))
         self.first_tables = {edit.field: edit.written for edit in self.whole_state(instance)}
 
     def whole_state(self, instance: object) -> list[Edit]:
@@ -165,8 +168,8 @@ class Runner:
         self.version = FIRST_VERSION
         # None if the object has to be made from the tables before the next method.
         self._live: _LiveObject | None = None
-        # Why the object could not be made in the last job that tried; empty if it could.
-        self.problem = ""
+        # Why the class is missing, or the object could not be made in the last job that tried; empty if it could.
+        self.problem = blueprint.why_missing
         # The method that is running, if any. Other threads may read this.
         self.method = ""
 
@@ -176,7 +179,7 @@ class Runner:
         The reads come first, because they must not see changes that the log does not have yet.
         """
         self._catch_up(job)
-        self.problem = ""
+        self.problem = self._blueprint.why_missing
         self._load()
         answers: list[bytes] = []
         size = 0

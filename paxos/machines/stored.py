@@ -81,6 +81,11 @@ class StoredClass:
         return self._old is not None
 
     @property
+    def needs_code(self) -> bool:
+        """Whether the log has run a call on this replica, or may do so. If not, changes alone have made the state."""
+        return self.takes_calls or self.old_use_count > 0
+
+    @property
     def version(self) -> int:
         """The version of the state. An old state has its digest as its version."""
         return self._version if self._old is None else self._old.digest()

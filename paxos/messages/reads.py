@@ -26,13 +26,14 @@ class Answer(Struct, frozen=True, array_like=True, tag=28, gc=False):
     """The node sends the machine's answer, which reflects every slot below `end_slot`.
 
     If it is not `known`, another node may have it, unless `body` has a reason: the machine does not exist, or it cannot
-    answer.
+    answer. `delay` says what the read waits for, if it waits for a replicated class.
     """
 
     number: Slot
     known: bool
     body: bytes
     end_slot: Slot = 0
+    delay: str = ""
 
 
 class ConfirmLeader(Struct, frozen=True, array_like=True, tag=29, gc=False):

@@ -23,7 +23,7 @@ from redpaxos.paxos.machines.changes import CHANGES_RELEASE
 from redpaxos.paxos.machines.runner import Runner, RunnerJob
 from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, RunJob
-from redpaxos.paxos.messages.reads import Read
+from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.requests.answers import QUERY_BYTES, Asker, answer_with, cannot_answer
 from redpaxos.paxos.values import ClassChange, Operations, merge_operations, operations_size
@@ -61,6 +61,8 @@ class ClassQueue:
         self._calls: deque[Operations] = deque()
         self._reads: dict[Asker, Read] = {}
         self._waiting_bytes = 0
+        # The reads whose clients were told what they wait for.
+        self._told: set[Asker] = set()
         # When the present job began, by this node's clock; None if the runner has no job.
         self._job_began_at: int | None = None
         # How many calls of this term the job has, and the end of the log in the state on which it began.
@@ -90,14 +92,21 @@ class ClassQueue:
     @property
     def trouble(self) -> str:
         """What an operator should know of this class; empty if nothing."""
-        began_at = self._job_began_at
-        busy_milliseconds = 0 if began_at is None else self._context.time.milliseconds - began_at
-        if busy_milliseconds >= _SLOW_MILLISECONDS:
-            where = f"{self._runner.method}()" if self._runner.method else "loading or storing its fields"
-            return f"has been busy for {busy_milliseconds // 1000} s, now in {where}; its calls and reads wait"
+        if self._busy_milliseconds >= _SLOW_MILLISECONDS:
+            seconds = self._busy_milliseconds // 1000
+            return f"has been busy for {seconds} s, now in {self._activity}; its calls and reads wait"
         if self._why_old and self._machine.has_old_state:
             return f"still runs on every node, and has to be deterministic, because {self._why_old}"
         return f"rejects its calls, because {self._runner.problem}" if self._runner.problem else ""
+
+    @property
+    def _busy_milliseconds(self) -> int:
+        return 0 if self._job_began_at is None else self._context.time.milliseconds - self._job_began_at
+
+    @property
+    def _activity(self) -> str:
+        method = self._runner.method
+        return f"{method}()" if method else "loading or storing its fields"
 
     def add_calls(self, run: Operations) -> None:
         """Take new operations, as the leader."""
@@ -109,12 +118,23 @@ class ClassQueue:
     def add_read(self, client: str, read: Read) -> Effects:
         """Take a read for which the replica has executed enough, or refuse it if too much waits."""
         if (client, read.number) in self._reads:
-            return NOTHING
+            return self._tell_delay(client, read.number) if self._busy_milliseconds else NOTHING
         if self.is_full:
             return cannot_answer([(client, read.number)])
         self._reads[client, read.number] = read
         self._waiting_bytes += QUERY_BYTES + len(read.question)
-        return NOTHING
+        return self._tell_delay(client, read.number) if self._busy_milliseconds >= _SLOW_MILLISECONDS else NOTHING
+
+    def _tell_delay(self, client: str, number: int) -> Effects:
+        """Tell a client what its read waits for, which keeps its place.
+
+        The client is told only once, because it then pauses before it asks again, and may miss the answer meanwhile.
+        """
+        if (client, number) in self._told:
+            return NOTHING
+        self._told.add((client, number))
+        delay = f"the class {self._name!r} on node {self._context.node} was busy in {self._activity}"
+        return Effects(send=(Send(client, Answer(number, known=False, body=b"", delay=delay)),))
 
     def end_term(self) -> None:
         """Drop the calls, which their clients send to the next leader, and stop waiting for their changes."""
@@ -183,6 +203,7 @@ class ClassQueue:
         taken = list(islice(self._reads.items(), count))
         for asker, read in taken:
             del self._reads[asker]
+            self._told.discard(asker)
             self._waiting_bytes -= QUERY_BYTES + len(read.question)
         return taken
 

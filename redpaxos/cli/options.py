@@ -328,7 +328,10 @@ def _load_config(context: click.Context, parameter: click.Parameter, value: str 
     from redpaxos.config import read_config
 
     config = read_config(Path(value))
-    context.default_map = {_ARGUMENTS.get(key, key): given for key, given in config.options().items()}
+    defaults = {_ARGUMENTS.get(key, key): given for key, given in config.options().items()}
+    if "machines" in defaults:
+        defaults["machines"] = [defaults["machines"]]  # The option may be repeated, so its default is a list.
+    context.default_map = defaults
     context.meta[_SETTINGS] = config.settings
     context.meta[_FILE] = value
 
@@ -343,7 +346,10 @@ def place_in_file(error: click.BadParameter) -> str:
     if context.get_parameter_source(parameter.name) is not ParameterSource.DEFAULT_MAP:
         return ""
     key = next((key for key, name in _ARGUMENTS.items() if name == parameter.name), parameter.name)
-    return f"{context.meta[_FILE]}: {key} = {context.lookup_default(parameter.name)!r}"
+    given = context.lookup_default(parameter.name)
+    if key == "machines" and isinstance(given, list):
+        (given,) = given
+    return f"{context.meta[_FILE]}: {key} = {given!r}"
 
 
 def _read_secret(file: str | None, option: str) -> bytes:

@@ -22,6 +22,7 @@ from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
 from redpaxos.paxos.json_channels import check_machine
 from redpaxos.paxos.machines.port import checked
+from redpaxos.paxos.machines.replicated import missing_class, require_loaded
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.thread import AFTER_LAST_UNLOCK
 from redpaxos.transport.base import TransportUrlError
@@ -117,10 +118,14 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
     directory = Path(given).absolute()  # An application may change its working directory.
     with usable(directory):
         has_acceptor_store = (directory / "acceptor.sqlite3").exists() and "acceptor" in config.roles
+        has_log_store = (directory / "log.sqlite3").exists()
     # An acceptor that has run before may have joined after the `members` option was written, and its store has the
     # current members. `is_newcomer` lets it start although that option does not name it.
     config = msgspec.structs.replace(config, is_newcomer=has_acceptor_store)
-    machines = load_machines(options.get("machines", ()))
+    machines = load_machines(options.get("machines", ()), may_be_missing=True)
+    # Only a log can show that the node does without a machine. The node looks when it has opened its stores.
+    if not has_log_store:
+        require_loaded(machines)
     return Node(
         config,
         transport,
@@ -143,41 +148,60 @@ def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTranspo
     return own
 
 
-def load_machines(given: Any) -> Machines:
+def load_machines(given: Any, *, may_be_missing: bool = False) -> Machines:
     """Return the machines of a mapping, of pairs, or of text like `votes=tally:Votes,…`.
 
     Each machine is made once as a trial. Raises ConfigurationError if one of them is not a state machine.
+    With `may_be_missing` such a machine gets a stand-in instead (MissingClass).
     """
     if isinstance(given, str):
         if not given.strip():
             return ()
         # A node adds the key-value store itself, unless a machine has its name and so replaces it. Text may not replace
         # it. So the store is listed here: if the text names it too, with_standard_machines() refuses the double name.
-        return (*STANDARD_MACHINES, *load_machines(given.split(",")))
-    parts = given.items() if isinstance(given, Mapping) else given
-    machines = tuple(_imported(part.strip()) if isinstance(part, str) else part for part in parts)
-    for name, make in machines:
+        return (*STANDARD_MACHINES, *load_machines(given.split(","), may_be_missing=may_be_missing))
+    machines: list[tuple[str, Callable[[], object]]] = []
+    for part in given.items() if isinstance(given, Mapping) else given:
+        name, source = _name_and_path(part.strip()) if isinstance(part, str) else part
         try:
             check_machine(name)
-            checked(name, make())
+            make = _imported(source) if isinstance(part, str) else source
+            _try_out(name, make)
         except MalformedError as error:
             raise ConfigurationError(str(error)) from error
-        except Exception as error:
-            shown = f"{make.__module__}:{make.__name__}" if hasattr(make, "__name__") else repr(make)
-            raise ConfigurationError(f"{shown} is not a state machine: {error}") from error
-    return machines
+        except ConfigurationError as error:
+            if not may_be_missing:
+                raise
+            make = missing_class(str(error))
+        machines.append((name, make))
+    return tuple(machines)
 
 
-def _imported(part: str) -> tuple[str, Any]:
-    """Return the name and the class that text of the form NAME=MODULE:CLASS stands for."""
+def _name_and_path(part: str) -> tuple[str, str]:
+    """Return the name, and MODULE:CLASS, in text of the form NAME=MODULE:CLASS."""
     name, _, path = part.partition("=")
     module, _, attribute = path.partition(":")
     if not (module and attribute):
         raise ConfigurationError(f"{part!r} is not NAME=MODULE:CLASS, such as votes=tally:Votes")
+    return name, path
+
+
+def _imported(path: str) -> Any:
+    """Return the class that MODULE:CLASS stands for."""
+    module, _, attribute = path.partition(":")
     try:
-        return name, getattr(import_module(module), attribute)
-    except Exception as error:
+        return getattr(import_module(module), attribute)
+    except (Exception, SystemExit) as error:
         raise ConfigurationError(f"{path} cannot be imported: {error}") from error
+
+
+def _try_out(name: str, make: Callable[[], object]) -> None:
+    """Make a machine once. Raises ConfigurationError if that fails, or gives no state machine."""
+    try:
+        checked(name, make())
+    except (Exception, SystemExit) as error:
+        shown = f"{make.__module__}:{make.__name__}" if hasattr(make, "__name__") else repr(make)
+        raise ConfigurationError(f"{shown} is not a state machine: {error}") from error
 
 
 def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:

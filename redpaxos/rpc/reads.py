@@ -70,6 +70,7 @@ class Reads:
         patience = _FIRST_PATIENCE_SECONDS
         has_failed = False
         was_declined = False  # Whether a node has said that it cannot answer.
+        delay = ""  # What the read waits for, if a node has said so.
         while loop.now < deadline:
             leader = None
             if needs_leader:
@@ -84,12 +85,15 @@ class Reads:
                 if answer.known:
                     return answer.body
                 was_declined = True
+                delay = answer.delay or delay
                 await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
             # This node has not helped, so the next try searches again.
             leaders.doubt(leader)
             self.leave(target)
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
             has_failed = True
+        if delay:
+            raise NotDoneError(f"no answer within {timeout} s, because {delay}: redpaxos status shows if it still is")
         if was_declined:
             asked = f"node {node} could not" if node else "no node could"
             advice = "redpaxos status shows the leader, and which nodes have no state"

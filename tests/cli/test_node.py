@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 
 from redpaxos import connect
+from redpaxos.errors import RejectedError
 from tests.cli.conftest import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, StartNode, lines_of, said
 from tests.integration.cluster import eventually
+from tests.integration.test_class_runner import Lottery
 from tests.servers import RedisServer, free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
@@ -288,3 +290,23 @@ def test_a_node_whose_state_differs_reports_it_in_one_line(
     assert other.await_end() == 1
     assert other.last_line.startswith("redpaxos: node n3 stopped: state differs: ")
     assert "Traceback" not in other.log.read_text()
+
+
+def test_each_machines_option_counts_and_a_class_that_no_longer_imports_leaves_the_others_running(
+    start_node: StartNode, redis_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "tally.py").write_text(TALLY)
+    monkeypatch.syspath_prepend(tmp_path)
+    own = ("--members", "n1", "--machines", "votes=tally:Tally", "--machines", f"lottery={Lottery.__module__}:Lottery")
+    first = start_node("n1", *own, cluster="twice")
+    with connect(redis_server.unix_url, cluster="twice", timeout=DEADLINE_SECONDS) as client:
+        lottery = client.machine("lottery").proxy(Lottery)
+        assert client.machine("votes").call(b"ann") == b"1"
+        lottery.draw(1)
+        first.end(signal.SIGTERM)
+        second = start_node("n1", *own, "--machines", "lottery=no_such:Lottery", cluster="twice")
+        second.await_ready()
+        assert client.machine("votes").call(b"ann") == b"2"
+        with pytest.raises(RejectedError, match="no_such:Lottery cannot be imported"):
+            lottery.draw(2)
+    assert "goes on without its class 'lottery'" in second.log.read_text()

@@ -289,3 +289,11 @@ def test_a_closed_standard_stream_does_not_change_the_exit_code(command: str, co
     )
     assert (ran.returncode, ran.stdout) == (code, b"")
     assert b"Traceback" not in ran.stderr
+
+
+def test_the_variable_of_the_machines_is_one_list_also_with_spaces(
+    redpaxos: Redpaxos, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("REDPAXOS_MACHINES", "one=no_such:Tally, two=json:Tally")
+    result = redpaxos("node", "run", "n1", "--cluster", "c", "--members", "n1")
+    assert (result.exit_code, "No module named 'no_such'" in said(result)) == (2, True)

@@ -11,7 +11,7 @@ from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.admin.health import Health
-from redpaxos.errors import OutcomeUnknownError, RejectedError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.machine import read
 from redpaxos.testing import LocalCluster
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
@@ -126,3 +126,17 @@ def test_a_version_that_cannot_load_the_state_is_named_and_the_former_one_finds_
         client.kv.put("key", "value")
         deploy(Lottery)
         assert (lottery.all(), warnings(client)) == ({1: told}, [])
+
+
+def test_a_read_that_times_out_behind_a_method_names_the_method(cluster):
+    client = cluster.connect(timeout=DEADLINE_SECONDS)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(client.machine("lottery").proxy(Lottery).draw, 1, waits=True)
+        try:
+            assert ENTERED.wait(DEADLINE_SECONDS)
+            patient = pool.submit(client.machine("lottery").proxy(Lottery).all)
+            with pytest.raises(NotDoneError, match=r"the class 'lottery' on node n\d was busy in draw\(\)"):
+                client.machine("lottery").proxy(Lottery, timeout=2).all()
+        finally:
+            LET_GO.set()
+        assert list(patient.result()) == [1]

@@ -42,7 +42,7 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 )
 @click.option(
     "--machines",
-    default="",
+    multiple=True,
     callback=imported_machines,
     metavar="NAME=MODULE:CLASS,…",
     help="With --data-dir: your own state machines, as the nodes had them.",

@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 import threading
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -32,21 +33,35 @@ _POLL_SECONDS = 0.05
 _SIGNAL_SECONDS = 0.5
 
 
-def imported_machines(context: click.Context, parameter: click.Parameter, value: str) -> "Machines":
-    """Import the state machines that --machines names, as in `votes=tally:Votes,…`.
+class _MachineList(click.types.StringParamType):
+    """The text of one --machines. A variable has one such text, also if it has spaces."""
 
-    Their modules may be on the Python path or in the current directory.
+    def split_envvar_value(self, rv: str) -> list[str]:
+        return [rv]
+
+
+def imported_machines(
+    context: click.Context, parameter: click.Parameter, texts: tuple[str, ...], *, may_be_missing: bool = False
+) -> "Machines":
+    """Import the state machines that each --machines names, as in `votes=tally:Votes,…`.
+
+    Their modules may be on the Python path or in the current directory. If two options have one name, the later counts.
     """
-    if not value.strip():
+    if not "".join(texts).strip():
         return ()
     from redpaxos.node.options import load_machines
     from redpaxos.paxos.errors import ConfigurationError
 
     sys.path.append(os.getcwd())
-    try:
-        return load_machines(value)
-    except ConfigurationError as error:
-        raise click.BadParameter(str(error), context, parameter) from error
+    machines: Machines = ()
+    for text in texts:
+        try:
+            later = load_machines(text, may_be_missing=may_be_missing)
+        except ConfigurationError as error:
+            raise click.BadParameter(str(error), context, parameter) from error
+        kept = [(name, make) for name, make in machines if name not in dict(later)]
+        machines = (*kept, *later)
+    return machines
 
 
 @click.group()
@@ -81,8 +96,9 @@ def node() -> None:
 )
 @env_option(
     "--machines",
-    default="",
-    callback=imported_machines,
+    type=_MachineList(),
+    multiple=True,
+    callback=partial(imported_machines, may_be_missing=True),
     metavar="NAME=MODULE:CLASS,…",
     help="Your own state machines, in addition to the key-value store; the same on every node.",
 )

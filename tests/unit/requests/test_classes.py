@@ -11,7 +11,7 @@ from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.machines.replicated import methods_of, read
+from redpaxos.paxos.machines.replicated import methods_of, missing_class, read
 from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Propose, RunJob
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import OVERLOADED, Call, CallDeclined, ResultKind, Results
@@ -313,3 +313,34 @@ def test_a_replica_without_the_class_treats_a_change_as_a_call_of_a_missing_mach
     executor = Executor({"kv": KeyValue()})
     replies = executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c1", 1, 1000), change)))
     assert [result.bodies for _, result in replies[1:]] == [(b"",)] * len(change.call.bodies)
+
+
+@pytest.mark.parametrize(("milliseconds", "told_at_first"), [(250, 0), (2000, 1)])
+def test_a_read_behind_a_slow_job_is_told_so_once_and_keeps_its_place(milliseconds, told_at_first):
+    node = Node().lead()
+    node.call(add(1, 1))
+    node.context.time.milliseconds += milliseconds
+    node.ask(7)
+    assert len(node.answers) == told_at_first
+    node.ask(7)
+    node.ask(7)
+    (told,) = (sent for sent in node.sent if isinstance(sent, Answer))
+    assert "the class 'sum' on node p1 was busy" in told.delay
+    node.execute(*node.run())
+    node.run()
+    assert node.answers == [None, 1]
+
+
+def test_a_node_without_the_class_applies_its_changes_and_rejects_its_calls():
+    node = Node(missing_class("it is gone"))
+    assert node.classes.troubles() == {"sum": "rejects its calls, because it is gone"}
+    whole = Node()
+    for one in (node, whole):
+        one.execute(*changes_of(add(5, 1)))
+    node.lead().call(add(1, 2))
+    (rejection,) = node.run()
+    assert b"it is gone" in rejection.content
+    for one in (node, whole):
+        one.execute(rejection)
+    assert node.executor.machines["sum"].digest() == whole.executor.machines["sum"].digest()
+    assert node.executor.initial_digests == whole.executor.initial_digests
