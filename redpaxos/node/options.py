@@ -161,6 +161,7 @@ def load_machines(given: Any, *, may_be_missing: bool = False) -> Machines:
         # it. So the store is listed here: if the text names it too, with_standard_machines() refuses the double name.
         return (*STANDARD_MACHINES, *load_machines(given.split(","), may_be_missing=may_be_missing))
     machines: list[tuple[str, Callable[[], object]]] = []
+    make: Any
     for part in given.items() if isinstance(given, Mapping) else given:
         name, source = _name_and_path(part.strip()) if isinstance(part, str) else part
         try:
