@@ -64,6 +64,7 @@ def assemble_acceptor(
         # All groups share the store, so only the log's role group handles the messages of its admission.
         if admission is not None:
             roles.append(admission)
+        # After a member was removed, the refresh copies the other members' votes (joining/state_transfer.py).
         if isinstance(admission, Admission) and admission.refresh is not None:
             roles.append(admission.refresh)
     if admission is None:
@@ -103,7 +104,10 @@ def assemble_proposer(
     *,
     former: Replica | None = None,
 ) -> RoleGroup:
-    """Return a proposer, its learner and replica, and the handlers of requests; `former` as in assemble_learner()."""
+    """Return a proposer, its learner and replica, and the handlers of requests; `former` as in assemble_learner().
+
+    `first_ballots` and `budget`, the bytes left for requests, concern only decrees, which all share them.
+    """
     if is_decree(group):
         return _assemble_decree_proposer(
             context,
@@ -175,6 +179,7 @@ def _assemble_decree_proposer(
         return RoleGroup(context.node, [*learning, *contending])
 
     ballot = first_ballots.of(group)
+    # A decree of the members or of the cluster's id needs a role that watches for its decision (_learner_roles).
     if ballot is None or decides_members(group) or _is_begun(group, store_reader):
         return make_all(replays_first_ballot=False)
     return DecreeFastPath(group, context, ballot, budget, make_all)
@@ -237,6 +242,7 @@ def _learner_roles(
         replica,
         LogPageHandler(group, store_reader, context.settings),
     ]
+    # These roles act on the decision: the node takes the cluster's id, or restarts with the new members.
     if group == FOUNDING:
         roles.append(FoundingWatch(context))
     elif decides_members(group):

@@ -135,8 +135,9 @@ def _commands(batch: Batch) -> list[Command]:
 def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> list[int]:
     """Return the revision of each command in the slot, or 0 where the command produced no entry.
 
-    A command produces no entry if its id was used before. The store may have lost ids that have expired. So the
-    revisions are counted from the slot's end, and a lost id confuses only the revisions of other expired entries.
+    A command produces no entry if its id was used before. The store may have dropped the oldest ids, which have
+    expired, and such a command looks repeated. So the revisions are counted backwards from the slot's end: a dropped id
+    then shifts only the revisions of earlier entries, which have expired too.
     """
     commands = _commands(batch)
     revision = learned.first_revision + learned.command_count - 1
@@ -145,6 +146,7 @@ def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> lis
         return list(range(learned.first_revision, revision + 1))
     # A command gave an entry if it has no id, or if the store names the revision that is now due for its id.
     backwards = list(enumerate(commands))[::-1]
+    # Going backwards, each id ends up with its lowest index. Only that command of the slot can have been new.
     first_indexes = {command.id: index for index, command in backwards}
     revisions = [0] * len(commands)
     for index, command in backwards:
@@ -153,6 +155,7 @@ def _revisions(learned: Learned, batch: Batch, store_reader: StoreReader) -> lis
             is_new = is_first_in_slot and store_reader.revision_of(learned.group, command.id) == revision
         else:
             is_new = True
+        # No command gets a revision below those that the slot has given out.
         if is_new and revision >= learned.first_revision:
             revisions[index] = revision
             revision -= 1
@@ -183,12 +186,14 @@ def without_values(learned: Learned, first_revision: int, store_reader: StoreRea
     revisions = iter(_revisions(learned, batch, store_reader))
     actions: list[Action] = []
     for action in batch.actions:
+        # A repeated command has the revision 0, so it loses its value too.
         if isinstance(action, Command) and next(revisions) < first_revision:
             actions.append(Command(action.id, trimmed_value(action.value)))
         elif not isinstance(action, Trim):
             actions.append(action)
     end_revision = learned.first_revision + learned.command_count
-    # Revision 1 is the lowest, so this Trim lets no id expire.
+    # A Trim beyond the log's end does nothing, so this one ends with the slot's own entries at the latest. Revision 1
+    # is the lowest, so it lets no id expire.
     actions.append(Trim(min(first_revision, end_revision), first_id_revision=1))
     return encode_batch(batch.ballot, tuple(actions), batch.timestamp)
 

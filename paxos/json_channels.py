@@ -163,7 +163,7 @@ def why_not_json(content: bytes) -> str:
     msgspec's own words mislead: it calls half of an emoji truncated input. The standard library's parser gives the
     place.
     """
-    # Nodes of release 1 refuse other encodings too, and what one node refuses no other may propose.
+    # Only UTF-8 is allowed. Nodes of release 1 refuse other encodings, and all nodes have to refuse the same proposals.
     if (encoding := json.detect_encoding(content)) != "utf-8":
         return f"it is {encoding}, expected UTF-8 without a byte order mark"
     try:
@@ -291,6 +291,7 @@ class JsonAnnouncer:
         if isinstance(message, Elected):
             self._ballot = message.ballot
             return NOTHING
+        # Every node executes the slot. Only the ballot's owner announces it, so that listeners do not hear each node.
         if message.ballot != self._ballot or not message.entries:
             return NOTHING
         return Effects(announce=tuple(chosen(self.group, entry) for entry in message.entries))

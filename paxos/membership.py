@@ -48,7 +48,7 @@ class Membership(Struct, frozen=True, gc=False):
     def transfer_count(self) -> int:
         """Return from how many members a store has to copy votes, so that it knows all that was chosen.
 
-        After a removal, that takes a whole quorum.
+        After a removal, that takes a whole quorum, because the member that left may have known a chosen value.
         """
         return self.quorum.prepare_count if self.has_shrunk else self.quorum.transfer_count
 
@@ -86,6 +86,7 @@ class Membership(Struct, frozen=True, gc=False):
         The stores of another member's former seats are left out, and those of its present seat get its plain name.
         """
         present = dict(recorded)
+        # A node records its own stores under its plain name, whatever its seat.
         for name in self.returned - {node}:
             present = {store: store_id for store, store_id in present.items() if not store.startswith(f"{name}/")}
             seat = self.seat_of(name)
@@ -172,7 +173,7 @@ def decode_members(text: bytes | str) -> Membership | None:
 def successor(earlier: Membership, number: int, decided: bytes | str) -> Membership | None:
     """Return the members that the decree of this number has made.
 
-    Return None unless the decided value is one valid change of `earlier`. Such a decree only uses up its number.
+    Return None unless the decided value is one valid change of `earlier`. An invalid decree only uses up its number.
     """
     found = decode_members(decided)
     if found is None or found.number != number:

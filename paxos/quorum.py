@@ -40,6 +40,7 @@ class Quorum(Struct, frozen=True):
         size = len(self.members)
         # So many members may be lost while the others still form a quorum.
         spare = size - max(self.prepare_count, self.accept_count)
+        # At least one disk counts as lost: the store's own. And no more than all other members can register a store.
         return min((size + max(spare, 1)) // 2, size - 1)
 
     @property

@@ -207,6 +207,7 @@ class CatchingUpLearner(Learner):
         former_next_slot = self.next_slot
         for vote in page.votes:
             self._note_value(vote.slot, vote.ballot, vote.value)
+            # A vote counts only in a slot that is neither learned nor too far ahead for a tally.
             if self.next_slot <= vote.slot <= self._horizon() and self._fits_known_value(vote):
                 self._note_vote(vote.slot, vote.ballot, acceptor)
         chosen = self._deliver_chosen()
@@ -228,6 +229,7 @@ class CatchingUpLearner(Learner):
         # A learner that skips slots misses their ids, so it needs numberings up to the slot at which ids last expired.
         if page.horizon is not None and self._skips_truncated:
             self._numbered_end = max(self._numbered_end, page.horizon.end_slot)
+            # The replica misses the trims in the skipped slots, so the page has to tell it how far the log is trimmed.
             effects = sending_local(Trimmed(page.horizon))
         # A page that begins later would leave a gap.
         if page.first_slot <= self.next_slot:
@@ -241,6 +243,7 @@ class CatchingUpLearner(Learner):
     def _learn_from(self, page: ChosenPage) -> Effects:
         """Learn the next slots from a page that begins no later than they do. Report each gap of truncated slots."""
         slots, end_slot = assign_slots(page.first_slot, page.values, page.truncated_slots)
+        # A page has one numbering for each slot, or none at all.
         numberings = dict(zip((slot for slot, _ in slots), page.numberings, strict=False))
         reports: list[LocalMessage] = []
         records: tuple[Truncated, ...] = ()
@@ -251,6 +254,7 @@ class CatchingUpLearner(Learner):
                 if not self._skips_truncated:
                     # The replica has state, and needs a snapshot before this learner may pass the gap.
                     break
+                # The store counts truncated slots as learned, so the learner also passes the gap after a restart.
                 records = (Truncated(self.group, slot),)
                 self._skip_to(slot)
             if slot == self.next_slot and ballot_and_value is not None:
@@ -274,7 +278,8 @@ class CatchingUpLearner(Learner):
         if is_first_page or was_pause_useless:
             self._fetched_from = (self.next_slot, source_end)
         elif not self._is_fetching:
-            # This catch-up is complete. For the next missing slot the learner waits only the usual time.
+            # This catch-up is complete, so its timer with the long wait counts as stopped. The next missing slot then
+            # starts a timer with the short wait.
             self._waiting_at = -1
         waiting = self._note_chosen_end(source, source_end)
         return waiting + self._ask_or_pause(source, source_end) if self._is_fetching else waiting

@@ -75,7 +75,7 @@ class DecisionBroadcaster:
                     self._demanded_until = max(self._demanded_until, self._time.milliseconds + 1)
                 return NOTHING
             case Elected():
-                # Clients may wait at other nodes, which only the former leader knows.
+                # Other nodes may have told only the former leader that their clients wait, so the pause begins short.
                 self._demanded_until = self._time.milliseconds + _DEMAND_MILLISECONDS
                 self._ballot = message.ballot
                 return NOTHING
@@ -119,8 +119,8 @@ class DecisionBroadcaster:
             self._timer_seconds = inf
         elif message.timer != HEARTBEAT:
             return NOTHING
-        # Decisions go out before a heartbeat. Otherwise nodes would hear of chosen slots that they miss, and skip an
-        # election if this node dies.
+        # Decisions go out before a heartbeat, which says how far the log is chosen. Otherwise the other nodes would
+        # find themselves behind. If this node then died, each would leave the first election to the others.
         return self._broadcast()
 
     def _broadcast(self) -> Effects:

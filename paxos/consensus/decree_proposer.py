@@ -72,6 +72,7 @@ class DecreeProposer(Proposer):
         """Handle the requests of clients, the decision, and the messages of the two phases."""
         match message:
             case Propose():
+                # Once this node leads, flush() proposes the first command of the queue.
                 self.queue.add(message.commands)
                 return self._campaign_if_idle()
             case FindDecision():
@@ -102,6 +103,7 @@ class DecreeProposer(Proposer):
         if not isinstance(self.phase, Idle) or self._is_backing_off:
             return NOTHING
         first_ballot = self._first_ballots.of(self.group)
+        # This node has used no ballot for the decree, has heard of none, and has not learned the decree's value.
         is_untouched = self.round_used == 0 and self.refused_by == ZERO and self.next_slot == 0
         # The first ballot is used only once, and only phase 1 can find out what was decided.
         if first_ballot is None or not is_untouched or self._is_finding_decision:
@@ -110,7 +112,8 @@ class DecreeProposer(Proposer):
 
     def _lead_without_phase_1(self, first_ballot: Ballot) -> Effects:
         """Lead at the first ballot. No ballot is lower, so no value can have been chosen before."""
-        # A store without any round says 0 as well. So the next round is stored, to show that the ballot was used.
+        # The first ballot has round 0, which a store also reports if no round was used. So round 1 is stored, to show
+        # that the ballot was used.
         self.round_used = first_ballot.round + 1
         self.phase = Leading(first_ballot, self.next_slot, in_flight={}, in_flight_bytes=0)
         used = RoundUsed(self.group, self.round_used)
@@ -136,6 +139,7 @@ class DecreeProposer(Proposer):
     def _elected(self, won: Preparing) -> Effects:
         """Lead. If no acceptor of the quorum has voted and nothing waits to be proposed, the decree is undecided."""
         effects = super()._elected(won)
+        # Had an acceptor reported a vote, the call above would have proposed its value again in slot 0.
         has_no_vote = won.leading.next_slot == 0
         if not (self._is_finding_decision and has_no_vote and not self.queue):
             return effects
@@ -180,6 +184,7 @@ class DecreeProposer(Proposer):
         Then the first ballot was used twice, and the decree needs phase 1 after all.
         """
         if promised == self.phase.ballot:
+            # Only a proposal is refused for that reason, and proposals are sent only in phase 2.
             return isinstance(self.phase, Leading)
         return super()._is_beaten_by(promised)
 
@@ -205,7 +210,8 @@ class DecreeProposer(Proposer):
 
     def _retry_timer(self) -> StartTimer:
         """Return a timer that is longer each time, because thousands of decrees may wait for slow acceptors."""
-        # A cluster decides its id or its members only one at a time, and all else may wait for that.
+        # The timer does not grow for the cluster's id or its members: only one such decree is open at a time, and all
+        # other work may wait for it.
         resend_count = 0 if decides_members(self.group) else self._resend_count
         self._resend_count += 1
         seconds = retry_seconds(self._settings, resend_count)

@@ -44,9 +44,9 @@ class FirstBallots:
         # After a change of the members, another member may be the first by name. Then two members would own first
         # ballots.
         has_first_members = context.quorum.number == 0
-        # Otherwise two stores of this node could each win a phase 1.
+        # Any two quorums of phase 1 have to share a member, or two stores of this node could each win a phase 1.
         prepares_meet = 2 * context.quorum.prepare_count > size
-        # Otherwise two values could be chosen at a ballot that is used twice after all.
+        # The same holds for phase 2, or two values could be chosen if an old copy uses the ballot again.
         accepts_meet = 2 * context.quorum.accept_count > size
         self._may_skip_phase_1 = has_first_members and prepares_meet and accepts_meet
         # Whether a quorum of acceptors remembers this store, and ignores any other store of this node.

@@ -82,6 +82,7 @@ class LogProposer(Proposer):
                 return self._chosen(message)
             case Executed():
                 self._executed_clock = message.clock
+                # A leader's clock is ahead of the executed slots, and must not go back.
                 self.clock = max(self.clock, message.clock)
                 return NOTHING
             case Propose():
@@ -105,6 +106,7 @@ class LogProposer(Proposer):
             return self._repropose(phase)
         if isinstance(phase, Idle) or not (self.queue.actions or phase.lost):
             return NOTHING
+        # The first leader of a new cluster proposes nothing until the cluster's id is decided.
         if must_await_cluster_id(self._context):
             return NOTHING
         # Proposals that the retry timer found unanswered are sent again a few at a time, before new ones.
@@ -137,6 +139,7 @@ class LogProposer(Proposer):
         proposed = []
         while leading.next_slot < promised_end and leading.has_room(self._settings):
             proposed.append(phase.repropose_next())
+        # Proposals of this phase that the retry timer found unanswered are sent again, a few at a time.
         sends = leading.accepts(leading.continue_resend(self.next_slot), self.next_slot)
         sends += phase.ask_for_votes(phase.take_due_acceptors(self._settings), self.next_slot)
         if not sends and not proposed:
@@ -145,7 +148,8 @@ class LogProposer(Proposer):
 
     def _elected(self, won: Preparing) -> Effects:
         """Lead, and let the log's clock go on from the last executed slot."""
-        # An earlier term's clock counts only as far as it reached the log, since other leaders have renewed sessions.
+        # In an earlier term this node's clock may have run ahead of the log. The excess is dropped, because it would
+        # cut short the sessions that other leaders have renewed since.
         self.clock = self._executed_clock
         self._advanced_at = -1
         return super()._elected(won)
@@ -195,8 +199,8 @@ class LogProposer(Proposer):
         # A slot that another node has trimmed comes without its commands, so its value cannot be compared.
         is_trimmed = chosen.numbering is not None and chosen.numbering.is_trimmed
         is_other_value = not is_trimmed and proposed_value not in (None, chosen.value)
-        # Phase 1 found every value that a lower ballot can choose. So any other value shows a bug, or an old copy of a
-        # store.
+        # Phase 1 found every value that a lower ballot can choose, and this leader has proposed them all. So another
+        # value, or a slot in which it has proposed nothing, shows a bug or an old copy of a store.
         if is_other_value or chosen.slot >= phase.next_slot:
             raise other_value_error(self.group, chosen, phase.ballot)
         # A transfer of leadership waits for this report.
@@ -219,7 +223,8 @@ class LogProposer(Proposer):
             return False
         if self.queue.actions or self.queue.piggybacked:
             return False
-        # The lane starts no retry timer, so one has to run already.
+        # Nothing is in flight if the next slot to propose is the next to learn. The lane starts no retry timer, so one
+        # has to run already.
         return phase.next_slot == self.next_slot and self._is_retrying
 
     def put_in_flight(self, value: bytes) -> Proposed:

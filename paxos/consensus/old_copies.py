@@ -70,7 +70,10 @@ def other_value_error(group: str, chosen: Chosen, own_ballot: Ballot) -> Excepti
 
 
 def ignore_conflicting_minority(phase: Preparing) -> None:
-    """At each ballot of a decree, believe the acceptors whose value has the most votes, and ignore the others."""
+    """At each ballot of a decree, believe the acceptors whose value has the most votes, and ignore the others.
+
+    An ignored promise counts as lost. That is safe, because any quorum that agrees has seen each value that is chosen.
+    """
     believed: set[str] = set()
     for voters_by_value in _voters_by_ballot(phase).values():
         believed |= max(voters_by_value.values(), key=len)
@@ -88,6 +91,7 @@ def ask_again(phase: Phase, acceptor: str, next_slot: int) -> Effects:
     if isinstance(phase, Preparing) and acceptor in phase.votes_known_to:
         # The votes that came with the promise stay, because they were cast.
         del phase.votes_known_to[acceptor]
+        # A paused acceptor would be asked for its next page later. This one is asked now, from the first page on.
         phase.paused.discard(acceptor)
         return Effects(send=phase.ask_for_votes([acceptor], next_slot))
     if isinstance(phase, Leading) and phase.in_flight:
@@ -106,6 +110,7 @@ def _is_for_forgotten_proposal(phase: Preparing, vote: Vote) -> bool:
     """Return whether a vote has this campaign's ballot, although this campaign has not proposed its value."""
     if vote.ballot != phase.ballot:
         return False
+    # A campaign may propose before phase 1 is over. `leading` has those proposals, all below its next slot.
     if vote.slot >= phase.leading.next_slot:
         return True
     proposed_value = phase.leading.in_flight.get(vote.slot)
@@ -114,6 +119,8 @@ def _is_for_forgotten_proposal(phase: Preparing, vote: Vote) -> bool:
 
 def _first_conflict(phase: Preparing, votes: Iterable[Vote]) -> Vote | None:
     """Return the first of these votes that has the slot and the ballot of a known vote, but another value."""
+    # The known votes are the highest one of each slot and, only for a decree, those of every acceptor. In a slot
+    # without a known vote, a vote is compared with itself.
     reported = [vote for acceptors_votes in phase.votes_by_acceptor.values() for vote in acceptors_votes]
     for vote in votes:
         for known in (*reported, phase.votes.get(vote.slot, vote)):

@@ -124,11 +124,11 @@ class Partners:
         context = self._context
         if not context.settings.quorum_first:
             return ()
-        # An acceptor listens for proposals to partners only from members.
+        # Acceptors listen for proposals to partners only in a recent release, and only from members.
         if not partners_listen(context) or context.node not in self._quorum.members:
             return ()
-        # The own acceptor gets every proposal, because only its vote shows that the leader's machine was reverted
-        # (paxos/joining/lineage.py). It comes last, so that the others sync while it does.
+        # The own acceptor gets every proposal: if the leader's machine is reverted to a snapshot, only the loss of that
+        # synced vote shows it (paxos/joining/lineage.py). It comes last, so that the others sync while it does.
         partners = [*(voter for voter in voters if voter != context.node), context.node]
         # With every member a partner, no acceptor would be spared a sync.
         if len(partners) == len(self._quorum.members):
@@ -143,7 +143,7 @@ class Partners:
             return NOTHING
         self._accept = None
         self._targets = ()
-        # Slots are counted instead of time. So where every vote is slow, few proposals are sent twice. And where a
-        # shared disk has only stalled for a moment, the partners are soon back.
+        # The pause without partners lasts for a number of proposals, not for a time. So where every vote is slow, only
+        # one proposal in so many is sent twice. And after a short stall of a disk, the partners are soon back.
         self._to_all_count = ALL_EVERY_SLOTS
         return sending(ACCEPTORS, accept)

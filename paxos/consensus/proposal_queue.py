@@ -59,6 +59,7 @@ class ProposalQueue:
             batch.append(actions.popleft())
             size_bytes += next_bytes
         self.size_bytes -= size_bytes
+        # Piggybacked actions are the exception: they are small, and go with any batch.
         batch += self.piggybacked
         self.piggybacked.clear()
         return tuple(batch)

@@ -82,8 +82,8 @@ class Leading(Struct):
         """Return the first slots to send again, of those that were in flight when the retry timer was started."""
         if not self.in_flight:
             return []
-        # If more slots were learned than were sent again, the acceptors are only slow. Then only the first slots are
-        # sent again, because more copies would not help.
+        # If slots were learned while the timer ran, beyond those that were sent again, the acceptors are only slow.
+        # Then only the first slots are sent again, because more copies would not help.
         are_acceptors_slow = learned_end > max(self.next_slot_at_retry, self.resent_end)
         self.lost = sorted(slot for slot in self.in_flight if slot < self.resend_below)
         slots = self._take_lost_slots()

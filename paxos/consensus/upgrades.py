@@ -23,6 +23,7 @@ def upgrade_for_next_batch(context: NodeContext) -> tuple[Action, ...]:
     """
     releases = context.releases
     is_log_behind = releases.executed < releases.cluster
+    # To an earlier release the cluster turns only through the log, which then has its `Upgrade` already.
     if is_log_behind and releases.cluster >= ID_RELEASE:
         return (Upgrade(releases.cluster),)
     return ()

@@ -42,7 +42,8 @@ class Votes:
     def has_cast_at_ballot_of(self, vote: Vote) -> bool:
         """Return whether the latest vote in this vote's slot has the same ballot, so that no new one may be cast.
 
-        An inherited vote for the same value is the exception: the acceptor may still cast that vote itself.
+        An inherited vote for the same value is the exception: the acceptor may still cast that vote itself, and only
+        then do learners count it.
         """
         latest = self.latest[vote.slot]
         if latest == vote and vote.slot in self._inherited:
@@ -57,6 +58,7 @@ class Votes:
         # The limit may have cut the stored votes short, so the page vouches for no slot behind the last of them.
         end_slot = stored[-1].slot + 1 if stored else END_SLOT
         by_slot = {vote.slot: Vote(vote.slot, vote.ballot, vote.value) for vote in stored}
+        # A vote in memory is at least as new as the stored vote of its slot.
         by_slot |= {slot: vote for slot, vote in self.latest.items() if first_slot <= slot < end_slot}
         page: list[Vote] = []
         size_bytes = 0

@@ -179,6 +179,7 @@ class Candidate:
                 return self._take_leadership(message)
             case PrepareToStop():
                 self._never_campaigns = True
+                # A leader stays in office, because it transfers the leadership first (leadership_transfer.py).
                 return sending_local(StepDown()) if isinstance(self.phase, Campaigning) else NOTHING
             case _:
                 assert_never(message)
@@ -211,8 +212,8 @@ class Candidate:
             self._next_leader = message.ballot
             return sending_local(StepDown())
         is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
-        # This node's last campaign may yet depose a leader with a lower ballot.
-        # Then the next campaign needs the longer wait.
+        # A leader ends the long waits of failed attempts. A leader below this node's last campaign does not, because
+        # that campaign may yet depose it, and the next campaign then needs the long wait.
         if message.ballot >= self._last_campaign:
             self._patience.reset()
         self._leader_timeout.restart()
@@ -303,7 +304,7 @@ class Candidate:
             phase.outranked = True
         if not self._quorum.prepared(phase.leaderless):
             return NOTHING
-        # Each time-out has repeated the pre-vote under the next number.
+        # Each time-out has repeated the pre-vote under the next number, so this is how many time-outs the answer took.
         self._patience.probe_timeouts = self._probe_number - message.number
         if self._skips_election(outranked=phase.outranked):
             # Later answers to this pre-vote must not start another election before the timer does.
@@ -335,7 +336,7 @@ class Candidate:
     def _deposed(self, message: Deposed) -> Effects:
         """Wait for the next election, or follow the next leader, because this node's proposer has stepped down."""
         self.highest = max(self.highest, message.by)
-        # The candidate has given up that campaign itself, and may be in its next pre-vote.
+        # In the other phases the candidate has itself told the proposer to step down, and has gone on already.
         if not isinstance(self.phase, Campaigning | InOffice):
             return NOTHING
         self.phase = Waiting(self._next_leader)
@@ -388,6 +389,7 @@ class Candidate:
     def _send_heartbeat(self, phase: InOffice) -> Effects:
         """Send a heartbeat. Every few heartbeats, resign unless a quorum has answered."""
         if phase.heartbeat_count >= self._patience.heartbeats_per_timeout * phase.allowed_timeouts:
+            # Without a quorum for phase 2, this leader can get nothing chosen.
             if not self._quorum.accepted(phase.echoed):
                 return Effects(send=(Send(EVERYONE, Resigned(phase.ballot)),), send_local=(StepDown(),))
             phase.allowed_timeouts = self._patience.after_quorum(phase.heard_at)

@@ -49,6 +49,7 @@ class LeaderTimeout:
 
         It then ends one time-out after the leader's last message.
         """
+        # The timer has run for one time-out since its start, so the time from there to the last message remains.
         seconds = min(max(0, self._heard_at - self._started_at) / 1000, self._timeout_seconds)
         self._started_at = self._heard_at
         self.is_leader_heard = False

@@ -128,6 +128,7 @@ class LeadershipTransfer:
                 self._ballot = message.ballot
                 # A transfer that is still open began in this node's last time as leader, and has failed.
                 return self._end(self._failure_kind(), "the former leader was elected again")
+            # A transfer stays open, because only the next `Following` tells whether the transferee has won.
             case Deposed():
                 self._ballot = ZERO
                 return NOTHING
@@ -281,7 +282,8 @@ class LeadershipTransfer:
     def _end(self, failure_kind: OutcomeKind, reason: str) -> Effects:
         """End the transfer: answer all clients, and go on proposing if this node still leads.
 
-        If it is about to stop, resign instead.
+        If this node is about to stop, resign instead. A request whose transferee leads is done, and only the other
+        requests get `failure_kind` and `reason`.
         """
         phase = self.phase
         self.phase = NotTransferring()

@@ -36,7 +36,7 @@ class Patience:
     def after_election(self) -> int:
         """Return how many time-outs a new leader waits for echoes: twice what its campaign took, and one more.
 
-        A slow pre-vote multiplies that wait.
+        Echoes take the same way as the answers to the election did, so a slow pre-vote multiplies that wait.
         """
         campaign_timeouts = self._allowed_timeouts - self.timeouts_left
         return (1 + 2 * campaign_timeouts) * (1 + self.probe_timeouts)

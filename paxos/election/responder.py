@@ -97,7 +97,7 @@ class ElectionResponder:
         # A quorum has promised each ballot that ever led. So a node with an old copy of its store hears of its own
         # former ballots before it campaigns. It does not use them again.
         highest = max(self.highest, self._acceptor.promised)
-        # A new member has to learn the log before any node can lead.
-        # So even an acceptor that heard no leader has to report this number.
+        # The acceptor may know of chosen slots from proposals, without any heartbeat. A new member needs that figure
+        # while no node leads, because it may have to learn the log before any node can.
         chosen_through = max(self._chosen_through, self._acceptor.votes.chosen_through)
         return ProbeReply(probe.number, self._hears_leader, highest, chosen_through, self._priority)

@@ -126,6 +126,7 @@ class Transferee:
         if message.ballot != self._outranked_leader:
             self._outranked_leader = message.ballot
             self._heartbeat_count = 0
+        # Under load a follower is always a little behind, so it may lack one window of slots.
         keeps_up = self._next_slot + self._window_slots >= message.chosen_through
         self._heartbeat_count = self._heartbeat_count + 1 if keeps_up else 0
         if self._heartbeat_count < self._needed_heartbeats:

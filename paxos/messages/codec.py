@@ -91,6 +91,7 @@ class Codec:
         self._headers = {
             release: _MAGIC + bytes((wire_version(release), 1 if self._secret else 0)) for release in KNOWN_RELEASES
         }
+        # A frame is accepted only with one of these headers. So a node with a secret refuses unsigned frames.
         self._releases = {header: release for release, header in self._headers.items()}
 
     def encode(self, envelope: Envelope, channel: str = "") -> bytes:
