@@ -257,6 +257,7 @@ class GuardedRoleGroup(RoleGroup):
     def __init__(self, node: str, group: str, roles: tuple[Role, ...], admission: Admission | StateTransfer) -> None:
         super().__init__(node, roles)
         self._admission = admission
+        # Only a refresh changes this, and the actor makes its role groups again after a refresh has written.
         self._abstains = isinstance(admission, Admission) and admission.keeps_out_of(group)
         # The last pre-vote of each candidate, which is answered after the admission.
         # So an election that is under way need not ask again.

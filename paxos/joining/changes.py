@@ -47,6 +47,7 @@ class FoundingWatch:
         entry = message.entries[0]
         context = self._context
         release = founded_release(entry.value)
+        # The node stops here if that release is later than its own code.
         require_known(release)
         return Effects(persist=context.cluster_id.adopt(entry.id) + context.releases.turn_to(release))
 
@@ -75,7 +76,7 @@ def objection(group: str, command: Command, context: NodeContext, store_reader: 
         # Such a value changes no members, so it does no harm.
         return ""
     if number <= members.number:
-        # The decree is decided already.
+        # The decree is decided already, so a proposal can only bring back that decision.
         return ""
     latest, next_number = _follow(members, store_reader)
     is_next_decree = latest == members and next_number == number
@@ -90,6 +91,7 @@ def objection(group: str, command: Command, context: NodeContext, store_reader: 
 def _follow(members: Membership, store_reader: StoreReader) -> tuple[Membership, int]:
     """Return the latest members whose decrees the store has, and the first number that it lacks."""
     number = members.number + 1
+    # The store returns one slot however small the limit is, and a decree has no more.
     while learned := store_reader.learned(members_group(number), first_slot=0, limit_bytes=1):
         values = [action.value for action in decode_batch(learned[0].value).actions if isinstance(action, Command)]
         decided = values[0] if values else b""

@@ -53,6 +53,7 @@ class IdProof:
 
         `is_remembered` says whether it remembers the sender's store.
         """
+        # An id that the operator has named at the start needs no proof.
         is_given_by_user = envelope.cluster_id == self._context.cluster_id.given
         is_from_own_acceptor = envelope.store_id == self._acceptor_store_id
         if is_given_by_user or is_from_own_acceptor:
@@ -92,6 +93,7 @@ class IdProof:
 
     def _has_voted_for(self, cluster_id: str) -> bool:
         """Return whether this store has a vote for that id in the decree that founds the cluster."""
+        # The store returns one vote however small the limit is, and a decree has no more.
         votes = self._store_reader.votes(FOUNDING, first_slot=0, last_slot=0, limit_bytes=1)
         actions = (action for vote in votes for action in decode_batch(vote.value).actions)
         return any(isinstance(action, Command) and action.id == cluster_id for action in actions)

@@ -96,7 +96,7 @@ class OtherStores:
         return sending(witness.node, CheckMarks(witness.store, question.number, rows))
 
     def _is_present(self, name: str) -> bool:
-        """Return whether the store belongs to a member, unless the actor remembers another store for that member."""
+        """Return whether the store's node is a member, and the actor remembers no other store in that place."""
         node = name.partition("/")[0]
         store, _, store_id = name.rpartition("/")
         return node in self._context.quorum.members and self._known.get(store, store_id) == store_id
@@ -129,6 +129,7 @@ class CheckAnswers:
 
     def answer(self, asker: Witness, check: CheckMarks) -> Effects:
         """Confirm a check whose marks the own store has reached: now, or when this node's acceptor has confirmed."""
+        # An acceptor has no witness of its own store, so only a log store can find one to wait for.
         acceptor = self._others.own_acceptor() if self._has_acceptor else None
         # There is no acceptor to wait for, or the asking store is that very acceptor.
         if acceptor is None or asker.node == self._node:

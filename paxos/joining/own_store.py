@@ -60,6 +60,7 @@ class OwnStore:
 
         A later mark in one of this store's own lives is such a proof. If the twin is in a life of its own, either
         process may be the copy. Then the other members decide: they stop the process whose life they have not recorded.
+        A cluster of one member has no others to decide, so there any mark that this store lacks stops the node.
         """
         if self.lineage.lacks(mark) and (self.lineage.has_lived(incarnation) or self._is_only_member):
             raise StoreBehindError(self._node, self.store, "its twin")

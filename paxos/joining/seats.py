@@ -34,6 +34,7 @@ def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreRead
     """Object to correcting the first members of the store `name` to `asked`, once the node has taken part.
 
     Until then an operator may mend a typo in --members by a restart. A new store has no members to correct.
+    The caller has found that `asked` differs from the store's members.
     """
     facts = StoreFacts(stores[name])
     is_used = any(map(_is_used, stores.values()))
@@ -55,6 +56,7 @@ def _is_used(store: StoreReader) -> bool:
     has_chosen_value = bool(store.learned_end(LOG)[0])
     if has_promise_or_vote or has_used_round or has_chosen_value:
         return True
+    # A store that knows of a change of the members has followed a running cluster.
     return StoreFacts(store).later_members.number > 0
 
 
@@ -63,6 +65,7 @@ def objection_to_seat(node: str, acceptor: StoreFacts, latest: Membership) -> st
     if node not in latest.members and latest.number == 0:
         return f"node {node} is not among the members {latest.shown}, so it cannot be an acceptor"
     if node not in latest.members:
+        # Only for the last change do the members tell whether it was a removal or a replacement.
         last_change = "it was removed" if latest.has_shrunk else "another node has replaced it"
         how = last_change if latest.former[-1:] == (node,) else "it was removed or replaced"
         return f"node {node} is not a member any more, {how}: the members are {latest.shown}"

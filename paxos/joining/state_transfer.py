@@ -83,6 +83,7 @@ class StateSource:
             found = self._store_reader.votes(group, slot, END_SLOT, _PAGE_BYTES - size)
             votes += (GroupVote(group, vote.slot, vote.ballot, vote.value) for vote in found)
             size += sum(len(vote.value) + _RECORD_BYTES for vote in found)
+            # If the limit has cut this group's votes short, the next page goes on in the same group.
             if found and self._has_votes_after(group, found[-1].slot):
                 slot = found[-1].slot + 1
             else:
@@ -169,6 +170,7 @@ class StateTransfer:
         """
         source = self._sources[0]
         self._is_asking = True
+        # The answer to this request is newer than all doubts so far.
         self._doubted.discard(source)
         patience = StartTimer(STATE_LOST, self._settings.retry_seconds * _PATIENCE_FACTOR)
         return Effects(
@@ -203,6 +205,7 @@ class StateTransfer:
             self._next_requests[source] = page.next
             self._page_count += 1
         else:
+            # The member's next request stays that for its last page, in case the member is asked again.
             self.answered_by.add(source)
             self._sources.remove(source)
             self._page_count = 0
@@ -293,6 +296,7 @@ class StateTransfer:
                 yield Truncated(group, state.truncated_end)
             if state.abstains:
                 yield self._facts.note_abstention(group)
+            # Votes that this store has truncated do not come back. The truncation above applies after these votes.
             truncated_end = self._store_reader.truncated(group)
             yield from self._new_votes(group, [vote for vote in received if vote.slot >= truncated_end])
 

@@ -49,6 +49,7 @@ class TwinSearch:
         A question of a lower incarnation is ignored, because it may be a late frame of this store's former start.
         """
         if incarnation > self._incarnation:
+            # A whole search and one question more outlast the twin's search, so the twin can answer the last question.
             self._end_number = self._number + self._needed_count + 1
         elif incarnation == self._incarnation and message.number == self._number:
             self._number += 1

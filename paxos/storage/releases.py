@@ -74,6 +74,7 @@ def recorded_release(names: Iterable[str]) -> int:
 def release_of_record(record: Record) -> int:
     """Return the release whose format a store must have before this record is written."""
     if isinstance(record, PeerStore):
+        # The record of a turn needs the release that it names. For any other name this gives 1.
         return recorded_release((record.store,))
     if isinstance(record, Marked):
         return LINEAGE_RELEASE

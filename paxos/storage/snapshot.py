@@ -166,6 +166,7 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
     saved = msgspec.msgpack.decode(last.content, type=Origin)
     if saved.store_id != origin.store_id:
         return Verdict(problem=f"the snapshot belongs to store {saved.store_id}, this one is {origin.store_id}")
+    # This node has to have each of the snapshot's machines, except those that were never called.
     if set(saved.machines).difference(origin.machines, saved.unused_machines or ()):
         given = ", ".join(origin.machines)
         return Verdict(
@@ -197,6 +198,7 @@ class SnapshotCopier:
             release = self._theirs.release_of(part.digest)
             if not release:
                 return None
+            # The last part is the origin. The copy names this store instead, and so needs a digest of its own.
             origin = msgspec.msgpack.decode(content, type=Origin)
             content = msgspec.msgpack.encode(replace(origin, store_id=self._store_id, is_unconfirmed=True))
         self._mine.update(content)

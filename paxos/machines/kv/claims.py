@@ -80,6 +80,7 @@ class FreeKeys:
             if claim.attached is not None:
                 attachment = self._items.find(appended_key(claim.attached, item.created))
             found.append((item, attachment))
+            # The result also has each new claim, whose value is the holder.
             size += item_bytes(item) + len(claim.holder) + (item_bytes(attachment) if attachment else 0)
             if size >= PAGE_BYTES:
                 break
@@ -124,6 +125,7 @@ class FreeKeys:
         # The history has dropped some changes since, or a new search costs less than reading them.
         if former.revision + 1 < max(self._history.start, revision - _REVISION_COUNT):
             return _Search(revision, [], None)
+        # Free keys behind `last` are left to the search that follows.
         freed = {key for key in self.changed(free, former.revision + 1) if key <= former.last}
         found = sorted(freed.union(filter(self._is_free, former.found)))[:_FOUND_COUNT]
         # If the list was cut, the search has to go on behind its last key.
@@ -142,6 +144,7 @@ class FreeWatch(Watch):
     def __init__(self, history: History, free: Free, free_keys: Callable[[], FreeKeys]) -> None:
         # Keys are no paths, so their common prefix may end anywhere.
         prefix = free.first if free.end is None else commonprefix([free.first, free.end])  # noqa: RUF071
+        # The question for changes only gives the prefix under which this watch is registered. It is never answered.
         super().__init__(history, Changes(prefix, first_revision=0))
         self.free = free
         self._free_keys = free_keys
@@ -171,6 +174,7 @@ class SparingWatches(Watches):
 
     def roused(self) -> list[Watch]:
         """Return the watches that the changes since the last call concern."""
+        # The first revision that is new to this call. The base class moves `_revision` on.
         first = self._revision + 1
         roused: list[Watch] = []
         # The watches that compete for the free keys of each range.

@@ -75,13 +75,16 @@ class History:
         first = 0
         end = 0
         while True:
+            # The `end` at which the history would exceed its limit of changes, and the one for its limit of bytes.
             full_by_count = first + self.most_count - len(self.changes) + 1
             limit_bytes = bytes_before(first) + self.most_bytes - self.kept_bytes
             full_by_bytes = bisect_right(places, limit_bytes, key=bytes_before)
             end = max(end + 1, min(full_by_count, full_by_bytes))
             if end > len(keys):
                 break
+            # The earlier changes go first: they keep only the room that the deletions up to `end` leave.
             self._forget_beyond(self._count - end, self._bytes - bytes_before(end), least_count=0)
+            # Then the oldest deletions go, until the rest fit both limits. The last one always stays.
             first_by_bytes = bisect_left(places, bytes_before(end) - self._bytes, key=bytes_before)
             first = max(first, end - self._count, min(first_by_bytes, end - 1))
         # Some of these deletions were dropped, so the history no longer has all changes of their revision.
@@ -98,6 +101,7 @@ class History:
         """
         if (self.most_count + 1) * (removed.longest + CHANGE_BYTES) > self._bytes:
             return 0
+        # The history grows from `_count` changes to one more than `most_count`, and then drops back to `_count`.
         period = self.most_count + 1 - self._count
         return max(0, removed.count - 2 * self.most_count) // period * period
 
@@ -137,6 +141,7 @@ class History:
         for position, change in enumerate(self.changes[start:], start):
             if change.key.startswith(prefix):
                 if len(found) >= limit or size >= PAGE_BYTES:
+                    # The next page begins at this change, and skips the earlier changes of the same revision.
                     return Changed(tuple(found), change.revision, position - self._place(change.revision))
                 found.append(as_change(change))
                 size += change_bytes(change)
@@ -168,6 +173,7 @@ class Watch:
         found = self._history.page(self.question)
         if found.changes or found.lost:
             return encode(found)
+        # The changes so far do not concern this watch, so the next call need not read them again.
         self.question = Changes(self.prefix, found.next_revision, found.next_skip, self.question.limit)
         self._is_caught_up = True
         return b""
@@ -251,6 +257,7 @@ class Watches:
         if not self._by_prefix:
             return []
         for change in self._history.since(first):
+            # A key has one prefix of each length, so it takes one look-up for each length that is watched.
             for length in self._lengths:
                 for watch in self._by_prefix.get(change.key[:length], ()):
                     if watch.notify(change.revision):

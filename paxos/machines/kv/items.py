@@ -56,6 +56,7 @@ class Items:
 
     def put(self, item: Item) -> None:
         """Create the item's key, or replace its item."""
+        # A version counts the writes of its key, so 1 means that the key is new.
         if item.version == 1:
             self.keys.add(item.key)
             # Snapshots list keys in the order of their creation, so a new key must not take the place of its leftover.

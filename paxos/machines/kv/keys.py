@@ -126,6 +126,7 @@ class SortedKeys:
         # The parts between the first and the last have only keys with the prefix, and leave whole.
         if first < last:
             removed += [*self._parts[first + 1 : last], _cut(self._parts[last], prefix, end)]
+            # One bound stays between the first part and the last, which is now at `first + 1`.
             del self._parts[first + 1 : last], self._bounds[first : last - 1]
             self._drop_if_empty(first + 1)
         self._drop_if_empty(first)
@@ -182,7 +183,8 @@ class SortedKeys:
         count = len(fresh)
         while begin < count:
             place = bisect_right(self._bounds, fresh[begin])
-            # The keys up to `end` belong into the same part.
+            # The keys up to `end` belong into the same part. The last part takes all that are left. For another part, a
+            # search for `end` is needed only if the second key belongs there too.
             end = count if place == len(self._bounds) else begin + 1
             if end < count and fresh[end] < self._bounds[place]:
                 end = bisect_left(fresh, self._bounds[place], end)

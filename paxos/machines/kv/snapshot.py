@@ -124,6 +124,8 @@ def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> N
             items.by_key[key.key] = replace(item, value=item.value + key.value)
             continue
         items.keys.add(key.key)
+        # A key that exists has at least version 1, since 0 stands for a missing key.
         items.by_key[key.key] = Item(key.key, key.value, key.revision, key.created, max(1, key.version))
         if key.ttl_milliseconds:
+            # With revision 0, any tick may start this time.
             lifetimes.add(Lifetime(key.key, revision=0, milliseconds=key.ttl_milliseconds))

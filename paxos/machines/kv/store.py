@@ -186,6 +186,7 @@ class KeyValue:
 
         Remove keys whose time is over by the log's clock, at one revision.
         """
+        # No time starts or ends while a backup is being restored, because its keys may not be complete yet.
         ended = () if self.is_restoring else self.lifetimes.tick(revision, clock)
         for key in ended:
             self._delete(Delete(key))
@@ -215,7 +216,8 @@ class KeyValue:
             case Changes():
                 return encode(self._history.page(decoded))
             case Free():
-                # In every release: a new cluster tells clients its release before its first slot has turned the store.
+                # Unlike a command, this question is answered whatever release the store executes. A new cluster tells
+                # clients its release before the first slot has turned the store to that release.
                 return encode(self._free_keys.read(decoded))
             case _:
                 assert_never(decoded)
@@ -246,6 +248,7 @@ class KeyValue:
         """
         latest = self._history.changes[-_DIGESTED_COUNT:]
         if self._history.kept_bytes > _DIGESTED_BYTES:
+            # Only as many of the last changes count as fit the limit of bytes, and at least one.
             sizes = list(accumulate(map(change_bytes, reversed(latest))))
             latest = latest[-max(1, bisect_right(sizes, _DIGESTED_BYTES)) :]
         ends = (len(self.lifetimes.by_key), self.lifetimes.due_at()) if self.lifetimes.by_key else ()
@@ -315,6 +318,7 @@ class KeyValue:
                 problem = _problem_of(then) or _problem_of(otherwise)
                 return Malformed(problem) if problem else self._transact(command)
             case Expiring(write):
+                # A compare-and-set without a value deletes its key, so no key is left to get the time.
                 return Malformed(_NO_WRITE) if write.value is None else self._write_expiring(command)
             case Add():
                 return self._add(command)
@@ -335,6 +339,7 @@ class KeyValue:
             case Get() | Range():
                 return self._items.read(operation, self._revision)
             case Expiring():
+                # Only a transaction comes here, and its write is a put or an append, which cannot be refused.
                 self._write_expiring(operation)
                 return Written(self._latest_revision)
             case _:
@@ -347,6 +352,7 @@ class KeyValue:
         if isinstance(result, Written):
             key = appended_key(write.prefix, result.revision) if isinstance(write, Append) else write.key
             self.lifetimes.add(Lifetime(key, result.revision, ceil(command.ttl * 1000)))
+            # Each such write lets the next tick handle one more key, so that ticks keep up with writes.
             self.lifetimes.write_count += 1
         return result
 
@@ -455,6 +461,7 @@ class KeyValue:
                     self._session_keys.remove(previous)
                 item = Item(key, value, revision, previous.created, previous.version + 1)
             items[key] = item
+            # These lines do what History.note() does, without the call.
             changes.append(item)
             kept_bytes += len(key) + len(value) + CHANGE_BYTES
             if len(changes) > history.most_count or kept_bytes > history.most_bytes:
@@ -498,6 +505,7 @@ class KeyValue:
         return Deleted(self._revision + 1, 1, item if command.previous else None)
 
     def _delete_prefix(self, prefix: str) -> Deleted:
+        """Remove all keys with the prefix. Their times to live stay, because there may be millions to look up."""
         removed = self._items.keys.remove_prefix(prefix)
         self._session_keys.remove_prefix(prefix, removed, self._items.by_key)
         self._discard(removed)
@@ -541,6 +549,7 @@ def _problem_of(operations: Sequence[Operation]) -> str:
     prefixes: list[str] = []
     for operation in operations:
         write = operation.write if type(operation) is Expiring else operation
+        # The decoder admits a compare-and-set here only inside an Expiring, but a transaction may have none.
         if type(write) is CompareAndSet:
             return _NO_WRITE
         if type(write) is Append:
