@@ -61,6 +61,7 @@ class FrameChecks:
         self._outbox.records += self._peers.check_envelope(channel, envelope)
         if not self.loopback.is_heard:
             self.check_loopback(channel, envelope.source)
+        # The check above may have learned of the cluster's turn, and then the lineage has to see this frame.
         if not self._lineage.has_turned:
             self._lineage_driver.start_if_turned()
         effects = self._lineage.receive(channel, envelope)

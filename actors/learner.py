@@ -124,6 +124,7 @@ class LearnerActor(RoleActor):
             }
             # Only users' machines are tested. The standard ones are known to restore what they have saved.
             if machines:
+                # The last part has the digest, and none of the machines' state.
                 verify_snapshot((part.content for part in parts if not part.digest), machines)
         except Exception as error:
             self._wiring.host.warn(
@@ -137,6 +138,7 @@ class LearnerActor(RoleActor):
         """Save a last snapshot. If that takes too long, stop, and keep the previous one."""
         replica = self._log.role(Replica)
         deadline = self._wiring.clock() + _FINAL_SNAPSHOT_MILLISECONDS
+        # The replica answers with the first parts of a snapshot, if it saves one.
         effects = replica.handle(self._node, Stopping())
         while effects.save and self._wiring.clock() < deadline:
             for part in effects.save:

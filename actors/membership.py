@@ -90,17 +90,20 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
     candidates = [known, *(each.later_members for each in facts.values())]
     latest = max(candidates, key=lambda members: members.number)
     if "log" in stores:
+        # The log store may have learned decisions on still later members, which no store has recorded as such yet.
         latest = learned_members(node, latest, stores["log"])
     if ACCEPTOR_STORE in stores:
         _take_seat(node, stores[ACCEPTOR_STORE], facts[ACCEPTOR_STORE], latest)
+    # A name that came back has a seat for one acceptor store, so a node without an acceptor cannot be that member.
     elif node in latest.returned:
         raise StoreMismatchError(
             f"node {node} has the name of a member that came back on a new disk, but no acceptor: use another name"
         )
     for name, store in stores.items():
         if facts[name].later_members.number < latest.number:
-            # The cluster has turned to the release that these members need. Record that release, so that older nodes
-            # cannot read this node's messages about the members.
+            # These members were decided, so the cluster has turned to the release that they need. Once that is
+            # recorded, this node's frames name that release. An older node refuses such frames, and so cannot misread
+            # the members.
             store.write((facts[name].note_later_members(latest), *Releases().turn_to(latest.needed_release)), sync=True)
     return latest
 
@@ -113,6 +116,7 @@ def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Members
         if facts.is_admitted and node in members.members:
             raise FormerSeatError(objection)
         raise NoSeatError(objection)
+    # The store has to remember which of the name's seats is its own.
     if node in members.returned:
         seat = members.seat_of(node)
         if not facts.has_seat(seat):
@@ -122,4 +126,5 @@ def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Members
 def joined_membership(node: str, acceptor: Storage) -> Membership | None:
     """Return the latest members in the acceptor's store if this node joined them later, or None."""
     known = StoreFacts(acceptor).later_members
+    # The members name a store only for those that joined later.
     return known if known.store_of(node) == acceptor.identity.store_id else None

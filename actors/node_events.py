@@ -81,6 +81,7 @@ class NodeEvents:
                 founding = Command(message.cluster_id, founding_value(message.release))
                 self._wiring.mailbox.put_local(LocalDelivery(FOUNDING, local.Propose((founding,))))
             elif isinstance(message, local.ConflictingVotes):
+                # The ballot's owner has proposed two values at one ballot, so it runs on an old copy of its store.
                 self._rejections.refuse("contradicted", message.ballot.node, f"{group!r}: {message}")
             elif type(message) in _TRANSITIONS and not is_decree(group):
                 # Decrees have no lasting leader, and are too many to log.
@@ -119,6 +120,7 @@ class NodeEvents:
         """Keep what the report says about changes of leader. `Following` without a leader means that none is known."""
         now = self._wiring.clock()
         if isinstance(message, local.TakeLeadership | local.PauseProposing | local.ResumeProposing):
+            # The first two begin a transfer, at the next leader and at the present one. The third says that it failed.
             self._is_transfer = not isinstance(message, local.ResumeProposing)
         elif isinstance(message, local.Following) and message.leader:
             self._changes.append((now, message.leader, self._cause(now)))

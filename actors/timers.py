@@ -51,6 +51,7 @@ class Timers:
         for timer in timers:
             key = group, timer.name
             if not isinstance(timer, StartTimer):
+                # The timer is cancelled. Its entry in the heap, or its scheduled callback, is ignored when it is due.
                 self._running.pop(key, None)
                 continue
             self.generation += 1

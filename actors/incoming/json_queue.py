@@ -67,6 +67,7 @@ class JsonQueue:
         On a leader the remaining proposals wait, until its term ends. Any other node drops them, because later it could
         not tell whether the leader has got them chosen.
         """
+        # Cleared first, so that a put() on the other thread during this call is not missed.
         self.has_work = False
         # What was left from an earlier term is dropped, since another leader may have got it chosen meanwhile.
         if term != self._term:
@@ -86,6 +87,7 @@ class JsonQueue:
         latest = [self._refused.popleft() for _ in range(len(self._refused))]
         count = self._refused_count + self._dropped_count - self._reported_count
         self._reported_count += count
+        # A put() on the other thread may count a proposal in one call and keep it for the next, hence the max().
         return latest, max(0, count - len(latest))
 
     def _take(self, count: int) -> list[bytes]:

@@ -41,6 +41,7 @@ class Envelopes:
             offer = self._releases.cluster
             mark = None
         else:
+            # A node gets the frame in the cluster's release. Only nodes check marks.
             release = self._releases.cluster
             offer = self._highest_release
             mark = lineage.own.mark
@@ -61,5 +62,6 @@ class Envelopes:
             offer,
             self._cluster_id.known,
             mark,
+            # How often this actor has recorded others' marks, so that a receiver notices if it has missed such news.
             lineage.record_count,
         )

@@ -311,6 +311,7 @@ class Database:
             if self._connection.executemany(schema.ADD_EXECUTED, rows).rowcount < len(rows):
                 # Some ids have a row already. Those that a trim has let expire are used again, so replace their rows.
                 end = self._horizon(group).first_id_revision
+                # The statement removes an id's row only if that row's revision is below the given one.
                 expired = [(group, command_id, min(revision, end)) for command_id, revision in record.new_ids]
                 self._connection.executemany(schema.REMOVE_EXECUTED, expired)
                 self._connection.executemany(schema.ADD_EXECUTED, rows)
@@ -332,6 +333,7 @@ class Database:
             case Removed(group, slot, first_revision, end_revision, ids):
                 self._connection.execute(schema.REMOVE_LEARNED, (group, slot))
                 self._connection.execute(schema.REMOVE_REVISION, (group, first_revision, slot))
+                # Only rows below `end_revision` go, so an id that a later slot has used again stays.
                 executed = [(group, command_id, end_revision) for command_id in ids]
                 self._connection.executemany(schema.REMOVE_EXECUTED, executed)
             case _:

@@ -163,6 +163,7 @@ def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], 
         raise incomplete(path, "no such file", f"the journal of store {store_id}") from error
     except OSError as error:
         raise as_storage_error(path, error) from error
+    # Any nonce is valid. So sector 0 is built again with the file's own nonce, and compared as a whole.
     nonce = content[_TOP.size - _NONCE_BYTES : _TOP.size]
     if content[: _TOP.size + _CHECKSUM.size] != _top(store_id, len(content), nonce):
         found = f"{len(content)} bytes that begin with {content[:64]!r}"

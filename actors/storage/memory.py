@@ -175,6 +175,7 @@ class MemoryStorage:
 
     def _learn(self, record: Learned) -> None:
         """Add a slot with its revisions and command ids. An id keeps its first revision, unless that has expired."""
+        # A repeated slot changes nothing. _check() has found that its value is the same.
         if self._learned[record.group].by_slot.get(record.slot) is not None:
             return
         for command_id, revision in record.new_ids:
@@ -261,6 +262,7 @@ class MemoryStorage:
         last = self._learned[group].last() if group in self._learned else None
         # Slots are counted from 0, and revisions from 1.
         slot, revision = (0, 1) if last is None else (last.slot + 1, last.first_revision + last.command_count)
+        # The last learned slots may be truncated, and still count.
         return max(slot, self._truncated.get(group, 0)), revision
 
     def truncated(self, group: str) -> int:

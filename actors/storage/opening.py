@@ -83,6 +83,7 @@ def open_database(
             owner = _read_owner(connection, path)
             _check_owner(path, owner, cluster or owner.cluster, node or owner.node)
             database = Database(path, connection, owner)
+            # A journal that the format does not announce is left from an interrupted change of format, and is read too.
             has_journal = database.has_journal or journal_of(path).exists()
             frames, last = read_journal(journal_of(path), owner.store_id, owner.write_count) if has_journal else ([], 0)
             # The writes that are only in the journal count too.
@@ -175,8 +176,8 @@ def _refuse_short_log(path: Path, owner: Owner, guard: Guard, missing_write: int
 
     The log's older pages hide some of the database's newer ones.
 
-    Closing makes SQLite copy these pages and delete the log. So the guard counts a write that the store lacks, and
-    later openings fail too.
+    Closing makes SQLite copy these pages and delete the log, after which the damage would no longer show. So the
+    guard is given `missing_write`, a count of writes that the store does not reach, and later openings fail too.
     """
     guard.write(GuardRecord(owner.store_id, missing_write))
     guard.sync()

@@ -86,7 +86,8 @@ class DiskSnapshotFile:
     def save(self, part: SnapshotPart, can_restore: RestoreCheck | None = None) -> None:
         """Add a part to the draft.
 
-        After the last part, the draft replaces the snapshot, unless `can_restore` returns False.
+        After the last part, the draft replaces the snapshot, unless `can_restore` returns False. All drafts have the
+        same file, so this first waits until a complete one is installed.
         """
         self._finish()
         payload = _encode(part)

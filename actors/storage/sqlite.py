@@ -111,6 +111,8 @@ class SqliteStorage:
         # A write without records needs only release 1.
         release = max(map(release_of_record, records), default=1)
         if release > self._database.release:
+            # No other thread may use the database meanwhile. The checkpoint puts the format into the file's header,
+            # which an older node checks first.
             self._catch_up(is_needed=False)
             self._database.set_format(release, has_journal=self._database.has_journal)
             self._database.checkpoint()
@@ -184,6 +186,7 @@ class SqliteStorage:
         if row is None:
             return None
         slot = _learned(row)
+        # Slot 0 was only tried, and may have no command at or before the revision.
         return slot if slot.command_count and slot.first_revision <= revision else None
 
     def learned_end(self, group: str) -> tuple[int, int]:
@@ -195,6 +198,7 @@ class SqliteStorage:
         if row is None:
             return self.truncated(group), 1  # Revisions are counted from 1.
         _, slot, _, _, first_revision, command_count, _, _ = row
+        # The last learned slots may be truncated, and still count.
         return max(slot + 1, self.truncated(group)), first_revision + command_count
 
     def truncated(self, group: str) -> int:
@@ -220,6 +224,7 @@ class SqliteStorage:
     def marks(self) -> dict[str, tuple[Mark, ...]]:
         """Return the marks that were last written for each store, by which old copies of it are detected."""
         self._require_open()
+        # The latest marks may still wait in a journal. A store before LINEAGE_RELEASE has no table for marks.
         self._catch_up(is_needed=True)
         rows = self._rows("marked", schema.READ_MARKED) if self._database.release >= LINEAGE_RELEASE else ()
         return {row[0]: msgspec.msgpack.decode(row[1], type=tuple[Mark, ...]) for row in rows}

@@ -31,6 +31,7 @@ class Worker:
             if self._thread.ident is None:
                 self._thread.start()
         except RuntimeError:  # Python 3.12 starts no thread at exit, when a node saves its last snapshot.
+            # Without the thread, the caller does the work itself.
             _call(done, work, arguments)
         else:
             self._queue.put((done, work, arguments))

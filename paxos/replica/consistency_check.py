@@ -115,8 +115,10 @@ class ConsistencyCheck:
         match message:
             case Executed():
                 effects = NOTHING
+                # A slot has a digest only if its batch requested one. Other slots concern only their own leader.
                 if message.digest or message.ballot == self._ballot:
                     effects = self._executed(message)
+                # `raised_slot` is the last slot in which a command raised, until the log confirms a digest of it.
                 if self._replica.executor.raised_slot is not None and not self._is_asking:
                     effects += self._ask_for_check()
                 return effects
@@ -157,6 +159,7 @@ class ConsistencyCheck:
         """As the leader, propose one check when no user's machine has been called for a period."""
         called_slot = self._replica.executor.use.called_slot
         now = self._time.milliseconds
+        # After a new call, the period of silence begins again.
         if called_slot != self._silence.called_slot:
             self._silence = _Silence(called_slot, began_at_milliseconds=now)
         if called_slot is None or self._silence.is_checked:
@@ -172,11 +175,13 @@ class ConsistencyCheck:
         """Act on a requested digest. After any other slot of this leader, request a digest if a check is due."""
         if message.digest:
             return self._executed_request(message)
+        # The next check would end the present one, so none is requested while results wait for that.
         if message.clock < self._due_at or self._urgency.covered:
             return NOTHING
         if not (message.results or message.entries):
             # Otherwise the slots of one check would cause the next, and an idle cluster would never rest.
             return NOTHING
+        # The first slot of a term only starts the period. Later a request goes with the next batch (`Piggyback`).
         is_first = self._due_at < 0
         self._due_at = message.clock + round(self._settings.audit_seconds * 1000)
         return NOTHING if is_first else sending_local(Piggyback(DigestRequest()))
@@ -188,6 +193,7 @@ class ConsistencyCheck:
             is_awaited = message.ballot.node == self._leader and self._leader != self._node
             report = StateDigest(message.slot, message.digest, self._replica.is_unconfirmed)
             return sending(self._leader, report) if is_awaited else NOTHING
+        # A check that is still under way ends here. The new one covers all results that wait by now.
         effects = self._compare_digests(is_urgent=False) if self._is_checking else NOTHING
         self._is_checking = True
         self._slot = message.slot
@@ -205,8 +211,10 @@ class ConsistencyCheck:
         if not self._urgency.is_urgent:
             return NOTHING
         counts = Counter(self._digests[member] for member in self._members & self._digests.keys())
+        # The members differ, and all have answered, so waiting could add nothing.
         if len(counts) > 1 and counts.total() == len(self._members):
             return self._end_check()
+        # The callers are told as soon as a majority of the members has this leader's digest.
         own = (self._digests | self._unconfirmed_digests)[self._node]
         has_majority = 2 * counts[own] > len(self._members)
         return self._tell_callers() + self._propose_check() if has_majority else NOTHING
@@ -214,11 +222,14 @@ class ConsistencyCheck:
     def _end_check(self) -> Effects:
         """Compare the digests. Begin another check if results still wait."""
         reported = self._digests | self._unconfirmed_digests
+        # Callers are told also without a majority, if no replica differs. But if only this leader has answered, and
+        # others did in the check before, those may have stopped because they differ.
         have_all_others_fallen_silent = len(reported) == 1 and not self._reported_before <= {self._node}
         is_undisputed = len(set(reported.values())) == 1 and not have_all_others_fallen_silent
         effects = self._compare_digests(is_urgent=self._urgency.is_urgent)
         if is_undisputed:
             effects += self._tell_callers()
+        # Results that were not sent have to wait for a later check.
         urgency = self._urgency
         if urgency.covered:
             urgency.is_needed = True
@@ -233,12 +244,15 @@ class ConsistencyCheck:
         reported = self._digests | self._unconfirmed_digests
         replicas = self._reported_before | confirmed.keys()
         self._reported_before = frozenset(confirmed)
+        # If at least two members take part, other replicas do not count.
         if len(replicas & self._members) > 1:
             replicas &= self._members
         digests = [digest for replica, digest in confirmed.items() if replica in replicas]
+        # A single digest confirms nothing, so the restored replicas have to count too.
         if len(digests) < 2:
             return self._confirm_copies(reported, is_urgent=is_urgent)
         (digest, count), *others = Counter(digests).most_common()
+        # No digest has a majority. If all digests agree, too many replicas were merely silent, which is no dispute.
         if 2 * count <= len(replicas):
             return self._note_no_majority(confirmed) if others else NOTHING
         self._undecided_count = 0
@@ -246,6 +260,7 @@ class ConsistencyCheck:
             raise StateDiffersError(
                 f"state differs: after slot {self._slot}, {count} of {len(replicas)} replicas agree, this one does not"
             )
+        # A replica that differs stops only when it finds the majority's digest in the log, so that goes there at once.
         return self._announce(digest, is_urgent=is_urgent or set(reported.values()) != {digest})
 
     def _announce(self, digest: int, *, is_urgent: bool) -> Effects:

@@ -45,6 +45,7 @@ class SessionLeases:
     def renew(self, number: int) -> bool:
         """Renew a session's lease; False if the session has ended, or its end may already be in the log."""
         session = self._sessions.find(number)
+        # A proposal to end the session stands as long as no operation has moved `ends_at`.
         if session is None or self._expired.get(number) == session.ends_at:
             return False
         self._just_renewed.add(number)
@@ -53,6 +54,7 @@ class SessionLeases:
     def has_work(self, now: int) -> bool:
         """Return whether find_expired() has anything to note or to check. In most cycles it has not."""
         checks = self._next_checks
+        # Without any session the call is cheap, and the first one notes when the term began.
         if not checks or checks[0][0] <= now:
             return True
         return bool(self._just_renewed) or self._known_count < self._sessions.opened_count

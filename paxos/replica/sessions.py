@@ -177,7 +177,7 @@ class Sessions:
         return self._sessions.get(number)
 
     def clients(self, count: int) -> tuple[str, ...]:
-        """Return the clients of the `count` sessions that were opened last."""
+        """Return the clients of the `count` sessions that were opened last, each client once."""
         return tuple({session.client: None for session in islice(reversed(self._sessions.values()), count)})
 
     def enter(self, operations: Operations, *, is_late: bool = False) -> Session | None:
@@ -200,6 +200,7 @@ class Sessions:
 
         The cost is limited by the number of results, however far ahead the client settles.
         """
+        # The session's size is taken out of the total here, and its new size is added at the end.
         self.result_bytes -= session.result_bytes
         results = session.results
         if first_unanswered >= session.end_number:

@@ -5,6 +5,8 @@ votes and serves the log, but it neither executes nor leads. It asks the other r
 by part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 
 A snapshot consists of numbered *parts*, of which only the last has a digest. A *page* carries a piece of one part.
+A snapshot is named by its slot. The first request names slot 0, and goes to all replicas: it asks for the first page of
+any snapshot that reaches `from_slot`. The *copier* checks each part that has come, and makes it this store's own.
 """
 
 from collections import OrderedDict
@@ -73,7 +75,8 @@ class SnapshotSource:
         pages = tuple(Send(source, page) for page in self._pages(source, message))
         if pages:
             return Effects(send=pages)
-        # The state that a damaged snapshot was made of is still in memory.
+        # There was no such part. If the file is damaged, a new snapshot replaces it, since the state is still in
+        # memory.
         is_damaged = self._is_damaged
         self._is_damaged = False
         return self._replica.begin_saving() if is_damaged else NOTHING
@@ -88,6 +91,7 @@ class SnapshotSource:
         """Yield the requested page and, unless all replicas were asked, the pages after it, which saves round trips."""
         part = self._part(source, message)
         size = 0
+        # If a newer snapshot has replaced the requested one, the answer begins at that snapshot's first byte.
         is_requested_part = part is not None and (part.slot, part.number) == (message.slot, message.number)
         begin = message.begin if is_requested_part else 0
         while part is not None:
@@ -117,6 +121,7 @@ class SnapshotSource:
             snapshot = self._open(source)
         if snapshot is None:
             return None
+        # Read on to the requested part. Of another snapshot than the requested one, the first part is returned.
         while snapshot.part.slot == message.slot and snapshot.part.number < message.number:
             part = next(snapshot.rest, None)
             if part is None:
@@ -180,15 +185,17 @@ class SnapshotTransfer:
             case Begin():
                 return sending_local(MissingState(self._from_slot, self._replica.problem)) + self._ask()
             case Expired():
+                # Once the last part has come, there is nothing more to ask for.
                 return self._ask() if message.timer == ASK and self._last is None else NOTHING
             case SlotsSkipped():
+                # The log now begins later. It has also got further, so the last part may be due.
                 self._from_slot = message.end_slot
                 if self._copier is None or self._copier.slot >= self._from_slot:
                     return self._complete()
                 # The snapshot that is being copied no longer reaches the log.
                 was_complete = self._last is not None
                 self._give_up()
-                # No further request was planned, since the snapshot was complete.
+                # While pages were missing, the timer asks again. After the last part it does not, so ask now.
                 return self._ask() if was_complete else NOTHING
             case Executed():
                 return self._complete()
@@ -203,6 +210,7 @@ class SnapshotTransfer:
     def _ask(self) -> Effects:
         """Ask for the next pages; after several requests without an answer, ask all replicas."""
         self._unanswered_count += 1
+        # This request repeats the last one if that was not answered in full.
         self._asked_twice = not self._is_answered
         self._received_bytes = 0
         self._is_answered = False
@@ -263,7 +271,7 @@ class SnapshotTransfer:
         self._unanswered_count = 0
         self._content += page.content
         self._received_bytes += len(page.content)
-        # All replicas receive the first request, and each answers it with one page.
+        # The answer to the first request is one page, and any other answer ends after _ANSWER_BYTES.
         self._is_answered = is_first_page or self._received_bytes >= _ANSWER_BYTES
         if len(self._content) < page.size:
             return self._ask_later()
@@ -273,6 +281,7 @@ class SnapshotTransfer:
             # The copier has found the snapshot damaged.
             self._bad_sources.add(source)
             self._give_up()
+            # No answer is under way any more, so the next request follows after the short pause.
             self._is_answered = True
             return self._ask_later()
         if not part.digest:

@@ -51,7 +51,8 @@ class Truncation:
         quorum = context.quorum
         # If this node is a member, only snapshots of members count: other nodes may leave at any time.
         self._members = quorum.members
-        # The number of other nodes that must have a snapshot of a slot before it is deleted.
+        # The number of other nodes that must have a snapshot of a slot before it is deleted: as many as may be lost
+        # while the larger kind of quorum remains, and at least one.
         self._needed_snapshots = max(1, len(quorum.members) - max(quorum.prepare_count, quorum.accept_count))
         self._kept_bytes = context.settings.kept_log_bytes
         # The replica's last position when truncation was last considered.
@@ -72,9 +73,10 @@ class Truncation:
         if isinstance(message, Expired):
             return self._truncate_old_calls() if message.timer == OLD_CALLS else NOTHING
         effects = NOTHING
+        # Old calls are in the slots below `old_calls_end`. While any is left, the timer for them has to run.
         if self._replica.executor.old_calls_end > self._truncated_slot and not self._pause_seconds:
             effects = self._try_after(_FIRST_PAUSE_SECONDS)
-        # A slot was executed. Truncation is considered only once for each new position.
+        # The node has begun, or a slot was executed. Truncation is considered only once for each new position.
         if self._snapshots.log_positions[-1] == self._last_position:
             return effects
         self._last_position = self._snapshots.log_positions[-1]
@@ -86,6 +88,8 @@ class Truncation:
         counts = source in self._members or self._node not in self._members
         if counts and source != self._node:
             self._saved_slots[source] = message.saved_slot
+        # The sender still has old calls, and waits to hear of snapshots. This node has truncated them, so its timer has
+        # stopped, and it would not tell of its snapshot again.
         is_awaited = message.truncated_end < self._replica.executor.old_calls_end <= self._truncated_slot
         if not is_awaited:
             return NOTHING
@@ -95,7 +99,7 @@ class Truncation:
         """Save a snapshot that covers the old calls, and truncate them once enough nodes have one."""
         end_slot = self._replica.executor.old_calls_end
         saving = self._replica.begin_saving() if self._snapshots.saved_slot < end_slot else NOTHING
-        # The message is sent again, since the last one may have been lost.
+        # Forget the last `SnapshotSaved`, so that _truncate() sends it again: it may have been lost.
         self._last_sent = SnapshotSaved(0, 0)
         truncated_slot = self._truncated_slot
         effects = saving + self._truncate()
@@ -124,17 +128,20 @@ class Truncation:
         position_count = len(log_positions)
         # The last position stays, since the distance to the next one is counted from there.
         for position in log_positions[:-1][:_MAX_POSITIONS]:
+            # A position is due if enough of the log would be kept after it, or if it lies among the old calls.
             is_due = position.executed_bytes <= limit_bytes or position.slot <= old_calls_end
             if position.slot <= limit_slot and is_due:
                 slot = max(slot, position.slot)
                 log_positions.remove(position)
         self.is_idle = position_count - len(log_positions) < _MAX_POSITIONS
+        # Old calls go without waiting for a position behind them, unless this step has deleted its share already.
         if self.is_idle and old_calls_end <= limit_slot:
             slot = max(slot, old_calls_end)
         is_shorter = slot > self._truncated_slot
         self._truncated_slot = slot
         former = self._last_sent
         self._last_sent = SnapshotSaved(self._snapshots.durable_slot, slot)
+        # Neither the snapshot nor the truncation has advanced, so there is nothing to write or to tell.
         if former == self._last_sent:
             return NOTHING
         return Effects(

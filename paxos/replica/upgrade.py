@@ -92,6 +92,7 @@ class ClusterUpgrade:
             case FindLeader():
                 if message.needed_release > self._releases.cluster:
                     self._is_needed_by_client = True
+                # A client that wants to remove or replace members names them when it looks for the leader.
                 if message.leaving:
                     self._leaving = self._members.intersection(message.leaving)
                     self._leaving_until = self._time.milliseconds + _LEAVING_MILLISECONDS
@@ -102,6 +103,7 @@ class ClusterUpgrade:
             case Elected():
                 return self._elected(message)
             case Deposed():
+                # Only a leader lets commands wait for the id.
                 self._cluster_id.is_awaited = False
                 return NOTHING
             case Upgraded():
@@ -132,8 +134,10 @@ class ClusterUpgrade:
     def _elected(self, message: Elected) -> Effects:
         """Begin to found the cluster if it is new; otherwise only see to its id."""
         self._heartbeat_count = 0
+        # Memberships are numbered from 0. A `free_slot` of 0 means that the election found no value in the log.
         has_first_members = self._quorum.number == 0
         is_new_cluster = message.free_slot == 0 and has_first_members and self._may_found
+        # A founder goes by the nodes' offers, so it cannot begin if it has heard none.
         if not is_new_cluster or not self._releases.offered:
             return self._draw_if_due()
         self._silence_end = self._time.milliseconds + self._silence_milliseconds
@@ -214,14 +218,17 @@ class ClusterUpgrade:
         if not self._members_offer_more():
             return False
         offers = [self._releases.offered.get(member, 0) for member in self._members]
+        # Even if no slot may be taken, drawing an id turns the cluster, provided that all members offer ID_RELEASE.
         could_draw_id = self._releases.cluster < ID_RELEASE <= min([self._own_offer, *offers])
         return self._may_take_slot() or could_draw_id
 
     def _turn_if_offered(self) -> Effects:
         """Turn the cluster to the lowest offer, if every member has answered and no node is too old."""
         members_offer = self._members_offer_more()
+        # Leaving members were excused for this round only.
         self._leaving = frozenset()
         present = self._releases.cluster
+        # Nodes that are no members count here too, because they also have to decode the log.
         lowest = self._lowest_offer()
         if not members_offer or lowest <= present:
             return NOTHING

@@ -139,7 +139,8 @@ class CommandHandler:
         known = self._waiting.by_key.get(command.id)
         attempts = (asker[1],)
         if known is not None:
-            # Without room for this attempt, the earlier attempts still wait.
+            # The command waits already, and this attempt joins it. Without room, "not done" is true of this attempt
+            # alone: the earlier attempts still wait.
             if self._waiting.add_attempt(known, asker):
                 return None
             return self._outcome(known.command.id, OutcomeKind.NOT_DONE, OVERLOADED, attempts)
@@ -150,6 +151,7 @@ class CommandHandler:
         reason = rejection_reason(command, self._settings)
         if reason or not command.id:
             return self._outcome(command.id, OutcomeKind.REJECTED, reason or "a client's command needs an id", attempts)
+        # If no other node is known to lead, the command waits here for the election.
         if not self._leads and self.leader not in ("", self._node):
             return self._outcome(command.id, OutcomeKind.REDIRECT, "another node leads", attempts)
         if not self._waiting.has_room(command):
@@ -160,12 +162,14 @@ class CommandHandler:
     def _json_request(self, message: JsonRequest) -> Effects:
         """Take a proposal from the JSON channel: every node receives it, and the leader proposes it."""
         command = message.command
-        # The log takes no questions, and a repeated proposal waits already.
+        # A request without a command asks for a decision, which only a decree has. A repeated proposal waits already.
         if command is None or command.id in self._waiting.by_key:
             return NOTHING
         entry = self._entry(command)
         if entry is not None:
+            # The id was executed before, so its entry is announced again, marked as repeated.
             return Effects(announce=(repetition(self.group, entry),)) if self._answers_json_channels() else NOTHING
+        # On a follower, a value without id may arrive after its own decision, and only its checksum can show that.
         if not (command.id or self._leads):
             checksum = crc32(command.value)
             if self._overtaken.get(checksum):
@@ -261,7 +265,8 @@ class CommandHandler:
                 request.is_proposed = False
                 self._waiting.unproposed[request.key] = request
                 if request.age >= _SWEEPS_PER_PATIENCE:
-                    # Queued again, it would be the last, and be withdrawn again.
+                    # The command has waited too long. At the end of the proposer's queue it would only be withdrawn
+                    # again.
                     effects += self._give_up(request.key, request)
         return effects
 
@@ -273,6 +278,7 @@ class CommandHandler:
                 sends += self._answer(key, request, OutcomeKind.UNKNOWN, "the leader changed")
             request.may_be_chosen = request.may_be_chosen or request.is_proposed
             request.is_proposed = False
+        # The deposed proposer keeps no commands, so it has to be given all that still wait if this node leads again.
         self._waiting.unproposed = self._waiting.by_key.copy()
         return Effects(send=tuple(sends))
 
@@ -303,6 +309,7 @@ class CommandHandler:
                 self._overtaken[checksum] = self._overtaken.pop(checksum, 0) + 1
                 if len(self._overtaken) > _OVERTAKEN_COUNT:
                     self._overtaken.popitem(last=False)
+        # With this slot a new leader may have caught up, and can then propose what is queued.
         return Effects(send=tuple(sends)) + self._propose_queued()
 
     # ---- timeouts ----------------------------------------------------------------------------------------------------
@@ -319,6 +326,7 @@ class CommandHandler:
         If the proposer has such a command, it is asked to withdraw it. Only then is the command known to be not done.
         """
         self._is_sweep_planned = False
+        # If slots were executed since the last sweep, there is a quorum, and the commands only wait behind others.
         self._give_up_reason = OVERLOADED if self._next_slot > self._swept_slot else NO_QUORUM
         self._swept_slot = self._next_slot
         effects = NOTHING

@@ -102,6 +102,7 @@ class DecreeFastPath(RoleGroup):
         """Whether this is the first proposal, and it can be proposed as it is."""
         if self._submit is not None or self._is_over:
             return False
+        # A request for another start of this node, or with several commands, is left to the roles.
         if message.incarnation != self._context.incarnation or len(message.commands) != 1:
             return False
         (command,) = message.commands
@@ -115,7 +116,7 @@ class DecreeFastPath(RoleGroup):
         self._submit = message
         self._budget.left_bytes -= request_bytes(message.commands[0])
         patience = StartTimer(PATIENCE, self._context.settings.patience_seconds)
-        # A store without any round says 0, the first ballot's round. So the next round is stored.
+        # The first ballot has round 0, which a store also returns if no round was used. So round 1 is stored instead.
         return Effects(persist=(RoundUsed(self._group, self._ballot.round + 1),), timers=(patience,))
 
     def _propose(self, message: Submit) -> Effects:
@@ -161,6 +162,7 @@ class DecreeFastPath(RoleGroup):
         return Effects(
             persist=(Learned(self._group, 0, self._ballot, self._value, entry.revision, command_count=1, new_ids=()),),
             send=(Send(self._client, outcome),),
+            # BACK_OFF never runs on this path, but the roles cancel it too, and the effects have to be the same.
             timers=(CancelTimer(RETRY), CancelTimer(BACK_OFF), CancelTimer(PATIENCE)),
             announce=(chosen(self._group, entry),),
         )
@@ -191,6 +193,7 @@ class DecreeFastPath(RoleGroup):
         size = request_bytes(message.commands[0])
         self._budget.left_bytes += size
         role_group.handle(self._client, message)
+        # If the value was sent already, the roles have to end that cycle too, and must come to the same proposal.
         if self._value and role_group.flush().send != (self._accept(),):
             raise InvariantViolation(
                 f"{self._group}: not all roles would have proposed what was proposed at {self._ballot.shown}"

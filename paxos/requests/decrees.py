@@ -117,6 +117,7 @@ class DecreeHandler:
             case JsonRequest():
                 return self._json_request(message)
             case Executed():
+                # A decree's only slot has one entry, which is the decision.
                 return self._answer_all(message.entries[0])
             case Forget():
                 self._is_forgotten = True
@@ -147,6 +148,7 @@ class DecreeHandler:
         if reason := rejection_reason(command, self._limits):
             return self._refuse([request], OutcomeKind.REJECTED, reason)
         if decides_members(self.group):
+            # A change of members has to follow the members that this node counts, and fit the cluster's release.
             reason = objection(self.group, command, self._context, self._store_reader)
             if reason:
                 return self._refuse([request], OutcomeKind.NOT_DONE, reason)
@@ -193,9 +195,10 @@ class DecreeHandler:
     def _json_request(self, message: JsonRequest) -> Effects:
         """Take a request from the JSON channel, which every node receives.
 
-        While the decree is open, only the leader (`eager`) proposes at once. The others defer the proposal, and all do
+        Until the decree is decided, only the leader proposes at once. The others defer the proposal, and all do
         if there is no leader. Any other request is answered by the leader, or without one by all (`answers`).
         """
+        # `eager` is true only on the leader, and a request without a command is a query.
         if not message.eager and message.command is not None:
             is_open = self._winner() is None and not self._is_forgotten
             if is_open:
@@ -219,6 +222,7 @@ class DecreeHandler:
         self._set_waiting_bytes(self._waiting_bytes + _size_bytes(request))
         if len(self._deferred) > 1:
             return NOTHING
+        # The leader gets time for a few retries. The jitter keeps the other nodes from all proposing at once.
         seconds = self._settings.retry_seconds * 4
         return Effects(timers=(StartTimer(DEFERRED, seconds, jitter_seconds=seconds),))
 
@@ -264,6 +268,7 @@ class DecreeHandler:
             deferred = self._deferred
             self._deferred = []
             self._set_waiting_bytes(sum(map(_size_bytes, self.requests)))
+            # The deferred commands have just given back their bytes, and are counted again as waiting requests.
             return self._submit(JSON_CHANNEL, 0, tuple(deferred))
         if message.timer != PATIENCE:
             return NOTHING
@@ -272,6 +277,8 @@ class DecreeHandler:
             return NOTHING
         # Wait twice as long next time: where phase 1 takes longer than the patience, no attempt could ever succeed.
         self._timeout_count = min(self._timeout_count + 1, _MAX_TIMEOUTS)
+        # Queries fail at once. A proposal may be chosen still, so it fails only if the proposer reports it as
+        # `Withdrawn`. `Withdraw` also ends the proposer's search for a decision, so it is sent even without commands.
         queries = [request for request in self.requests if request.command is None]
         self._being_answered = []
         commands = tuple(request.command for request in self.requests if request.command is not None)
@@ -315,6 +322,7 @@ def answered_at_once(
     group: str, source: str, message: Submit | Query | JsonRequest, store_reader: StoreReader
 ) -> Effects | None:
     """Return the answer to a request for a decided decree, which needs none of its roles; None if it is undecided."""
+    # The learned slots end at 0, so this node knows no decision.
     if store_reader.learned_end(group)[0] == 0:
         return None
     entry = entry_at(group, 1, store_reader)
@@ -322,6 +330,7 @@ def answered_at_once(
     if entry is None:
         return None
     if isinstance(message, JsonRequest):
+        # On the JSON channel only the leader answers, or every node if no leader is known.
         return Effects(announce=(repetition(group, entry),)) if message.eager or message.answers else NOTHING
     outcomes = (
         Outcome(request_id, OutcomeKind.DONE, (entry,), reason="", leader="", attempts=(message.attempt,))

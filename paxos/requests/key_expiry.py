@@ -60,12 +60,17 @@ class KeyExpiry:
         if self._executor.tick_count < self._awaited_count:
             return again
         self._awaited_count = self._executor.tick_count + 1
+        # The tick names the store's revision, so it starts the times of only those writes that this leader has
+        # executed.
         return again + sending_local(Propose((Tick(self._store.revision),)))
 
     def _is_due(self) -> bool:
         """Return whether a key's time has to start or end, or the log's clock has stood still for too long."""
+        # No key has a time to live, or a backup is still being loaded.
         if not self._store.lifetimes.by_key or self._store.is_restoring:
             return False
+        # By the log's clock, `due` is when the next key ends, or 0 if a time has yet to start. `executed` is the time
+        # of the last slot, and advance_clock() returns the present time.
         due = self._store.lifetimes.due_at()
         executed = self._executor.sessions.clock
         idle = min(max((due - executed) // _IDLE_SHARE, _LEAST_IDLE_MILLISECONDS), _MOST_IDLE_MILLISECONDS)

@@ -62,6 +62,7 @@ class LogPageHandler:
             case ReadLog() if message.first_revision >= self._end_revision:
                 return self._await_next(source, message)
             case ReadLog() | ReadSlots():
+                # Every request goes through the queue, so that none overtakes those that wait for a later cycle.
                 if len(self._deferred) < _WAITING_COUNT:
                     self._deferred.append((source, message))
                 return NOTHING if self._is_timer_running else self._read_some()
@@ -110,6 +111,7 @@ class LogPageHandler:
             return sending(source, page) if entries else self._await_next(source, message)
         found = self._store_reader.learned(self.group, message.first_slot, self._settings.page_bytes)
         slots = tuple(chosen_slot(learned, self._store_reader) for learned in found)
+        # The page also names the ranges of slots that it lacks because they are truncated.
         truncated_slots = find_truncated_slots(found, self.group, message.first_slot, self._store_reader)
         end_slot = self._store_reader.learned_end(self.group)[0]
         return sending(source, SlotsPage(message.number, slots, end_slot, truncated_slots))
@@ -118,6 +120,7 @@ class LogPageHandler:
         """Let the request wait for the next revision, or answer that there is nothing yet."""
         if not message.waits:
             return sending(source, LogPage(message.number, (), self._end_revision))
+        # The oldest request makes room, and its client asks again.
         if len(self._waiting_reads) >= _WAITING_COUNT:
             del self._waiting_reads[next(iter(self._waiting_reads))]
         self._waiting_reads[source, message.number] = message

@@ -15,6 +15,9 @@ Queries that wait are limited in bytes and in time. If the leader's reply is los
 is told to ask again. The answers of one cycle are limited as well, and the next cycle goes on. The same rounds confirm
 the keep-alives that the leader did not write to the log (paxos/replica/session_leases.py).
 
+In one *cycle* the actor handles its waiting messages, calls each role's flush(), writes once, and sends. `SlotsAwaited`
+tells the leader's other roles that another node waits for slots, so that their decisions are sent promptly.
+
 Ongaro, "Consensus: Bridging Theory and Practice", section 6.4.
 """
 
@@ -181,7 +184,7 @@ class QueryHandler:
             case Read():
                 return self._read(source, message)
             case ReadIndex(DEMAND.number):
-                # It needs no confirmation, and must not take the room of a query.
+                # This is no query: a follower only reports that clients read there (see `Demand`).
                 return sending_local(SlotsAwaited(self._end_slot))
             case ReadIndex() | KeepAlive():
                 return self._await_confirmation(source, message)
@@ -190,6 +193,7 @@ class QueryHandler:
             case Doubted():
                 return self._take_back_confirmation(message.member)
             case ReadIndexReply():
+                # A leader of an older release also replies to a DEMAND.
                 return NOTHING if message.number == DEMAND.number else self._read_index_reply(message)
             case Executed():
                 self._end_slot = message.slot + 1
@@ -220,11 +224,13 @@ class QueryHandler:
             has_leader = bool(self._leader) or self._ballot != ZERO
             effects = self._watches.answer_changed() + self._watches.answer_late(has_leader=has_leader)
         else:
+            # No watch waits, so a change concerns none.
             self._watches.needs_check = False
         if self._new_queries and self._round is None:
             effects += self._ask_for_next()
         if self._context.time.milliseconds >= self._sweeps.next_at:
             effects += self._sweep()
+        # The next cycle may send as much again. If answers are left, a timer of 0 seconds starts that cycle.
         self._answers.sent_bytes = 0
         has_answers_left = self._ready or self._watches.needs_check
         if self._is_timer_running or not has_answers_left:
@@ -241,13 +247,15 @@ class QueryHandler:
     def _ask_for_next(self) -> Effects:
         """Find out up to which slot the new queries must wait: the leader asks a quorum, a follower the leader."""
         if self._ballot != ZERO:
+            # A new leader lets the queries wait until it has executed what its predecessors may have answered.
             return self._confirm() if self._end_slot >= self._ready_slot else NOTHING
         queries = self._new_queries
         self._new_queries = []
         reads = [(source, query) for source, query in queries if isinstance(query, Read)]
         if self._leader in ("", self._context.node) or not reads:
             return self._refuse(queries)
-        # Other replicas and keep-alives get no refusal: they ask the new leader.
+        # Only reads are forwarded. The other queries were meant for a leader, and are dropped without a refusal: their
+        # senders ask the new leader.
         self._pending_bytes -= QUERY_BYTES * (len(queries) - len(reads))
         return self._forward(reads)
 
@@ -276,6 +284,7 @@ class QueryHandler:
         refused: list[Effects] = []
         while self._waiting and self._pending_bytes > limit_bytes * 3 // 4:
             refused.append(self._refuse(self._waiting.pop().queries))
+        # If that was not enough, the latest query of each other queue goes. This method runs after every new query.
         if self._ready and self._pending_bytes > limit_bytes:
             (source, _), read = self._ready.popitem()
             refused.append(self._refuse([(source, read)]))
@@ -303,6 +312,7 @@ class QueryHandler:
         self._round_count += 1
         end_slot = max(self._end_slot, self._proposer.proposed_end if self._proposer is not None else 0)
         self._round = ConfirmationRound(self._round_count, end_slot, queries, set())
+        # A `ReadIndex` comes from a follower, which can answer its reads only once it has learned these slots.
         is_awaited = any(isinstance(query, ReadIndex) for _, query in queries)
         return self._ask_again() + (sending_local(SlotsAwaited(end_slot)) if is_awaited else NOTHING)
 
@@ -343,6 +353,7 @@ class QueryHandler:
                     sends.append(Send(client, Results((alive,), self._executor.end_slot)))
                 case _:
                     assert_never(query)
+        # These queries are answered now. The reads keep their bytes until they are answered too.
         self._pending_bytes -= QUERY_BYTES * len(sends)
         return Effects(send=tuple(sends), timers=(CancelTimer(CONFIRM),)) + self._answer_at(current.end_slot, reads)
 
@@ -384,9 +395,11 @@ class QueryHandler:
     def _read_index_reply(self, message: ReadIndexReply) -> Effects:
         """Answer the forwarded reads once the slots that the leader names are executed here."""
         if (reads := self._forwarded.pop(message.number, None)) is None:
-            # The reply came too late, so the next ones may take longer.
+            # These reads were refused meanwhile. The leader may only be slow, so later reads may wait longer.
             self._sweeps.most_age = min(2 * self._sweeps.most_age, _MAX_SWEEPS)
             return NOTHING
+        # A confirmed leader knows every slot that was executed here before the request, unless the logs are not the
+        # same.
         if message.end_slot < reads.end_slot:
             raise InvariantViolation(
                 f"{reads.end_slot} slots are executed here, and the leader knows {message.end_slot}: {OTHER_CLUSTER}"

@@ -88,6 +88,7 @@ class Watchers:
     def find_affected(self) -> None:
         """Find the watches that changes of the machines may concern."""
         for machine in self._machines.values():
+            # A machine rouses the waiters that its changes since the last call may concern.
             for waiter in machine.roused():
                 self._affected[self._askers[waiter]] = None
 
@@ -102,6 +103,7 @@ class Watchers:
     def late(self) -> Iterator[tuple[Asker, bytes]]:
         """Yield and remove some of the watches that have waited long enough, each with the machine's answer so far."""
         for asker, watcher in list(islice(self._watchers.items(), _LATE_COUNT)):
+            # The oldest come first, so all further watches are younger still.
             if watcher.asked_at > self._time.milliseconds - _WAIT_MILLISECONDS:
                 return
             yield asker, watcher.machine.so_far(watcher.waiter)
@@ -161,6 +163,7 @@ class WatchHandler:
             if answer.body:
                 self.watchers.remove((source, number))
                 sends.append(self._answers.send(source, answer))
+        # Affected watches may be left, so the next cycle has to go on.
         if not self._answers.has_room:
             self.needs_check = True
         return Effects(send=tuple(sends)) if sends else NOTHING

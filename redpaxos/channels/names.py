@@ -63,6 +63,6 @@ class Channels:
         """Return the sender that an internal channel names, or raise MalformedError if it names several."""
         source = channel.partition(":from:")[2]
         if ":" in source:
-            # An ACL for one sender allows any text before it, even another sender.
+            # A Redis ACL that lets n1 publish on `*:from:n1` also allows `…:from:n2:from:n1`, which poses as n2.
             raise MalformedError("forged", f"{channel!r} names more than one sender")
         return source
