@@ -68,7 +68,7 @@ class Client:
     ) -> None:
         try:
             cluster_id = checked_cluster_id(cluster_id)
-            transport = completed(transport)
+            transport = completed(transport)  # A program's own transport may have only the required methods.
         except (ConfigurationError, IncompleteTransportError) as error:
             raise AddressError(str(error)) from error
         self._thread = ClientThread(transport, cluster, secret, node, timeout, cluster_id=cluster_id)
@@ -231,6 +231,7 @@ class Client:
         """
         request_id = checked_id(id)
         decision = self.carry_out(LOG, request_id, Command(request_id, to_json(value)), timeout)
+        # `mine` says that the entry under this id has the value that this call has proposed.
         if not decision.mine:
             problem = f"id {request_id!r} was used before, for another value"
             raise IdUsedError(f"{problem}: the log has that, and nothing was appended", decision)
@@ -252,6 +253,7 @@ class Client:
         Raises UndecidedError if the decree has no value yet, RejectedError if the name is invalid, and NotDoneError if
         there is no answer within `timeout` seconds.
         """
+        # Without a command nothing is proposed, and the id serves only to match the answer to this call.
         return self.carry_out(checked(check_decree, name), secrets.token_hex(16), command=None, timeout=timeout)
 
     def log(
@@ -368,6 +370,7 @@ class Client:
         A quorum answers for each page.
         """
         timeout = self._thread.seconds(timeout)
+        # A prefix has to be a valid name itself. Only the empty one, which means all decrees, is none.
         if prefix != "":
             checked(check_decree, prefix)
         listed = list_decrees(self._thread, prefix, self.decision, timeout)
@@ -402,6 +405,7 @@ class Client:
                 was_forgotten[name] = False
             except ForgottenError:
                 was_forgotten[name] = True
+        # forget_decrees() sees from the reports whether every member is up, and which actors have to answer.
         reports = self.status(timeout=min(budget.left, _STATUS_SECONDS))
         forget_decrees(self._thread, list(was_forgotten), reports, budget)
         return list(was_forgotten.values()).count(False)

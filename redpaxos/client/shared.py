@@ -55,6 +55,7 @@ _table: dict[tuple[int, Hashable], _Entry] = {}
 
 def checked_cluster(cluster: Cluster) -> Cluster:
     """Return the argument. Raises RejectedError if it cannot lead to a client."""
+    # A client is recognised by its method, so that one for asyncio, or a test's stand-in, passes too.
     if not (cluster is None or callable(cluster) or hasattr(cluster, "lock")):
         raise RejectedError(f"cluster must be a client, or a function that connects, found {type(cluster).__name__}")
     return cluster
@@ -129,7 +130,7 @@ def _add(key: tuple[int, Hashable], made: _Entry) -> _Entry:
     used_at = {
         other_key: other.used_at
         for other_key, other in _table.copy().items()
-        if other.cluster == entry.cluster and other_key[0] == os.getpid()
+        if other.cluster == entry.cluster and other_key[0] == os.getpid()  # A fork leaves its parent's entries alone.
     }
     oldest_first = sorted(used_at, key=used_at.__getitem__)
     for superseded in oldest_first[:-_KEPT_COUNT]:

@@ -142,6 +142,7 @@ class _StackExit(partial[Any]):
     """
 
     def __get__(self, subject: object, kind: type | None = None) -> Callable[..., Any]:
+        # A class may take this object as its own `__exit__`. It is then bound as a plain method, without a block.
         return self if subject is None else partial(self.func, subject)
 
     def __call__(self, subject: object, /, *error: object) -> Any:

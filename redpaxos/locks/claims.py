@@ -73,6 +73,7 @@ class Line(Struct, frozen=True):
         ahead = list(page.items[skip:])
         obstacle = self.obstacle(ahead)
         while obstacle is None and page.more:
+            # The next page goes on behind the last key of this one, towards the earlier claims.
             page = await read(engine, Range(self.prefix, page.items[-1].key, descending=True), deadline)
             ahead += page.items
             obstacle = self.obstacle(ahead)
@@ -181,6 +182,7 @@ def guard_for(claim: Item) -> Condition:
     if claim.session:  # The claim ends with its session, and is never written again.
         return Condition(claim.key, Subject.REVISION, "=", claim.created)
     # A claim with a time limit is written again whenever the limit changes, so its revision does not stay.
+    # A version above 0 means that the key exists, and no later claim gets the same key.
     return Condition(claim.key, Subject.VERSION, ">", 0)
 
 
@@ -193,6 +195,7 @@ async def await_change(
     """
     position = Changes(prefix, revision + 1)
     until = engine.loop.now + min(seconds, _CHECK_SECONDS)
+    # watch() returns None when the time is over.
     while body := await engine.reads.watch(KEY_VALUE, encode_query(position), node="", timeout=until - engine.loop.now):
         page = expect(decode_answer(body), Changed)
         if page.lost:  # The store has forgotten some changes, which may include the awaited one.

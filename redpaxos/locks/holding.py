@@ -127,6 +127,7 @@ class Holding(Event):
         deadline = time.monotonic() + wait
         patience = max(wait, patience)
         thread.check_waiting()
+        # Only a call that a task of asyncio awaits has that variable set.
         if YIELD_TO_LOOP.get() is not None:
             ACQUIRING.set(self)
         self.acquired_on = threading.current_thread()
@@ -164,6 +165,7 @@ class Holding(Event):
         A claim may go earlier by an operator's hand, or by a time limit of its own.
         """
         claim = self.claim
+        # A claim with a time limit of its own has the session 0.
         if claim is None or not claim.session:
             return math.inf
         return self._session.heard_at(claim.session) + SURE_PART * self._ttl
@@ -243,6 +245,7 @@ class Holding(Event):
         removed = self._removed
         # The second wait is for a process that was paused: its time is over, but the answer has only to be read.
         if wait_for(removed, timeout) or wait_for(removed, min(timeout, _LEAVE_SECONDS)):
+            # `was_there` is None if the removal has ended with an error.
             was_there, error = removed.outcomes[0]
             if was_there:
                 return
@@ -268,7 +271,7 @@ class Holding(Event):
         self._handover = handover
         self._session = self._engine.sessions.use(self._ttl)
         self._session.ephemerals.add(handover)  # So that the session is kept alive until this try's claim is removed.
-        self._thread.locks.kept[self] = None
+        self._thread.locks.kept[self] = None  # So that the end of the client, or of its process, finds this claim.
         loop.start(self._obtain(loop.now + wait, timeout, life, loop.now + patience), handover)
 
     async def _obtain(self, deadline: float, timeout: float, life: float | None, pick_up_by: float) -> Item | None:
@@ -278,13 +281,16 @@ class Holding(Event):
         may_wait = deadline > loop.now
         # The last answer has to come a round trip after the deadline. A try that may not wait has `timeout` in all.
         end = deadline + ROUND_TRIP_SECONDS if may_wait else loop.now + timeout
+        # A claim never waits if it reads none of the claims ahead, or if the store chooses a free key for it.
         has_queue = line.lookahead > 0 and line.search is None
         claim = None
         try:
-            # A caller that may not wait looks first. Its claim would be in the way of others that may not wait either.
+            # A caller that may not wait reads the queue before it makes a claim. Otherwise its hopeless claim could,
+            # for a moment, make another caller that may not wait fail.
             looks_first = has_queue and not may_wait
             if looks_first and await line.is_blocked(self._thread, end):
                 return None
+            # Raises RejectedError, before any claim is made, if the cluster is too old to give a key a time to live.
             if life:
                 await self._engine.leaders.require_release(TTL_RELEASE, "a time to live", min(timeout, end - loop.now))
             while True:
@@ -298,8 +304,8 @@ class Holding(Event):
                         claim = await self._prepare(first, life, min(end, loop.now + timeout))
                     break
                 except OutcomeUnknownError:
-                    # The claim has lost its place, with its session or by an operator's hand. Most lines queue again.
-                    if line.is_placed_once:
+                    # The claim has lost its place, with its session or by an operator's hand. So it queues again.
+                    if line.is_placed_once:  # As at a barrier, which could count a caller with a second place twice.
                         raise
             if claim is not None and line.lookahead:  # Without a lookahead, no other caller waits for this claim.
                 self._limit_pick_up(pick_up_by, life)
@@ -343,6 +349,7 @@ class Holding(Event):
         loop = self._engine.loop
         if life:
             pick_up_by = min(pick_up_by, loop.now + life)
+        # "For ever" was counted from an earlier moment, so it is recognised by its half.
         elif pick_up_by >= loop.now + FOREVER_SECONDS / 2:
             return  # The caller has no limit.
         due = max(pick_up_by, loop.now + _PROMPT_SECONDS)
@@ -387,6 +394,7 @@ class Holding(Event):
         """Give the claim up as the process ends, unless a thread may still work under it or it is meant to stay."""
         # A child of multiprocessing comes here before it waits for its threads, so even those may still run.
         others = [thread for thread in threading.enumerate() if thread is not threading.main_thread()]
+        # The thread that has acquired may still work under the claim, and so may any thread that Python waits for.
         if any(thread is self.acquired_on or not thread.daemon for thread in others):
             return
         has_time_limit = self.claim is not None and not self.claim.session
@@ -401,7 +409,7 @@ class Holding(Event):
             return
         self._has_ended = True
         if self._handover is not None and not self._handover.outcomes:
-            self._handover.finish(None)
+            self._handover.finish(None)  # Before the cancellation, so that acquire() returns False and does not raise.
             self._engine.loop.cancel(self._handover)
         self._remove_soon(self._removed, linger_seconds)
 

@@ -72,6 +72,7 @@ class Leader:
         self._session = store.session
         self._client = store.session.thread
         self._work = work
+        # A placeholder until the first campaign, so that stop() always has a holding to give up.
         self._holding = self._new_holding()
         self._term: Term | None = None  # While the work runs.
         self._stopped = Event()  # Set by stop().
@@ -91,7 +92,7 @@ class Leader:
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the campaign has ended, but at most `timeout` seconds, and return whether it has."""
-        return self._client.is_forked or self._ended.wait(timeout)
+        return self._client.is_forked or self._ended.wait(timeout)  # A forked process has no campaign.
 
     def stop(self, timeout: float | None = None) -> bool:
         """End the campaign.
@@ -106,7 +107,7 @@ class Leader:
         # The campaign sets `_term` before it looks at `_stopped`. So without a term, no work will start.
         if (term := self._term) is None:
             self._holding.give_up()
-            if self._holding.acquired_on is not None:  # Otherwise the campaign may never have begun.
+            if self._holding.acquired_on is not None:  # acquire() has begun, so a campaign runs and will end.
                 self._ended.wait(_WITHDRAW_SECONDS if timeout is None else min(timeout, _WITHDRAW_SECONDS))
             return True
         term.stop.set()
@@ -148,7 +149,7 @@ class Leader:
                     if str(error) != reported and not self._stopped.is_set():
                         reported = str(error)
                         log.warning("cannot campaign for %r, and keeps trying: %s", self.name, reported)
-                # Pause before the next campaign, and less with a short `ttl`. stop() ends the pause.
+                # Pause before the next campaign, at most for the part of the `ttl` that a holder has for stopping.
                 self._stopped.wait(min(_PAUSE_SECONDS, (1 - SURE_PART) * self._session.ttl))
         finally:
             self._end()

@@ -166,11 +166,12 @@ class Lock(ClaimQueue):
         cluster, not the wait for other callers. Raises NotDoneError if an answer is too late, and RejectedError if the
         caller would wait for itself.
         """
-        if isinstance(wait, bool):
+        if isinstance(wait, bool):  # The first argument of `threading` is `blocking`.
             blocking = wait if blocking is None else blocking
             wait = UNSET
         seconds = _seconds_to_wait(FOREVER_SECONDS if wait is None else wait, blocking_timeout, self._wait)
         has_wait = wait is not UNSET
+        # A `wait` overrides the lock's `blocking=False`. A `blocking_timeout` alone does not, as in redis-py.
         if blocking is None:
             blocking = self._is_blocking or has_wait
         waits_for_ever_by_default = not has_wait and seconds == FOREVER_SECONDS
@@ -191,8 +192,10 @@ class Lock(ClaimQueue):
                 return True
             # The caller would wait for itself, unless the cluster says that it has lost the lock.
             if mine.holds(timeout):
+                # `threading` answers False to a holder that does not block, and programs rely on that. It has no
+                # argument `wait`, so a caller that passes one, even 0, is told of its mistake.
                 if seconds <= 0 and not has_wait:
-                    return False  # As `threading` answers a holder that does not block.
+                    return False
                 advice = "release it first, or pass reentrant=True"
                 raise RejectedError(f"{self._what} is held already by this caller: {advice}")
             self._drop(mine)  # The caller has lost the lock, and queues again.
@@ -280,11 +283,13 @@ class Lock(ClaimQueue):
         if self._client_thread.is_forked:
             return  # The lock belongs to the parent process.
         block = block or Block()
-        # A block holds nothing if the lock was entered by hand, or by an acquire() that a program has replaced.
+        # `block.held` is the holding that `__enter__` has acquired. It is None if the lock was entered by hand, or by
+        # an acquire() that a program has replaced.
         if block.held is None and error is None:
             self.release()
             return
-        # The collector may end a generator in the middle of another caller, so then the block's own caller counts.
+        # The collector may close a generator while any other caller runs. `mine` is then the holding of the caller
+        # that began the `with`, and not of the caller that happens to run.
         is_collected = isinstance(error, GeneratorExit)
         mine = self._own(block.caller if is_collected and block.caller else self.callers.current())
         if block.held is None:
@@ -349,8 +354,9 @@ class Lock(ClaimQueue):
             for held, owner in reversed(owners.items()):
                 if owner.flows[0] is flow:
                     return held
-            # A flow that has released keeps its last holding, so that it never reads the token of a successor. So do
-            # the flows that come from it, unless a present holder comes from it too.
+            # A flow that has released keeps its last holding, so that it never reads the token of a successor.
+            # A caller that comes from such a flow gets that holding too, unless a present holder comes from the same
+            # flow: the caller may then be working for that holder.
             is_own_flow = flow is caller.flows[0]
             leads_to_holder = any(flow in owner.flows for owner in owners.values())
             keeps_last = is_own_flow or not leads_to_holder
@@ -389,6 +395,7 @@ class Lock(ClaimQueue):
     def _has_failed_to_acquire(self, caller: Caller) -> bool:
         """Return whether the caller's last acquire() of this object has not got the lock."""
         last = self._last.get(caller.flows[0]) if caller.flows else None
+        # A holding has a `claim` from the moment at which it gets the lock, and keeps it after the release.
         return last is not None and last.claim is None
 
     # ---- acquiring and releasing -------------------------------------------------------------------------------------
@@ -400,7 +407,7 @@ class Lock(ClaimQueue):
         try:
             if not holding.acquire(wait, timeout):
                 return False
-            self._losses.settle(holding)
+            self._losses.settle(holding)  # An event that `lost` has returned before now follows this holding.
             holding.owner = caller
             holding.table = self._holdings  # The client refers to a reentrant table only weakly.
             self._holdings[holding] = None  # After the owner is set, because other threads see the holding from now on.
@@ -451,7 +458,7 @@ class Lock(ClaimQueue):
             return
         stays_held = self._leave(holding, _last_entry(holding))
         if not stays_held:
-            holding.leave(error)
+            holding.leave(error)  # May wait a moment for the unlock, since the exception may end the process.
 
     def _drop(self, holding: Holding) -> None:
         """Give the holding up without waiting, and forget it; idempotent."""
@@ -463,6 +470,7 @@ class Lock(ClaimQueue):
 
     def _begin_block(self, subject: object) -> Block:
         """Return the `with` that begins. It notes the present entries, so that _fill_block() can tell a new one."""
+        # `subject` is the object in the statement: this lock, or its wrapper for asyncio.
         block = Block.of(subject)
         begin_flow()
         block.caller = self.callers.current()

@@ -29,9 +29,11 @@ class Losses:
 
     def of(self, holding: Holding | None) -> Event:
         """Return the event of this holding while it is held, or if it was lost. Otherwise return an early event."""
+        # A holding has a `claim` once it has got the lock, `is_over` once it is given up, and is set if it was lost.
         if holding is not None and holding.claim is not None:
             was_released = holding.is_over and not holding.is_set()
             if not was_released:
+                # watch() returns the holding, and has it set at a loss. A program that has an early event keeps it.
                 return holding.watch() if holding.early_event is None else holding.early_event
         try:
             return self._early[0]  # One step, because another thread may take the event meanwhile.

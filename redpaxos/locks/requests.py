@@ -50,6 +50,7 @@ class ClaimRequests:
         self.making = operation(Transaction(conditions=(), then=(append, tail), otherwise=()))
         entered: Branch = await self.execute(self.making, min(end, loop.now + timeout))
         page = expect(entered.results[1], Found)
+        # Append names the new key by the prefix and the revision of its transaction.
         key = appended_key(line.prefix, entered.revision)
         while page.items and page.items[0].key == key:  # While the claim exists, it begins the page.
             claim = page.items[0]
@@ -91,7 +92,7 @@ class ClaimRequests:
         loop = self._engine.loop
         if not making.reply.outcomes:
             # An operation that was sent may still make the claim, so only its outcome tells what to remove.
-            session.withdraw(making)
+            session.withdraw(making)  # Ends the operation at once if no node can execute it.
             await loop.wait(making.reply)
         made, _error = making.reply.outcomes[0]
         # A Branch is the result of queue_up(), and a Claimed that of search().
@@ -127,8 +128,10 @@ class ClaimRequests:
         session = engine.sessions.use(self._ttl)
         session.submit(pending)
         if not await engine.loop.wait(pending.reply, deadline):
-            session.withdraw(pending)
+            session.withdraw(pending)  # An operation that a node may still execute goes on, so remove() learns its end.
             raise engine.connection.silence(f"no answer within {deadline - began:.1f} s")
+        # Closing ends an operation that was sent as unknown. The callers would take that error for a lost place, and
+        # queue again.
         if self._thread.is_closed and isinstance(pending.reply.outcomes[0][1], OutcomeUnknownError):
             raise NotDoneError(CLOSED)
         return pending.reply.take()

@@ -71,14 +71,17 @@ class _Attempts:
         """Close the attempts that a proposer has answered for good, and end the call if the answer settles it."""
         if not isinstance(message, Outcome) or self.ended.outcomes:
             return  # It is no answer, or the call has ended already.
+        # DONE counts whichever attempt it answers, because the id has only one entry.
         if message.kind is not OutcomeKind.DONE and self.open.isdisjoint(message.attempts):
             return  # It answers another call with the same id, or an attempt that has been answered.
+        # After UNKNOWN the command may still be chosen, so those attempts stay open.
         if message.kind is not OutcomeKind.UNKNOWN:
             self.open -= set(message.attempts)
         if message.kind in (OutcomeKind.UNKNOWN, OutcomeKind.REDIRECT):  # The call goes on at another proposer.
             self.is_redirected = True
             return
-        # Any other refusal ends only its own attempts, because the settings of another node may allow more.
+        # Done, undecided and forgotten are true of the group as a whole. Any other answer is a refusal by one node,
+        # and another node with other settings may still accept an open attempt.
         settles_all = message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED) or message.reason == FORGOTTEN_REASON
         if settles_all or not self.open:
             self.ended.finish(message)
@@ -127,7 +130,7 @@ class Commands:
             raise
         finally:
             self._connection.stop_listening(key, attempts.hear)
-            asking.wakers.clear()
+            asking.wakers.clear()  # Or the cancellation would become the outcome in `attempts`.
             self._loop.cancel(asking)
             if command is not None and attempts.may_succeed_unseen:
                 self._remember_unknown(key)
@@ -197,6 +200,7 @@ class Commands:
         if not is_decree(group):
             return leaders.leader or self._answered
         other = self._answered or leaders.leader
+        # A decree goes to the owner. While the owner is away, it goes to any other proposer that is known.
         if leaders.owner is not None or other is None:
             return leaders.owner  # If that is None too, the caller searches.
         if now - self._owner_sought_at >= _OWNER_SECONDS:
@@ -220,11 +224,13 @@ class Commands:
         def keeps_command(proposer: ProposerId, leader: str) -> bool:
             return proposer == asked and not leader
 
+        # search() waits for a proposer that passes its first test. The tests after `until` are fallbacks, in order.
         until = self._loop.now + _SEARCH_SECONDS
         if self._only_node:
             return await self._leaders.search(is_only_node, until)
         if not is_decree(group):
-            # A node that knows no leader keeps a command until there is one. Prefer the node that has it already.
+            # Without a leader, any node that knows none will do, because it keeps the command until there is one.
+            # The node that has the command already is preferred.
             return await self._leaders.search(leads, until, keeps_command, knows_no_leader)
         # Two proposers of one decree hinder each other, so another one is asked only if the last one does not answer.
         return await self._leaders.search(leads if asked is None else was_asked, until, answers)

@@ -35,6 +35,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
 
     With `is_beginning`, the log has to be empty, and jumps to that revision. A restore needs this.
     """
+    # END_SLOT is above every revision. Half of that leaves room for the entries that follow.
     if type(before) is not int or not 1 <= before < END_SLOT // 2:
         raise RejectedError(f"a revision must be a whole number from 1 on, found {before!r}")
     loop = engine.loop
@@ -85,6 +86,7 @@ def list_decrees(
     `find(name, timeout=seconds)` asks a proposer for the decree.
     """
     budget = TimeBudget(timeout)
+    # Raises RejectedError if the cluster runs as a version of redpaxos that is older than `release`.
     thread.require_release(release, "listing decrees", timeout)
     after: str | None = ""
     while after is not None:
@@ -96,7 +98,8 @@ def list_decrees(
         for name, votes in sorted(_votes_by_name(pages, after).items()):
             is_forgotten = any(vote.ballot == FORGOTTEN for vote in votes)
             is_unanimous = len(votes) == len(pages) and all(vote == votes[0] for vote in votes)
-            # A digest of 0 means that the acceptor has not cast the vote itself.
+            # A quorum that has cast the same vote has chosen the value. A vote with the digest 0 proves nothing,
+            # because the acceptor has only copied that vote from other members.
             is_chosen = is_unanimous and bool(votes[0].digest)
             try:
                 if not is_forgotten and not is_chosen:
@@ -171,6 +174,7 @@ def _shown(nodes: set[str]) -> str:
 
 async def _pages(connection: Connection, request: ListDecrees, timeout: float) -> list[DecreesPage]:
     """Return the pages of a quorum of acceptors that count the same members."""
+    # The pages by the members that their sender counts, and then by sender. Each page says how many make a quorum.
     by_members: dict[str, dict[str, DecreesPage]] = {}
 
     def is_last(node: str, page: WireMessage) -> bool:

@@ -218,7 +218,7 @@ def can_wait() -> bool:
     if sys.is_finalizing():
         return False
     thread = threading.current_thread()
-    # Only the threads of redpaxos have that flag.
+    # A program's thread may have such a name too, but only the threads of redpaxos have OWN_FLAG.
     carries_answers = hasattr(thread, OWN_FLAG) and thread.name.startswith(_ANSWERING_THREADS)
     return not carries_answers
 

@@ -63,10 +63,10 @@ class SessionHandle:
             size_bytes = thread.posted_bytes + sessions.open_bytes
             if count < _WAITING_COUNT and size_bytes < _WAITING_BYTES:
                 return
-            thread.check_process()
+            thread.check_process()  # Raises in a forked process, where no operation would ever end.
             if deadline is None:  # Only now, so that a call that finds room reads no clock.
                 deadline = time.monotonic() + timeout
-            if not can_wait():  # Then the operation is let in beyond the limit, on purpose.
+            if not can_wait():  # No answer can arrive while this thread waits, so the operation exceeds the limit.
                 return
             left = deadline - time.monotonic()
             if left <= 0:
@@ -147,6 +147,7 @@ class RollCall:
         heading = convert(report, _Heading)
         self.actors.update((heading.node, kind) for kind in heading.actors)
         self.members.update(heading.members)
+        # Only an acceptor's report has this field.
         if heading.admitted:
             self.voters.add(heading.node)
         return self.reports.setdefault((heading.node, heading.kind), report) is report

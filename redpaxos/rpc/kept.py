@@ -53,7 +53,7 @@ class ClientLocks:
         return all(reply.done() for reply in present)
 
     async def prepare_close(self) -> None:
-        """Tell all holders that their claims are lost, and wait for the removals that are under way."""
+        """Tell all holders that their claims are lost, because the client closes, and wait for the removals."""
         for kept in list(self.kept):
             kept.set()
         await self.finish_removals()

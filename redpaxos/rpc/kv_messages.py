@@ -152,6 +152,7 @@ def expect(result: KeyValueResult, kind: type[Result]) -> Result:
 
 def needed_release(command: KeyValueCommand) -> tuple[int, str]:
     """Return the first release of redpaxos that executes the command, and that feature's name for an error message."""
+    # The oldest release is 1, and no message has to name its features.
     if isinstance(command, Add | ClaimFree):
         return CLAIM_RELEASE, f"the command {type(command).__name__}"
     operations = (*command.then, *command.otherwise) if type(command) is Transaction else (command,)
@@ -164,4 +165,5 @@ def is_ephemeral(command: KeyValueCommand) -> bool:
         return any(map(is_ephemeral, (*command.then, *command.otherwise)))
     if type(command) is Expiring:
         return is_ephemeral(command.write)
+    # ClaimFree always writes such keys. The other commands do so if their field says it.
     return type(command) is ClaimFree or getattr(command, "ephemeral", False)

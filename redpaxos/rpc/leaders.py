@@ -105,6 +105,7 @@ class LeaderFinder:
                     return answer.proposer
             return None
 
+        # _hear() listens before ask() does, so each answer is in `_heard` by the time that `accept` is called.
         if first_that(wanted) is None:
             target = PROPOSERS if is_asking else ""  # Without a target, ask() only listens.
             await self._connection.ask(target, FindLeader(), until, accept=lambda *_: first_that(wanted))
@@ -204,7 +205,7 @@ class LeaderFinder:
                 if answer.kind in (OutcomeKind.NOT_DONE, OutcomeKind.UNKNOWN):
                     # While an attempt is open, transfer() makes an OutcomeUnknownError of this.
                     raise NotDoneError(answer.reason)
-                return answer.kind is OutcomeKind.DONE
+                return answer.kind is OutcomeKind.DONE  # Otherwise the node leads no more, and transfer() searches.
         return False
 
     def _hear(self, source: str, message: WireMessage) -> None:
@@ -222,6 +223,7 @@ class LeaderFinder:
         self.last_heard_at = self._loop.now
         self._heard.pop(source, None)  # So that the new answer comes last.
         self._heard[source] = _LastAnswer(self._question_count, proposer, message.leader)
+        # A new leader's announcement may list no members. The owner then stays the same.
         self._owner_name = first_ballot_owner(message.members) or self._owner_name
         if source == self._owner_name:
             self.owner = proposer

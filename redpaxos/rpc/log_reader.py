@@ -56,6 +56,7 @@ class LoggedSlot(Struct, frozen=True):
 
 def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
     """Return the contents of a slot in the form that callers get."""
+    # The slot has one revision for each of its commands, in their order. Other actions have none.
     revisions = iter(chosen.revisions)
     actions = tuple(
         LoggedCommand(next(revisions), action.id, action.value) if isinstance(action, Command) else action
@@ -90,16 +91,18 @@ class LogReader:
             for entry in page.entries:
                 yield entry
                 revision = entry.revision + 1
-            # A node is behind if it lacks a revision that this client was told of. A node that the caller names may be.
+            # A node is behind if it lacks a revision that this client was told of. A node that the caller has named
+            # never counts as behind, because the caller wants that node's view.
             is_behind = not node and page.end_revision <= self._reads.told_revision
+            # The time limit runs only while the nodes are behind and give nothing.
             if page.entries or not is_behind:
                 budget.renew()
-            if revision >= page.end_revision:
+            if revision >= page.end_revision:  # All that this node has is read.
                 if not is_behind and not follow:
                     return
                 question = ReadLog(waiting, max(revision, page.end_revision), waits=True)
                 self._await_entries(source, question, budget if is_behind else None)
-            # Nodes that are behind share one time limit, but each gets the time for a page.
+            # After a node that is behind, the next read gets the rest of the budget, but at least the time for a page.
             seconds = max(budget.left, min(timeout, PAGE_SECONDS)) if is_behind else timeout
 
     def _await_entries(self, source: str, question: ReadLog, budget: TimeBudget | None) -> None:
@@ -174,6 +177,7 @@ class LogReader:
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:
         """Return the node that has answered, and its page of the group's entries from this revision on."""
         check_type("node", node or "", str)
+        # The answer repeats the number, so a random one tells it from the answers to other questions.
         question = ReadLog(secrets.randbits(60), revision)
         return self._thread.run(self._reads.read_page, group, question, LogPage, node, timeout)
 

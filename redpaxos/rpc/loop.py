@@ -67,7 +67,7 @@ class Loop:
         self._is_closed = True
         for task in list(self._tasks):
             self._step(task, NotDoneError(CLOSED))
-            self.cancel(task)
+            self.cancel(task)  # The task may have caught the error, and wait again.
         self._timers.clear()
 
     def at(self, due: float, act: Callable[[], object]) -> Timer:

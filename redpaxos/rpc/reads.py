@@ -74,6 +74,7 @@ class Reads:
             leader = None
             if needs_leader:
                 leader = leaders.leader or await leaders.find(leads, deadline)
+            # A search that finds no leader has used up the time, so nothing is sent in that case.
             if leader is not None:
                 target = leader.node
             else:
@@ -94,6 +95,7 @@ class Reads:
             asked = f"node {node} could not" if node else "no node could"
             advice = "redpaxos status shows the leader, and which nodes have no state"
             raise NotDoneError(f"{asked} answer within {timeout} s: {advice}")
+        # A proposer has answered during this call, so the connection works, and only a leader is missing.
         if needs_leader and leaders.last_heard_at >= began:
             problem = f"no quorum answered within {timeout} s, though node {leaders.last_heard_node} is up"
             raise NotDoneError(f"{problem}: redpaxos status shows which are not")
@@ -120,6 +122,7 @@ class Reads:
             other = self._connection.other_cluster
             if other is not None and loop.now - other.first_heard_at >= self.patience_seconds:
                 raise self._connection.silence("the watch has ended")
+            # The node has failed the watch, so the next try uses the other kind: the leader, or any node.
             if self._any_node == target:
                 self._any_node = ""
                 self._waits_at_leader = not self._waits_at_leader
@@ -209,8 +212,9 @@ class Reads:
         if not isinstance(answer, Answer):
             return None
         if answer.known:
+            # The answer reflects the slots below `end_slot`. A later read with "session" must reflect them too.
             self._connection.seen_slot = max(self._connection.seen_slot, answer.end_slot)
-        elif answer.body:
+        elif answer.body:  # An answer that is not `known` has a body only to say why the query is refused for good.
             raise RejectedError(answer.body.decode(errors="replace"))
         return answer
 

@@ -223,7 +223,7 @@ class ClientThread:
                 await loop.sleep(deadline)  # ask() returns at the first answer, and collect() gets the others.
             finally:
                 connection.stop_listening(topic, collect)
-            if timeout > 0 and not sent.done():
+            if timeout > 0 and not sent.done():  # With a timeout of 0, ask() does not even try to send.
                 raise connection.silence("cannot ask the nodes")
 
         def end_chain() -> None:
@@ -292,6 +292,7 @@ class ClientThread:
             return 0.0
         # The count changes before the look at the inbox, so a post is either seen here or wakes the thread.
         self._sleep_count += 1
+        # A busy client wakes by itself in a moment, so the operations that come until then travel together.
         self._is_gathering = has_new_operations and self.engine.sessions.open_count >= _GATHER_COUNT
         seconds = 0.0 if inbox else due - time.monotonic()
         return min(seconds, _GATHER_SECONDS) if self._is_gathering else seconds
@@ -392,6 +393,7 @@ class _ExitHandler:
         """At the exit, give up the locks that are left, and then end the nodes of this process."""
         if self._is_ending:
             _prepare_exit(is_last=True)
+            # The newest node ends first. A weak method gives None once its node is collected.
             for method in reversed(AFTER_LAST_UNLOCK):
                 if (end := method()) is not None:
                     end()

@@ -28,6 +28,7 @@ class KeepAliveTimer:
 
     def is_in_doubt(self) -> bool:
         """Return whether the silence has lasted so long that the cluster may have ended the session."""
+        # `confirmed_at` counts too, because a session that has just been opened has no `heard_at` yet.
         return self._loop.now > max(self.heard_at, self.confirmed_at) + SURE_PART * self._ttl
 
     def start(self) -> None:

@@ -51,6 +51,7 @@ class ResendTimer:
         `is_opening` says that the request for a session has no answer yet.
         """
         self.timer = None
+        # An operation that was sent during this round has not had a whole round yet.
         late = [pending for pending in unanswered if pending.resend_round < self.round]
         was_answer_due = bool(late) or is_opening
         is_leader_silent = was_answer_due and not self.has_progressed

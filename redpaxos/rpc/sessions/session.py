@@ -107,7 +107,7 @@ class ClientSession:
         pending.deadline = loop.now + pending.timeout
         self._window.waiting[pending] = None
         if pending.is_ephemeral:
-            self.ephemerals.add(pending.machine)  # It is never removed, since any key of the machine may remain.
+            self.ephemerals.add(pending.machine)  # For good: the client does not track when such keys are deleted.
         if not self._is_flush_due:
             self._is_flush_due = True
             loop.soon(self._flush)
@@ -158,7 +158,7 @@ class ClientSession:
         elif not self.number:
             if not self._nonce:  # Otherwise the session is asked for already, and the answer brings the next flush.
                 self._open(self._leader)
-        elif self._keep_alive.is_in_doubt():
+        elif self._keep_alive.is_in_doubt():  # The silence was so long that the cluster may have ended the session.
             self._confirm(self._leader)
         else:
             admitted = window.admit(window.waiting, self._loop.now)
@@ -182,6 +182,7 @@ class ClientSession:
         """Ask the leader for a session. A repetition has the same nonce, so the answer to either request will do."""
         self._nonce = self._nonce or next(self._connection.numbers)
         self._resending.start()
+        # The cluster takes the `ttl` in milliseconds.
         request = OpenSession(self._connection.name, self._nonce, int(self._ttl * 1000))
         self._send(leader, (request,), next(self._connection.numbers))
 
@@ -234,7 +235,7 @@ class ClientSession:
         if is_leader_silent:
             self._leave_leader(pause_seconds=0.0)
         elif late:
-            self._send_operations(self._leader, late)
+            self._send_operations(self._leader, late)  # This starts the next round too.
         else:
             self._resending.start()
 
@@ -244,6 +245,8 @@ class ClientSession:
             self.number = 0  # The cluster ends the session by itself, and the next operation opens a new one.
         if not self.number:
             return  # _note_opened() starts the timer again.
+        # An operation that is answered soon renews the session as well. A call to a user's machine may take long, so
+        # the keep-alive is sent if there are only such calls, or no operations at all.
         if self.ephemerals and self._window.has_only_calls:
             self._window.waiting[PendingOperation(is_internal=True)] = None
         self._flush()
@@ -309,6 +312,7 @@ class ClientSession:
             elif result.session != self.number:
                 continue  # The result is for another session of this client, or for one that has ended.
             elif result.kind is _EXPIRED:
+                # A result covers consecutive operations from `number` on, and has one body for each.
                 numbers = range(result.number, result.number + len(result.bodies))
                 expired |= self._window.unanswered.keys() & numbers
             else:
@@ -331,10 +335,10 @@ class ClientSession:
             resending.has_progressed = True
             if number > resending.last_answered:  # noqa: PLR1730 - max() would be a call for each operation.
                 resending.last_answered = number
-            if pending.is_internal:
+            if pending.is_internal:  # Any answer to a keep-alive ends the doubt that holds operations back.
                 keep_alive.confirmed_at = self._loop.now
             if is_done:
-                # The cluster has heard the operation, and cannot have done so before it was first sent.
+                # The cluster has heard of the session at `numbered_at` or later: the operation was first sent then.
                 if pending.numbered_at > keep_alive.heard_at:  # noqa: PLR1730 - as above.
                     keep_alive.heard_at = pending.numbered_at
                 self._end(pending, body)
@@ -347,7 +351,7 @@ class ClientSession:
         if raised is not None:
             # The machine has executed the operation, so its exception is the result of every attempt.
             self._end(pending, CommandRaisedError(raised.reason.decode(), raised.type_name, raised.text))
-        elif kind is ResultKind.REFUSED:
+        elif kind is ResultKind.REFUSED:  # No attempt will ever execute the operation under its number.
             self._end(pending, self._not_done(pending, reason.decode(errors="replace")))
         elif len(pending.attempts) == 1:
             # A rejection speaks of one attempt only: a leader whose settings allow more may have accepted another.
@@ -372,9 +376,10 @@ class ClientSession:
         """
         self.number = 0
         for pending in list(self._window.unanswered.values()):
+            # A keep-alive is of no use to the next session, and has no caller that would see the error.
             if pending.is_internal or not _is_certainly_not_done(pending, expired):
                 self._end(pending, self._connection.doubt(_UNKNOWN))
-        self._window.start_over()
+        self._window.start_over()  # The operations that are left wait for the next session.
 
     def _give_up(self, pending: PendingOperation) -> None:
         """End an operation without an answer: as unknown if it has an open attempt, and otherwise as not done."""

@@ -66,6 +66,7 @@ class ClientSessions:
         cancel_timer(self._idle_timer)
         idle_ttls = [ttl for ttl, session in self._by_ttl.items() if session.is_idle]
         for ttl in idle_ttls[:-_IDLE_COUNT]:
+            # An open session without a known leader could not be closed in the cluster, so it waits for the next check.
             if self._by_ttl[ttl].can_close:
                 self._by_ttl.pop(ttl).close()
         if len(self._by_ttl) > _IDLE_COUNT:

@@ -52,7 +52,8 @@ class Window:
 
     @property
     def has_only_calls(self) -> bool:
-        """Whether all operations, if any, are under way to users' machines, whose methods may be slow to answer."""
+        """Whether all operations, if any, are under way to users' machines, which may be slow to answer."""
+        # The others are keep-alives, which have no machine, and operations of the key-value store.
         return not self.waiting and all(pending.machine not in ("", KEY_VALUE) for pending in self.unanswered.values())
 
     def operations(self) -> tuple[PendingOperation, ...]:
@@ -86,7 +87,7 @@ class Window:
             self._next_number = number + 1
             self._unanswered_bytes = total_bytes
             admitted.append(pending)
-        for pending in admitted:
+        for pending in admitted:  # Only now, because `candidates` may be `waiting` itself.
             del self.waiting[pending]
         return admitted
 
