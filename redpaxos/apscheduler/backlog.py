@@ -44,6 +44,7 @@ class Backlog:
         self._untried = deque(self._timetable().due(now))
         self.listed_at = now
         self.has_met_another = False
+        # A job that has changed is another Due, and so loses its skip.
         self._skipped = {due: self._skipped[due] for due in self._untried if due in self._skipped}
         self._refused_until = {
             job_id: until for job_id, until in self._refused_until.items() if until > time.monotonic()

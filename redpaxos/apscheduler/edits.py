@@ -34,6 +34,7 @@ def without_reserved_runs(job: Job, stored: Stored, set_at: float) -> Value | No
     last_run = stored.last_run
     if last_run is None or not _is_next_run_reserved(job, last_run, now):
         return Value.of(state, set_at)
+    # A trigger computes from its previous run, in its own time zone.
     previous = last_run.astimezone(job.next_run_time.tzinfo)
     # A "now" after the last run keeps the trigger from naming that run again.
     following = job.trigger.get_next_fire_time(previous, max(now, last_run + timedelta.resolution))
@@ -105,6 +106,7 @@ def _are_alike(new: Any, old: Any, made_after: float) -> bool:
             if len(new) != len(old):
                 return False
             return all(_are_alike(one, other, made_after) for one, other in zip(new, old, strict=True))
+        # A cron field's text has the step too, and a zone's text is its name, whichever library made the zone.
         case BaseField() | tzinfo():
             return str(new) == str(old)
         case _:

@@ -121,6 +121,7 @@ class SchedulerHost:
     def free_workers(self, job: Job) -> float:
         """Return how many more runs the job's executor would start now, or infinity if it has no known limit."""
         executor = self._scheduler._executors.get(job.executor)
+        # A scheduler without that executor cannot start the job.
         if executor is None:
             return 0
         is_of_asyncio = hasattr(executor, "_pending_futures")
@@ -187,6 +188,7 @@ class SchedulerHost:
         """Report no more free workers, wait for a call to the store that has begun, and then call `on_end`."""
         self._is_ending = True
         with ExitStack() as stack:
+            # If the call hangs, `on_end` is left out, because it would change the reservations that the call is using.
             if self._lock_job_stores(stack, _END_WAIT_SECONDS):
                 self._on_end()
 
@@ -198,6 +200,7 @@ class SchedulerHost:
         scheduler = self._scheduler
         for name in ("_jobstores_lock", "_executors_lock", "_listeners_lock"):
             setattr(scheduler, name, scheduler._create_lock())
+        # A scheduler with a thread sleeps on this event, which has a lock inside.
         if isinstance(getattr(scheduler, "_event", None), threading.Event):
             scheduler._event = threading.Event()
         for executor in scheduler._executors.values():

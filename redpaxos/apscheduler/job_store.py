@@ -99,6 +99,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         with self._calling():
             # replace() fails if another scheduler has written since the read, and the loop then reads again.
             while (stored := self._timetable().read(job.id)).job is None:
+                # The store remembers the last reserved run of a removed job, and that run must not start again. The
+                # value is None if the job has no later run, and then nothing is stored.
                 value = without_reserved_runs(job, stored, set_at=self._busy.since)
                 if self._timetable().replace(stored, value):
                     return
@@ -110,6 +112,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
 
         Raises JobLookupError if the store does not have the job.
         """
+        # The scheduler calls this for each job that it has just started, to store the job's next run.
         if isinstance(job, ReservedJob):
             return  # The reservation has stored the next run already, and others may have changed the job since.
         with self._calling():

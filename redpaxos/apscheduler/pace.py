@@ -44,6 +44,7 @@ class Pace:
             return True  # The caller has found a free worker for the first job.
         quick_count = 0
         if self.is_last_batch_recent:
+            # The jobs of the last batch that this executor has finished already.
             quick_count = max(0, self._last_batch[job.executor] - self._host.unfinished_count(job))
         return ahead_count < self._host.free_workers(job) + _EXTRA_COUNT * quick_count
 

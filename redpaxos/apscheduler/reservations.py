@@ -79,19 +79,20 @@ class Reservations:
         self._is_cluster_away = False
         self._lacks_worker = False
         try:
-            # An exception may have ended the previous look before these two steps.
+            # An exception may have ended the previous look, and left runs to give back or a batch without an answer.
             self._give_back()
             self._send()
             if not self._confirmed:
                 self._reserve_batch(now)
-            if not self._lacks_worker:  # A wait for a worker does make runs late, so it does not count as looking.
+            # Only end() extends the time of looking. A wait for a worker does make runs late, so it extends nothing.
+            if not self._lacks_worker:
                 self._looking.end()
             yield from self._hand_over()
             self._give_back()
         except RedpaxosError as error:
             # An exception from here would end the scheduler's thread.
             _log.error("no job is started until the cluster answers: %s", error)
-            self._looking = Streak(_BREAK_SECONDS)
+            self._looking = Streak(_BREAK_SECONDS)  # The time without a cluster is a break, and makes runs late.
             self._is_cluster_away = True
             with suppress(RedpaxosError):  # If the picks stay, any scheduler removes them once they are old.
                 self._backlog.clear()
@@ -109,7 +110,8 @@ class Reservations:
         if has_jobs_left or are_all_workers_busy:
             return soon  # A further job could not start before that, so there is no need to read the next run.
         try:
-            self._looking.begin()
+            self._looking.begin()  # This read counts as looking, as in look().
+            # The jobs that were due at the last listing have been tried, so only a later run is a reason to wake.
             next_run = self._timetable().next_run(self._backlog.listed_at)
         except RedpaxosError:
             return soon
@@ -123,7 +125,7 @@ class Reservations:
         Such runs are left if an exception, for example from a signal handler, has ended a look.
         """
         try:
-            self._send()
+            self._send()  # A batch without an answer may be reserved, and only its answer allows giving it back.
             self._give_back()
             self._backlog.clear()
         except RedpaxosError as error:
@@ -222,7 +224,7 @@ class Reservations:
         job.set_at = value.set_at
         # So the job's `fate` will tell whether the executor has taken the runs.
         self._host.watch_executor(job)
-        if not job.run_times:
+        if not job.run_times:  # The job's run is after `now`, as when the clock was put back since the listing.
             return None
         return _Reservation(job, Move(stored, following, job.run_times[-1]))
 
@@ -281,13 +283,14 @@ class Reservations:
             job = reservation.job
             if self._host.is_stopped or not self._host.has_executor(job):
                 continue  # _give_back() returns the job's runs to the store.
-            self._looking.end()
+            self._looking.end()  # Submitting the jobs before this one counts as looking too.
             extend_grace_time(job, self._looking.since)
-            # The scheduler asks the trigger again, and removes the job if there is no next run. A trigger with jitter
-            # may then name no next run although the reservation has stored one.
+            # The scheduler asks the trigger again, and removes the job if there is no next run. `finished` makes the
+            # store ignore that removal. This includes a trigger with jitter, which may name no next run the second
+            # time, although the reservation has stored one.
             may_be_removed = reservation.move.following is None or getattr(job.trigger, "jitter", None)
             self.finished = job.id if may_be_removed else None
-            with self._host.removable(job):
+            with self._host.removable(job):  # So that removal finds the job even during a shutdown.
                 yield job
             self.finished = None
             if job.fate is Fate.REFUSED:
@@ -302,7 +305,7 @@ class Reservations:
             # A reservation is removed only after its undoing, so that the next look tries again after an exception.
             reservation = self._confirmed[0]
             if reservation.job.fate is not Fate.TAKEN:
-                reservation.job.fate = Fate.REFUSED
+                reservation.job.fate = Fate.REFUSED  # From now on no executor takes the job.
                 self._undo(reservation)
             self._confirmed.popleft()
 
@@ -314,7 +317,7 @@ class Reservations:
         """
         timetable = self._timetable()
         was_asked_before = reservation.may_be_undone
-        reservation.may_be_undone = True
+        reservation.may_be_undone = True  # This stays if undo() gets no answer, and so raises.
         if timetable.undo(reservation.move, reservation.revision):
             return
         if was_asked_before:
@@ -333,6 +336,7 @@ def _store_runs_as_jobs(timetable: Timetable, reservation: _Reservation) -> None
     for run in job.run_times:
         single = {**state, "id": f"{job.id}@{text_of(run)}", "trigger": DateTrigger(run, UTC), "next_run_time": run}
         try:
+            # This writes only if the id is unknown to the store, so a repetition does not add the run twice.
             timetable.replace(Stored(single["id"], job=None, last=None), Value.of(single, job.set_at))
         except RejectedError as error:
             _log.error("the run of job %.100r at %s is left out: %s", job.id, run, error)

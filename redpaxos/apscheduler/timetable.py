@@ -157,6 +157,7 @@ class Timetable:
             results = [expect(result, Found) for result in expect(answer.result(), Branch).results]
             # A result with `more` had no room for its key in the answer.
             items = [next(iter(found.items), None) for found in results if not found.more]
+            # The reads alternate between job/ID and last/ID. Only reads at the end can have been left out.
             jobs = items[::2]
             last_runs = items[1::2]
             fitting = list(map(Stored, job_ids, jobs, last_runs))

@@ -88,7 +88,7 @@ async def _settled(future: Reply[Any], timeout: float | None) -> None:
     seconds = FOREVER_SECONDS if timeout is None else min(timeout, FOREVER_SECONDS)
     timer = loop.call_later(seconds, _settle, settled)
     try:
-        if not future.done():
+        if not future.done():  # Checked after `wake` is added, because a future that was settled before calls no waker.
             await settled
     finally:
         future.wakers.pop(wake, None)
@@ -109,6 +109,7 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
     # wait_for() calls this function in place of sleeping. A waiting greenlet must not refer to the loop, or a task
     # without other references would never be collected.
     context.run(YIELD_TO_LOOP.set, lambda future, timeout: loop_side.switch((future, timeout)))
+    # A call that begins to acquire a lock puts its holding into ACQUIRING.
     context.run(ACQUIRING.set, None)  # The copy may name the lock of an outer call, which started this task.
     worker.gr_context = context
     try:
@@ -227,6 +228,7 @@ async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = 
         if not reply.finish(error=error):  # The function has ended just before the cancellation.
             _, its_error = reply.outcomes[0]
             if its_error is None:
+                # `discard` may block too, so it must not run on the event loop.
                 start_thread("redpaxos-blocking", partial(discard, reply.take()))
         raise
     return reply.take()

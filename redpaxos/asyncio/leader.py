@@ -59,6 +59,7 @@ class Leader(AsyncWrapper[locks.Leader]):
             raise RejectedError(f"work must be a coroutine function that takes a term, found {reprlib.repr(work)}")
         self._loop = asyncio.get_running_loop()
         self._work = work
+        # The work of each term runs in a copy of this context, and so sees the caller's context variables.
         self._context = copy_context()
         super().__init__(locks.Leader(store, name, self._run_work, holder))
         self._abandon = partial(self._wrapped.stop, timeout=0)  # Is called if the `async with` fails to begin.
@@ -89,7 +90,7 @@ class Leader(AsyncWrapper[locks.Leader]):
             self._wrapped.stop(timeout=0)
             return
         await self.stop()
-        # If the cluster is away, the campaign's task is still waiting for an answer.
+        # If the cluster is away, the campaign's task is still waiting for an answer, and must not outlast the `with`.
         campaign = self._campaign()
         if campaign is not None:
             campaign.cancel()
@@ -134,10 +135,11 @@ class Leader(AsyncWrapper[locks.Leader]):
         if term.stop.is_set():
             term.stop.set()  # The event was set before it had cancel(). Setting it again calls that.
         try:
+            # In a greenlet, wait_for() lets the event loop run, and raises the cancellation of the campaign's task.
             wait_for(ended)
         except asyncio.CancelledError:
             # The campaign is cancelled. It must not resign while the work runs.
-            self._wrapped.stop(timeout=0)
+            self._wrapped.stop(timeout=0)  # Sets the term's `stop`, which cancels the work.
             while not task.done():
                 with suppress(asyncio.CancelledError):
                     wait_for(ended)

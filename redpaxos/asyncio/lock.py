@@ -61,6 +61,7 @@ class _NotingCaller(partial[Any]):
     """
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        # Only acquire() begins a flow. A release may run in the collector, where that is not safe.
         if self.__name__ == "acquire":  # type: ignore[attr-defined]
             begin_flow()  # So the lock recognises the tasks that this task starts while it holds the lock.
         return super().__call__(_current_task(), *args, **kwargs)

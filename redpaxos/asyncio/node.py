@@ -84,6 +84,7 @@ class Node(Generic[Connecting]):
         if self._started is None:
             starting = asyncio.get_running_loop().run_in_executor(None, self._serve)
             try:
+                # The shield keeps a cancellation from cancelling `starting`, whose node would then be lost.
                 self._started = await asyncio.shield(starting)
             except asyncio.CancelledError:
                 # The thread goes on, and nothing else would stop its node.

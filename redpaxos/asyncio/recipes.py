@@ -78,6 +78,7 @@ class QueueItem(AsyncWrapper[recipes.QueueItem]):
 
     def __init__(self, behind: recipes.QueueItem) -> None:
         super().__init__(behind)
+        # aenter_held() calls this to give the item back, if an exception interrupts the start of an `async with`.
         self._abandon = behind._abandon  # noqa: SLF001 - its twin.
         self.id = behind.id
         self.value = behind.value

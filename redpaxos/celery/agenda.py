@@ -57,7 +57,8 @@ class Agenda:
                 self._push(name, begin + seconds)
                 continue
             send(entry)
-            # Beat replaces an entry that it has sent. An entry that was not sent knows itself when to try again.
+            # Beat replaces an entry that it has sent. An entry that was not sent is asked again at once, and then
+            # answers with the time of its retry.
             was_sent = schedule[name] is not entry
             self._push(name, begin + seconds if was_sent else begin)
             return 0

@@ -48,7 +48,7 @@ class DatabaseScheduler(Scheduler):
 
     def install_default_entries(self, data: Any) -> None:
         """Write Celery's own task into its row, as django-celery-beat does."""
-        if self.app.conf.result_expires:
+        if self.app.conf.result_expires:  # The task deletes expired results. Its times are django-celery-beat's.
             cleanup = {
                 "task": "celery.backend_cleanup",
                 "schedule": crontab(minute="0", hour="4"),
@@ -74,6 +74,7 @@ class DatabaseScheduler(Scheduler):
             return
         if entry.row.is_one_off:
             self._retire(entry)
+        # The note has the time of this sending now.
         elif sent_at := self._row_notes.since(entry.row):
             with self._tables.logging_errors():
                 self._tables.count_run(entry.row, sent_at)
@@ -112,11 +113,12 @@ class DatabaseScheduler(Scheduler):
     def _resume(self) -> None:
         """Schedule the enabled rows, each from when it was last sent, by whichever host."""
         begin = self._now()
+        # How far the tables had got before the rows are read. From that, the notes tell which rows are new or edited.
         reading = Reading(self._edited_at, self._tables.last_id())
         rows = self._tables.read(self.app, self._failures)
         self._reread_at = time.monotonic() + _REREAD_SECONDS
         now = self._now()
-        self._ticked_at = now
+        self._ticked_at = now  # So a clock that was put back causes only one reading.
         entries = self._row_notes.resume(rows, reading, self.app, now)
         if entries is None:
             raise SystemExit("beat stops: the lock was lost")
@@ -129,12 +131,13 @@ class DatabaseScheduler(Scheduler):
                     self._tables.disable_expired(entry.row)
         self._agenda = self._new_agenda()
         end = self._now()
+        # Ignore edits for a while, so that frequent edits cannot keep beat from sending.
         self._rest_from = end
         self._rest_until = end + min(_REST_FACTOR * (end - begin), _LONGEST_REST)
 
     def _retire(self, entry: RowEntry) -> None:
         """Disable a one-off row that was sent. Until that is done, its note keeps it from being sent again."""
-        # The entry stays in the schedule, because the agenda has its name.
+        # The entry stays in the schedule, because the agenda has its name. With this `retry_at` it is never due.
         self.schedule[entry.name].retry_at = time.monotonic() + FOREVER_SECONDS
         with self._tables.logging_errors():
             if self._tables.disable_spent(entry.row, self._row_notes.since(entry.row)):

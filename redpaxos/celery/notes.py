@@ -80,7 +80,7 @@ class TaskNotes:
         An entry whose timetable raises an error is taken out of the schedule. Returns False if the lock was lost.
         """
         found = self._notes.read(self._prefix)
-        # The next two dicts have the keys beat/LOCK/##DIGEST: what other hosts have noted, and what this host has.
+        # Both by the key beat/LOCK/##DIGEST: `former` has the noted timetables, and `current` has this host's.
         former = {key: _decode_timetables(value) for key, value in found.items() if self._has_timetables(key, value)}
         current: dict[str, str] = {}
         changes: dict[str, bytes] = {}
@@ -98,6 +98,7 @@ class TaskNotes:
                 # A task counts as sent now if a wrong clock has noted it, or if only a new timetable makes it due.
                 if is_ahead(name, entry.last_run_at, now) or (is_new and is_due(entry)):
                     entry.last_run_at = now.astimezone(entry.last_run_at.tzinfo)
+                # Also a task without a note gets one, so that its time does not count anew on each host.
                 if entry.last_run_at != noted:
                     changes[key] = _text_of(entry.last_run_at)
                 schedule[name] = entry

@@ -109,15 +109,16 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         Raises RejectedError if the return annotation shows that Celery would fail the task after its work.
         """
         classes = result_classes(self.run, self._is_fine_for_celery)
+        # Records are dataclasses, Structs, named tuples and models. `once` can store them, but Celery may not.
         records = list(filter(has_fields, classes))
-        # If Celery can write one of these classes, that class may convert the others.
+        # One record that Celery can write is enough, because it may hold the others, and convert them itself.
         is_unwritable = bool(records) and not any(map(self._is_fine_for_celery, records))
         if is_unwritable and not _dumps_models(self.run):
             advice = "return a dict, or a model of pydantic with the option pydantic=True"
             raise RejectedError(
                 f"the result of {self.name} has the class {records[0].__name__}, which Celery cannot store: {advice}"
             )
-        # Celery's own backend would change a result in the same way.
+        # A result without an exact form may come back changed by JSON, as it would from Celery's own backend.
         return ResultCodec(_encode, json.loads, ExactJson(classes), may_change=True)
 
     def _is_fine_for_celery(self, kind: type) -> bool:
@@ -143,9 +144,12 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         can_go_back = self.acks_late and not request.is_eager
         rules = replace(self._rules, wait=self._within_time_limit(self._rules.wait)) if can_go_back else self._rules
         try:
+            # The note keeps the message's id. The sender has chosen that id, and ascii() makes any id fit into JSON.
             job = Job(client_for_jobs(self._cluster), key, rules, self._codec, ascii(request.id))
             result = job.run(work)
         except Exception as error:
+            # `done` is the note of another caller that has done the job. Another message with the same key then fails
+            # with ResultNotStoredError, as a caller of `once` does.
             done = job.done if job else None
             if done and isinstance(error, ResultNotStoredError):
                 request.errbacks = None  # The work is done, so no error callback may undo it.
@@ -188,7 +192,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         """Return the result, or a stand-in if Celery would fail the task because it cannot store or send the result."""
         request = self.request
         try:
-            if self._stores_result() or request.chord:
+            if self._stores_result() or request.chord:  # A chord collects its results in the backend in any case.
                 _try_to_write(self.backend.prepare_value(result), _serializer_of(self.backend))
             next_in_chain = (request.chain or ())[-1:]  # Celery keeps the rest of a chain in reverse order.
             for following in (*(request.callbacks or ()), *next_in_chain):
@@ -238,7 +242,8 @@ def _comes_again(job: Job | None, error: Exception) -> bool:
         return isinstance(error, NotDoneError | OutcomeUnknownError | SoftTimeLimitExceeded)
     if job.has_finished:
         return True  # The work has succeeded, and only storing its result has failed.
-    # The successor of a worker that was replaced may have succeeded. But a retry has sent a message of its own.
+    # The work has raised an error. If another worker has taken the job over, that worker may have succeeded, so the
+    # message comes again to find out. Not so after a TaskPredicate: a Retry has sent a message of its own.
     return job.was_replaced and not isinstance(error, TaskPredicate)
 
 

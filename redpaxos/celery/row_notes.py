@@ -101,13 +101,14 @@ class RowNotes:
         entries = {}
         for row in rows:
             known = self._known.get(row.id)
-            # A disabled row keeps its time in a note. A disabled one-off row needs no note, because it is sent again
-            # once it is enabled, and there may be many such rows.
+            # This note stays if the row is disabled or cannot be scheduled, and keeps the row's time. A one-off row
+            # needs no such note, because it is sent again once it is enabled, and there may be many such rows.
             if not row.is_one_off:
                 notes[row.id] = _Note(timetable="", since=known.since if known else row.last_run_at)
             if row.task:
                 with self._failures.contain(row.task["name"], "is left out, because its time cannot be computed"):
                     entry = RowEntry(app=app, row=row, **row.task)
+                    # An edit without a sign, or with a time in the future, counts as made now.
                     edited_at = min(now, self._edit_of(row, reading) or now)
                     notes[row.id] = self._resume(entry, app.timezone, now, edited_at)
                     entries[entry.name] = entry
@@ -176,6 +177,8 @@ class RowNotes:
             # A row that was edited or enabled is not due for the times before the edit.
             since = edited_at if since is None else max(since, edited_at)
             _count_from(entry, since, zone)
+        # Without a note, the row's own count of runs tells whether it was sent. With one, a new timetable lets a
+        # one-off row be sent again.
         if known is None:
             return _Note(timetable, since, is_spent=row.is_one_off and row.has_run)
         return _Note(timetable, since, is_spent=known.is_spent and not has_new_timetable)
@@ -205,6 +208,7 @@ def _counts_since(entry: RowEntry, known: _Note | None, now: datetime) -> dateti
     # Django's own scheduler may have sent the row, before this scheduler or in between.
     if row.last_run_at and row.last_run_at <= now + CLOCK_ERROR:
         times.append(row.last_run_at)
+    # Of Celery's timetables, only an interval has `run_every`.
     is_interval_with_start = row.starts_at is not None and hasattr(entry.schedule, "run_every")
     if not times and is_interval_with_start:
         return None

@@ -99,6 +99,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         try:
             guard = self._cluster.guard(lock, int(token))  # Lets a write succeed only while the lock is held.
             self._open(Notes(self._cluster.kv, guard, lock))
+            # Schedule Celery's own tasks, and then those of the settings.
             self.install_default_entries(self.schedule)
             self.update_from_dict(self.app.conf.beat_schedule)
             self._resume()
@@ -187,7 +188,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
 
     def _note_refused(self, entry: Any) -> None:
         """Take back the note that the task is sent, because the broker has refused the task."""
-        self._task_notes.write(entry.name, entry.last_run_at)
+        self._task_notes.write(entry.name, entry.last_run_at)  # This entry still has the time of the run before.
 
     def _follow_changes(self) -> None:
         """Read the notes again if the clock was put back. Each tick begins with this."""
@@ -216,6 +217,8 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         """Return whether the broker has certainly not got the task: it was not there, or has answered with an error."""
         connection = self.connection
         while error is not None:  # Celery and kombu wrap the broker's error in errors of their own.
+            # A channel error is the broker's answer. Some transports count an error as both kinds, and a connection
+            # that broke may have delivered the task.
             is_of_connection = isinstance(error, connection.connection_errors)
             is_answer = isinstance(error, connection.channel_errors) and not is_of_connection
             if is_answer or isinstance(error, ConnectionRefusedError):

@@ -73,7 +73,7 @@ class ExactJson:
         if (names := _fields_of(kind)) is not None:
             return {name: self._written(getattr(value, name)) for name in names}
         if is_model(kind):
-            return self._written(value.__getstate__())
+            return self._written(value.__getstate__())  # The state that pickle uses, which no validator changes.
         if issubclass(kind, PurePath):
             return str(value)
         try:  # What is left may be a class that msgspec knows, such as a date. Trying it out shows that.

@@ -126,7 +126,7 @@ class Job:
 
     def run(self, work: Callable[[], T]) -> T:
         """Return the stored result, or do the work."""
-        with self._note:
+        with self._note:  # _begin() takes the job's lock, and the end of the `with` gives it up.
             if (done := self._begin()) is not None:
                 return cast(T, self._result_in(done))
             try:
@@ -138,7 +138,7 @@ class Job:
                         f"the function of {self._key!r} returned a coroutine: put `once` directly above the `async def`"
                     )
                 self._leave_work()
-            except BaseException as error:  # Any end takes the token out, but only an Exception deletes the note.
+            except BaseException as error:  # The note is deleted only after an Exception; see _leave_work().
                 if self._leave_work(error):
                     self._fail()
                 raise
@@ -148,7 +148,7 @@ class Job:
         """Return the stored result, or await the work."""
         from redpaxos.asyncio.bridge import run_in_greenlet
 
-        self._note.may_block = False
+        self._note.may_block = False  # The end of the `with` runs on the event loop, and must not wait there.
         with self._note:
             if (done := await run_in_greenlet(self._begin)) is not None:
                 return cast(T, self._result_in(done))
@@ -156,7 +156,7 @@ class Job:
                 self._enter_work()
                 result = await work()
                 self._leave_work()
-            except BaseException as error:  # Any end takes the token out, but only an Exception deletes the note.
+            except BaseException as error:  # The note is deleted only after an Exception; see _leave_work().
                 if self._leave_work(error):
                     await run_in_greenlet(self._fail)
                 raise
@@ -186,7 +186,8 @@ class Job:
         note = self._note
         note.read()
         outdated = note.known if self._is_outdated(note.known) else None
-        # A failed start updates `known`, so each turn sees what the last holder of the lock has left.
+        # The caller tries to start until the job has a result that counts. A failed start updates `known`, so each
+        # turn sees what the last holder of the lock has left.
         while not _is_done(note.known) or note.known == outdated:
             if not note.acquire(self._rules.wait):
                 raise NotDoneError(f"another caller still runs {self._key!r} after {self._rules.wait} s")
@@ -216,12 +217,13 @@ class Job:
             # The note was read before this caller had the lock, and the worker may have finished since.
             if self._note.is_unchanged():
                 self._note.release()
+                # A job may have a second key for hosts with release 3, and the user has to delete both.
                 keys = " and ".join(["that key", *map(repr, self._note.keys[1:])])
                 raise WorkerDiedError(
                     f"a worker started {self._key!r} and left no result: delete {keys} to run the job again",
                     request_id="",
                 )
-            return False
+            return False  # is_unchanged() has read the present note, which _begin() looks at next.
         self._start = Note("started", self._note.token)
         # The note must outlast any work. With `keep` it still gets a ttl, the longest there is. So a cluster that is
         # too old for a ttl refuses before the work, and not when the result is stored.
@@ -258,6 +260,8 @@ class Job:
 
         Raises LockLostError if another caller has replaced the note first.
         """
+        # replace() sets `known`: to `last` if it has written, and otherwise to what the cluster has. So the loop
+        # repeats only if the lock was lost and the note is still this caller's.
         while self._note.known == self._start:
             # If the lock was lost, the work still counts unless another caller has started since.
             self._note.acquire_again()

@@ -69,7 +69,7 @@ def key_of_all_arguments(prefix: str, function: Callable[..., Any]) -> Callable[
     def key_of(*args: Any, **kwargs: Any) -> Key:
         arguments = _plain(_by_name(signature, args, kwargs))
         text = _checked(prefix + saferepr(arguments), [arguments])
-        return Key(text, text)
+        return Key(text, text)  # Release 3 made no such keys, so there is no second form.
 
     return key_of
 
@@ -103,9 +103,11 @@ class _PlainFormatter(Formatter):
 
     def convert_field(self, value: Any, conversion: str | None) -> Any:
         self.values.append(value)
+        # `!r` and `!s` make text of the value here, so format_field() would come too late to make it plain.
         return super().convert_field(self._made_plain(value) if conversion else value, conversion)
 
     def format_field(self, value: Any, format_spec: str) -> Any:
+        # A format such as `.2f` or `s` is meant for the value's own type, so that value stays as it is.
         return super().format_field(value if format_spec else self._made_plain(value), format_spec)
 
     def _made_plain(self, value: Any) -> Any:
@@ -128,6 +130,7 @@ def _plain(value: Any, holders: tuple[int, ...] = ()) -> Any:
     if kind is float and value.is_integer():
         return int(value)
     if kind is Decimal and _can_be_written_out(value):
+        # So 7.00 prints as 7, and 7.50 as 7.5.
         return int(value) if value == int(value) else Decimal(f"{value:f}".rstrip("0"))
     if kind in (list, tuple, set, frozenset):
         return kind(_plain(member, holders) for member in value)
@@ -205,6 +208,7 @@ def _flaw_in(text: str, parts: list[Any]) -> str:
 
 def _was_passed_as_text(piece: str, parts: list[Any]) -> bool:
     """Return whether a piece of a key comes from the caller's own text, which is no flaw however it looks."""
+    # The key may show a text as it is, or as its repr.
     return any(piece in f"{part}{part!r}" for part in parts if issubclass(type(part), str | bytes))
 
 

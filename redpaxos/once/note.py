@@ -57,6 +57,7 @@ def key_of_note(key: str) -> str:
     printable = whole.encode(errors="replace").decode()
     if printable == whole and len(_name_of_lock(whole)) <= NAME_LENGTH:
         return whole
+    # The beginning is for people who list the keys, and the digest keeps the jobs apart.
     return f"{printable[:100]}#{sha256(whole.encode(errors='surrogatepass')).hexdigest()}"
 
 
@@ -95,6 +96,7 @@ class LockedNote:
     def token(self) -> int:
         """The fencing token, or 0 unless the locks of all keys are held."""
         tokens = [holding.token for holding in self._holdings.values()]
+        # Tokens are revisions of one store, so the highest is above that of every earlier holder of either lock.
         return max(tokens) if all(tokens) else 0
 
     @property
@@ -167,10 +169,12 @@ class LockedNote:
         Otherwise learn the stored note. If that is the known one, the lock was lost, and this caller lets go of it.
         """
         conditions = [holding.guard for holding in self._holdings.values()]
+        # A missing key compares equal to the empty value.
         conditions += (Condition(key, Subject.VALUE, "=", value) for key, value in self._values.items())
         outcome = self._until_answered(conditions, writes)
         if not outcome.succeeded:
             before = self._values
+            # Each result is the Get of one key, and has one item or none.
             self._learn_from([next(iter(cast(Found, found).items), None) for found in outcome.results])
             if self._values == before:
                 self.release()  # The note is the same, so the condition that failed was the guard of a lock.
@@ -179,6 +183,7 @@ class LockedNote:
     def _until_answered(self, conditions: list[Condition], writes: list[Operation]) -> Branch:
         """Send the transaction until the cluster answers. If its conditions fail, the answer has the stored notes."""
         while True:
+            # A repetition is safe: if an earlier transaction has changed the note, the conditions fail.
             with suppress(NotDoneError, OutcomeUnknownError):
                 return self._client.kv.txn(conditions, writes, [Get(key) for key in self.keys])
             self._check_waiting()

@@ -56,11 +56,13 @@ class ResultCodec:
         is_good_enough = is_same or bool(exact) or self._may_change  # Otherwise readers would get a changed result.
         if plain and is_good_enough:
             yield replace(done, result=msgspec.Raw(plain), exact=exact)
+        # Without the plain form the note is shorter, and the reason is what a host with release 3 then reports.
         if exact:
             yield replace(done, exact=exact, why_not_stored="only release 4 and later can read it")
         has_both_forms = bool(plain and exact)
-        if has_both_forms and self._may_change:
+        if has_both_forms and self._may_change:  # The exact form was too large even alone, but the plain one may fit.
             yield replace(done, result=msgspec.Raw(plain))
+        # Without another reason, the caller has come this far because the cluster refused all notes above.
         yield replace(done, why_not_stored=why_not[:200] or "it is larger than 1 MiB")
 
     def result_in(self, note: Note) -> Any:
@@ -115,6 +117,7 @@ def result_classes(function: Callable[..., Any], is_allowed: Callable[[type], bo
     Raises RejectedError for a class whose values cannot be stored, unless `is_allowed` accepts the class. By
     default it accepts none.
     """
+    # msgspec's description of a class has that class as `cls`. Those of int, list and the like have none.
     named = [part for part in _types_in(_return_annotation(function)) if isinstance(getattr(part, "cls", None), type)]
     for part in named:
         if not isinstance(part, CustomType):

@@ -72,6 +72,7 @@ class Barrier:
                 has_passed = self._step(place, deadline)
             except (NotDoneError, OutcomeUnknownError):
                 # Until the deadline, a caller that still has its place waits for the cluster to come back.
+                # A place that was given up has the token 0.
                 is_still_waiting = place.token and deadline.left()
                 if not is_still_waiting or self._store.is_closed:
                     raise
@@ -97,12 +98,13 @@ class Barrier:
             return True
         last = _last_of_group([item for item in items if item.revision > passed])
         if last:
-            self._write_gate(gate, last, deadline)
+            self._write_gate(gate, last, deadline)  # Whether this write wins or another caller's, the next read tells.
             return None
         if deadline.left():
             deadline.await_change(self._gate, found.revision)
             return None
-        # Writing the gate with its old value fails the write of any caller that has counted this place.
+        # The time is over, so delete the place, whose key is `guard.key`. Writing the gate with its old value fails
+        # the write of any caller that has counted this place.
         has_left = self._write_gate(gate, passed, deadline, Delete(place.guard.key))
         return False if has_left else None
 
@@ -118,10 +120,12 @@ class Barrier:
         If that fails, the barrier's next callers remove the gate.
         """
         with suppress(NotDoneError, OutcomeUnknownError):
+            # The caller's outcome is settled already, so the two requests together wait only one round trip.
             leaving: list[Operation] = [Delete(place.guard.key), Get(self._gate), Range(self._places, limit=1)]
             _, gates, places = self._store.txn([], leaving, timeout=ROUND_TRIP_SECONDS / 2).results
             if not expect(places, Found).items:
                 for gate in expect(gates, Found).items:
+                    # The value None deletes the gate, unless a new caller has written the gate meanwhile.
                     self._store.cas(gate.key, None, revision=gate.revision, timeout=ROUND_TRIP_SECONDS / 2)
 
 

@@ -48,6 +48,7 @@ class Counter:
         deadline = time.monotonic() + seconds
         if self._store.release == 1:
             self._store.ls(self._key, limit=0, timeout=seconds)  # A client learns the release from its first answer.
+        # The store has the command Add from CLAIM_RELEASE on, and only for amounts of a limited size.
         can_store_add = self._store.release >= CLAIM_RELEASE and abs(amount) < AMOUNT_LIMIT
         if can_store_add:
             added = self._store.call(Add(self._key, int(amount)), _answer_seconds(seconds, deadline))
@@ -66,7 +67,7 @@ class Counter:
             began = time.monotonic()
             before = self._store.get(self._key, timeout=_answer_seconds(seconds, deadline))
             value = _number(before) + amount
-            revision = before.revision if before else 0
+            revision = before.revision if before else 0  # 0 demands that the key is still missing.
             swap = self._store.cas(self._key, str(value), revision=revision, timeout=_answer_seconds(seconds, deadline))
             if swap.succeeded:
                 return value
@@ -100,7 +101,7 @@ class Ids:
         It takes one command, however many callers there are.
         After NotDoneError or OutcomeUnknownError call it again. After OutcomeUnknownError an id may be skipped.
         """
-        # The store counts the writes of a key.
+        # A key's `version` counts its writes, so each write gives the next id.
         counted = self._store.txn([], [Put(self._key, b""), Get(self._key)], timeout=timeout)
         return expect(counted.results[1], Found).items[0].version
 

@@ -110,5 +110,6 @@ class Deadline:
         Returns False when the time is over, and may do so earlier.
         """
         thread = self._store.session.thread
+        # All rivals wait at the leader, which wakes only one of them for a free key. None means no answer.
         body = thread.run(thread.engine.reads.watch_leader, KEY_VALUE, encode_query(free), self.left())
         return body is not None and bool(expect(decode_answer(body), Found).items)

@@ -109,7 +109,7 @@ class Party:
         if error is None:
             self.leave()
         elif (place := self._place()).token:
-            place.leave(error)
+            place.leave(error)  # Unlike leave(), this raises nothing that would hide the body's exception.
 
     def _place(self) -> Holding:
         """Return the first place that is held, or else the last one."""
@@ -124,9 +124,9 @@ class Party:
         if is_member:
             return
         place = Holding(self._store.session, self._line, self._what)
-        former.give_up()
+        former.give_up()  # A place that counts as lost may still be in the cluster, and would be listed twice.
         try:
-            place.acquire(wait=0.0, timeout=seconds)
+            place.acquire(wait=0.0, timeout=seconds)  # A place waits for no other, so this succeeds or raises.
             self._losses.settle(place)  # An event that `lost` has returned before now follows this place.
             self._places[place] = None
             self._places.pop(former, None)

@@ -81,6 +81,7 @@ class QueueItem:
         self._abandon = lock.give_up  # Is called if an exception comes before a `with` has begun.
         self.id = entry.created  #: What put() has returned.
         self.value = value.value  #: What was put, as bytes.
+        # A key's version counts its writes: put() writes the entry once, and each claim writes it again.
         self.attempt = entry.version - 1  #: 1 for the first worker that claims the item, 2 for the next, and so on.
         self.token = lock.token  #: The fencing token, which is higher than that of every earlier claim to the item.
         self.guard = lock.guard  #: A condition for `kv.txn()` that is true only while the claim lasts.
@@ -109,6 +110,7 @@ class QueueItem:
             self._check_claimed()
             self._holding.release(self._store.seconds(timeout))
         else:
+            # A claim that ends after the delay replaces this worker's claim, whose key is `guard.key`.
             delaying = with_ttl(Append(self._entry_key + CLAIM_MARK, b"delayed"), delay, "delay")
             self._end_claim([delaying, Delete(self.guard.key)], (), timeout)
 
@@ -124,7 +126,7 @@ class QueueItem:
             if not self._holding.has_left:
                 raise LockLostError(f"the claim to {self._holding.what} was lost: another worker may have it")
         finally:
-            self._holding.give_up()
+            self._holding.give_up()  # After `has_left`, this sends nothing. Otherwise it removes the claim.
 
     def _check_claimed(self) -> None:
         if not self._holding.token:
@@ -180,6 +182,7 @@ class Queue:
         """
         if not is_whole(priority) or not 0 <= priority <= 999:
             raise RejectedError(f"priority must be a whole number from 0 to 999, found {reprlib.repr(priority)}")
+        # Append ends both keys with the revision of the transaction. That revision links them, and is the item's id.
         writes = [Append(f"{self._order}{priority:03}/", b""), Append(self._values, checked_value(value))]
         return self._store.txn([], writes, timeout=timeout).revision
 
@@ -194,7 +197,8 @@ class Queue:
         lines = self._race_lines(deadline) if self._store.release < CLAIM_RELEASE else self._search_lines(deadline)
         was_late = False
         for line in lines:
-            # As in acquire(), a late worker's last try is never taken back, or a slow one would never get an item.
+            # The client takes a claim back unless the worker picks it up within `patience` seconds, which a stalled
+            # event loop prevents. The last try of such a late worker has no limit, or it would never get an item.
             is_last_try = was_late and not deadline.left()
             patience = FOREVER_SECONDS if is_last_try else deadline.left()
             holding = Holding(self._store.session, line, f"an item of queue {self.name!r}")
@@ -221,6 +225,8 @@ class Queue:
         while True:
             # A worker that expects no item reads first, so an idle queue writes nothing to the log.
             if is_likely or deadline.has_free(free):
+                # With `attached`, the answer has the item's value too. The search writes the claim, so the line's own
+                # `value` is not used.
                 yield Line(self._order, value=b"", search=ClaimFree(free, holder_value(""), attached=self._values))
             # get() asks for a further line only if the last one has claimed nothing.
             self._had_item = False
@@ -252,7 +258,7 @@ class Queue:
             entry = self._first_free_entry(page, deadline)
             if entry is not None:
                 yield self._line_to(entry)
-                if deadline.is_overdue():
+                if deadline.is_overdue():  # A lost race is tried again even after the deadline, but not for long.
                     return
                 # The failed try may have made a claim. Until that is gone, its item would look claimed.
                 deadline.await_removals(entry.key)
@@ -288,6 +294,7 @@ class Queue:
 
 def _is_entry(item: Item) -> bool:
     """Return whether a key under order/ is an item's entry, and not a claim."""
+    # claimed_key() returns the entry's key for a claim, and any other key unchanged.
     return claimed_key(item.key) == item.key
 
 

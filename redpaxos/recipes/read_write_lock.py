@@ -35,7 +35,7 @@ class _Side(Lock):
         """
         readers: list[Claim] = []
         for item in self._store.items(self._prefix, timeout=timeout):
-            if not _reads(item):
+            if not _reads(item):  # A writer holds only if it is first, and all claims behind a writer wait.
                 return readers or [self._to_claim(item)]
             readers.append(self._to_claim(item))
         return readers

@@ -40,7 +40,8 @@ class Semaphore(Lock):
     ) -> None:
         super().__init__(store, name, holder, **options)
         self.permits = checked_count("permits", permits)
-        # A line has the prefix and value of a new claim, and the rule for what is in its way.
+        # A line has the prefix and value of a new claim, the rule for what is in its way, and how many of the claims
+        # ahead are read at once. The base class has made one for a lock, whose value is the holder.
         value = b"%d %b" % (permits, self.line.value)
         self.line = Line(self.line.prefix, value, partial(_obstacle, permits), lookahead=permits)
 

@@ -95,7 +95,7 @@ class Acquisition:
 
         Where no answer of the cluster can arrive, as in some finalizers, this process's own clock decides.
         """
-        if self.holding is None or can_wait():
+        if self.holding is None or can_wait():  # Without a holding, only the cluster can tell.
             return self._find() is not None
         if self.claim is None or self.holding.is_set():  # A holding is set once it counts as lost.
             return False
@@ -103,7 +103,8 @@ class Acquisition:
 
     def release(self) -> bool:
         """Release the lock. Returns False if this acquisition does not hold it."""
-        # Without a holding, or with one whose client may be refused by now, the claim is found and deleted directly.
+        # The claim is found and deleted directly if there is no holding, or if the holding belongs to a former
+        # client, whose login Redis may refuse by now.
         if self.holding is None or self._has_moved:
             is_released = self._delete_claim()
             if self.holding is not None:
@@ -147,6 +148,7 @@ class Acquisition:
         if life <= 0:
             return self.is_owned()
         claim = self.claim or self._find()
+        # Counted from before the request, so that this process never expects more time than the cluster gives.
         ends_at = time.monotonic() + life
         if claim is None:
             return False

@@ -115,6 +115,7 @@ class OnCluster:
         If the login of `redis` has changed, the acquisition gets another client, since the former login may be refused.
         """
         cluster = self._cluster
+        # A client that the program has given does not depend on the login of `redis`.
         login = None if isinstance(cluster, Client) else login_of(self.redis)
         should_move = login != acquisition.login and can_wait()  # Connecting has to wait, which a finalizer may not.
         if acquisition.client is None or should_move:
@@ -137,7 +138,7 @@ class OnCluster:
             self.local.add(new)
         except BaseException:  # Also Ctrl-C and a cancellation, which may come when the lock is held already.
             new.abandon()
-            self.local.add(new)
+            self.local.add(new)  # A failed attempt is noted too, so that its caller cannot release another's lock.
             raise
         return is_acquired
 
@@ -184,6 +185,7 @@ class OnCluster:
         """Let the lock end after `seconds`, or with `adds` that much later than it would. `verb` is for errors."""
         with _errors_of_redis():
             found = self._bound(self._acquired(verb))
+            # If the lock was acquired elsewhere, its time left is unknown, and the whole `timeout` stands for it.
             seconds_left = found.seconds_left(self.timeout or 0) if adds else 0
             return self._require(found.renew(seconds + seconds_left), verb)
 
@@ -217,6 +219,7 @@ class OnCluster:
             return  # The attempt has failed.
         block.held = new
         block.end = new.abandon
+        # These flags keep other callers from releasing the lock, and let it end with the process despite a time limit.
         new.is_in_block = True
         if new.holding is not None:
             new.holding.is_in_block = True
@@ -251,6 +254,7 @@ class OnCluster:
         if block is None or block.held is None:  # The program has called `__enter__` or `__exit__` by hand.
             return own or self.local.to_act_on()
         held: Acquisition = block.held
+        # The caller that ends the `with` holds nothing of its own, as when the `with` began on another thread.
         if own is None or not own.is_open:
             return held
         # The code in the block may have released the lock and acquired it again. The newer acquisition counts then.

@@ -39,6 +39,7 @@ def login_of(server: Any) -> Hashable:
     if os.environ.get(variable_of("redis")):
         return None
     pool: Any = getattr(server, "connection_pool", None)
+    # The pool of a Sentinel client has settings too, but they do not name its server.
     has_one_server = hasattr(pool, "connection_kwargs") and not hasattr(pool, "sentinel_manager")
     if has_one_server:
         return pool.connection_class.__name__, _fingerprint(pool.connection_kwargs)

@@ -30,12 +30,13 @@ class Local:
     @property
     def token(self) -> Any:
         """The token of the caller's acquisition, or None. Set it to go on with a lock that was acquired elsewhere."""
+        # A caller whose own acquisition is over gets None, and not the token of the next holder.
         found = self.own() or self.to_act_on()
         return found.token if found is not None and found.is_open else None
 
     @token.setter
     def token(self, token: Any) -> None:
-        if token is None:
+        if token is None:  # This is how redis-py lets go of a token. The lock stays held in the cluster.
             found = self.own() or self.to_act_on()
             if found is not None:
                 found.forget()
@@ -51,6 +52,7 @@ class Local:
         if acquisition.is_open:
             # A token that this caller has set is dropped, because own() would prefer it to the new acquisition.
             former = self._last.pop(_task_or_thread(), None) or self._last.get(flow)
+            # Another caller's acquisition is kept, because it may still be open after that caller's flow has gone.
             self._overtaken = None if self._latest is former else self._latest
             self._last[flow] = acquisition
             self._latest = acquisition
@@ -84,7 +86,8 @@ class Local:
         if latest is None or not latest.is_open:
             return None
         if own is not None:
-            # A caller that has failed or lost the lock against the latest must not release the winner's lock.
+            # The caller may go on with the latest acquisition only if its own was over before the latest began.
+            # Otherwise it has failed or lost against the latest, and must not release the winner's lock.
             was_done_before = own.forgotten_at < latest.began_at
             # Nor is an acquisition handed over that a `with` will release.
             return latest if was_done_before and not latest.is_in_block else None

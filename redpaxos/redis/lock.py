@@ -51,6 +51,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
     def release(self) -> None:
         """Release this caller's acquisition, or the one that was handed over to it."""
         acquisition = self._acquired("release")
+        # The acquisition is forgotten once it holds nothing. If the cluster is away, the caller may try again.
         with self._releasing(acquisition):
             self.do_release(acquisition.token)
 
@@ -108,10 +109,11 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         if held is not None and (held.is_forked or is_interrupted):
             held.abandon(error)  # In a forked child this leaves the parent's lock alone.
             return
+        # Without `raise_on_release_error`, this turns a LockError into a warning.
         with self._ending_block():
             if held is self.local.to_act_on():
                 self.release()  # A subclass may have overridden it.
-                self._empty_block(block, held)
+                self._empty_block(block, held)  # So the lock stays held if that subclass has kept it on purpose.
             else:
                 # release() would not find this acquisition, as when the block ends on another thread than it began on.
                 self._release_for_block(held)

@@ -79,6 +79,7 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
     async def release(self) -> None:
         """Release this caller's acquisition, or one that another caller has made and left to it."""
         acquisition = self._acquired("release")
+        # The acquisition is forgotten once it holds nothing. If the cluster is away, the caller may try again.
         with self._releasing(acquisition):
             await self.do_release(acquisition.token)
 
@@ -138,10 +139,11 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         if held is not None and (held.is_forked or is_interrupted):
             held.abandon()  # In a forked child this leaves the parent's lock alone.
             return
+        # Without `raise_on_release_error`, this turns a LockError into a warning.
         with self._ending_block():
             if held is self.local.to_act_on():
                 await self.release()  # A subclass may have overridden it.
-                self._empty_block(block, held)
+                self._empty_block(block, held)  # So the lock stays held if that subclass has kept it on purpose.
             else:
                 # release() would not find this acquisition, as when the block ends in another task than it began in.
                 await run_in_greenlet(partial(self._release_for_block, held))
