@@ -112,7 +112,7 @@ def _rows_of(models: Any, app: Any, failures: Failures) -> list[Row]:
             _, name = found[0]
             with failures.contain(name, _UNREADABLE):  # It logs the error, and goes on after the block.
                 raise
-    if len(found) <= 1:  # None is found if the bad row was deleted meanwhile.
+    if len(found) <= 1:  # `found` is empty if the bad row was deleted meanwhile.
         return [Row(id=row_id, changed_at=_NEVER) for row_id, _ in found]
     middle_id, _ = found[len(found) // 2]
     first_half = _rows_of(models.filter(pk__lt=middle_id), app, failures)

@@ -237,7 +237,7 @@ class Connection:
         if is_first_id or envelope.cluster_id == self.cluster_id:
             self.cluster_id = envelope.cluster_id
             self.other_cluster = None
-            self.release = min(envelope.offer or 1, RELEASE)  # `offer` is the cluster's release; 0 stands for 1.
+            self.release = min(envelope.offer or 1, RELEASE)  # To a client, `offer` is the cluster's release.
         elif not _is_report_of_new_node(envelope):
             first_heard_at = self.loop.now if self.other_cluster is None else self.other_cluster.first_heard_at
             self.other_cluster = ForeignCluster(first_heard_at, printable(envelope.cluster_id))
