@@ -261,6 +261,7 @@ def topic_of(group: str, message: WireMessage) -> Hashable:
         case Outcome(id=request_id) | Query(id=request_id):
             return group, request_id
         case Submit(commands):
+            # A client sends one command in each Submit. No task listens to the topic None.
             return (group, commands[0].id) if commands else None
         case TransferLeadership(attempt=attempt) | LeadershipTransferred(attempt=attempt):
             return attempt
