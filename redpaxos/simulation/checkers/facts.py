@@ -87,6 +87,7 @@ class Group:
         """Return whether this is the chosen value of a slot. A trimmed command may have a digest for its value."""
         if value == self.slots[number].value:
             return True
+        # `first_revision` is 1 until the first trim, and only an executed slot can have been trimmed.
         may_be_trimmed = number < self.chosen_through and self.first_revision != 1
         return may_be_trimmed and self._is_trimmed_form(number, decode_batch(value))
 

@@ -38,7 +38,11 @@ _DECIDES = ("decide", "door-decree")
 
 
 def judge(told: list[RecordedRequest], log: Group, machines: Machines) -> Inconsistency | None:
-    """Return what is not linearizable in the answers of a run, or None."""
+    """Return what is not linearizable in the answers of a run, or None.
+
+    A search that does not finish counts as a failure too. Each history covers single keys, so three further checks
+    compare the answers across keys and with the log.
+    """
     for model, operations in histories(told, log):
         verdict = check(operations, model)
         if isinstance(verdict, NotLinearizable | Inconclusive):
@@ -75,7 +79,8 @@ def log_history(told: list[RecordedRequest], group: Group) -> list[Operation]:
         elif one.request.verb == "read" and one.outcome is OutcomeKind.DONE:
             operations += _page_read(one)
         elif one.request.verb == "door":
-            # Each node that gets a proposal without an id may have it executed.
+            # This proposal has no id, so each node that gets it may have it executed. The history gets one unknown
+            # proposal for each such entry in the log.
             count = sum(1 for entry in group.entries if not entry.id and entry.value == one.request.value)
             operations += [
                 _operation(one, ("propose", one.request.value.decode()), RecordedOutcome.UNKNOWN) for _ in range(count)

@@ -145,6 +145,8 @@ class Invariants:
     @property
     def release(self) -> int:
         """Return the release to which the cluster has turned, by its log or by its id."""
+        # A cluster that got its id before the run has the latest release from the start. Otherwise the decree that
+        # decides the id, FOUNDING, names the first release, and the log names later ones.
         if self.given_ids:
             return RELEASE
         founded = [founded_release(entry.value) for entry in self.group(FOUNDING).entries]
@@ -175,8 +177,11 @@ class Invariants:
             if isinstance(record, Learned):
                 self._learned(disk, record)
             elif isinstance(record, Marked):
+                # Marks make a disk a witness of the copies that lack these writes.
                 self.lives.marked(disk, {record.store: record.marks})
             elif isinstance(record, PeerStore) and record.store_id in self.former_ids:
+                # A store keeps its cluster's id in such a record too. Only a node that is no member may take a former
+                # id.
                 if self.is_member(disk.node):
                     self.fail(ONE_HISTORY, f"member {disk.node} takes the id {record.store_id} of a former cluster")
                 self.has_heard_former = True
@@ -242,7 +247,8 @@ class Invariants:
     def answered(self, key: str, group: str, ballot: Ballot, question: object) -> None:
         """Note that the acceptor on this disk takes part in a quorum at this ballot.
 
-        Only answers with an equal `question` count together, such as the votes for one slot and value.
+        Only answers with an equal `question` count together, such as the votes for one slot and value. `lives` uses
+        them to find quorums without a witness, and to leave out the votes of copies that are behind.
         """
         self.lives.answered(key, (group, ballot), question, self._quorums[self._numbers.get(key, 0)])
 
@@ -255,6 +261,7 @@ class Invariants:
                 f"{disk.node} promised {render(record.ballot)} after {render(facts.promised)} in {record.group}",
             )
         facts.promised = record.ballot
+        # From now on, each other copy of this store is behind.
         self.lives.act(disk.key)
 
     def _inherited(self, disk: Disk, record: Voted) -> None:
@@ -286,11 +293,13 @@ class Invariants:
         facts.all_votes.add((record.slot, record.ballot))
         group = self.group(record.group)
         slot = group.slot(record.slot)
+        # From now on, each other copy of this store is behind.
         self.lives.act(disk.key)
         self.answered(disk.key, record.group, record.ballot, (record.slot, record.value))
         self.proposed(disk.key, group, record.slot, record.ballot, record.value)
         voters = slot.voters.setdefault((record.ballot, record.value), set())
         voters.add(disk.node)
+        # A store without a recorded membership has the first members, whose number is 0.
         number = self._numbers.get(disk.key, 0)
         if self._membership_at_ballot.setdefault((record.group, record.ballot), number) != number:
             self.fail(
@@ -299,6 +308,7 @@ class Invariants:
             )
         if not self.has_decided(record.group, record.slot, record.ballot, record.value):
             return None
+        # A quorum has voted. Only the lowest ballot that chooses a value is recorded, since P2b holds from there on.
         if slot.chosen_at == record.ballot and slot.value != record.value:
             self.fail("agreement", f"two values are chosen in {where}, both at {render(record.ballot)}")
         elif slot.chosen_at == ZERO or record.ballot < slot.chosen_at:
@@ -319,6 +329,7 @@ class Invariants:
                 )
         slot.chosen_at = record.ballot
         slot.value = record.value
+        # This slot may let the log go on. Execute it as far as it is chosen, and check what that has done.
         entries, operations = group.execute()
         if inconsistency := self.session_leases.check_expired():
             self.fail("leases", inconsistency)
@@ -364,8 +375,8 @@ class Invariants:
         values = slot.values.setdefault(ballot, set())
         # `askers` has the disk of each ballot's proposer.
         if values and self.lives.is_behind(self.lives.askers.get((group.name, ballot), "")):
-            # A reverted leader cannot know what it has proposed, nor can an acceptor that was cut off. Its value must
-            # not be chosen.
+            # The proposer was reverted, and cannot know that it has used this ballot for another value. Nor can an
+            # acceptor that missed that value. So a second value is no violation by itself; only choosing it would be.
             return
         values.add(value)
         if len(values) > 1 and not self._may_repeat(group.name, ballot):
@@ -383,6 +394,8 @@ class Invariants:
 
         `proposes` is False for a Prepare.
         """
+        # `store_id` is the key of the sender's disk. Its other copies are behind from now on, and answers at this
+        # ballot go to this disk.
         self.lives.act(store_id)
         self.lives.askers[group, ballot] = store_id
         if ballot.node != source:
@@ -393,8 +406,8 @@ class Invariants:
         is_prepare_on_old_log = source in self._rolled_back_nodes and not proposes
         if is_prepare_on_old_log or self._may_repeat(group, ballot):
             return
-        # The peers refuse a node on other disks. So its ballots count separately, and the other invariants check its
-        # proposals.
+        # Uses count for each disk, because a node on other disks cannot know its former ballots. Its peers refuse that
+        # node, and the other invariants check its proposals.
         first_incarnation = self._incarnations.setdefault((group, ballot, store_id, proposes), incarnation)
         if first_incarnation != incarnation:
             self.fail(
@@ -414,6 +427,7 @@ class Invariants:
         """Return whether a quorum voted for this value in this slot at exactly this ballot."""
         slot = self.group(group).slots.get(number)
         all_voters = slot.voters.get((ballot, value), ()) if slot else ()
+        # Votes that involved a copy that is behind do not count.
         voters = self.lives.counted((group, ballot), (number, value), all_voters)
         return self._quorums[self._membership_at_ballot.get((group, ballot), 0)].accepted(voters)
 

@@ -48,6 +48,8 @@ class LeaseChecker:
         # -1.0 stands for an operation that was never sent.
         if sent_at < 0:
             return f"session {session} is reported alive, but its client sent no such operation"
+        # The session must last its whole time from when the client first sent the latest of these operations, even on
+        # the fastest clock.
         valid_until = sent_at + (self._reference.expiry_seconds[session] - _TICK_SECONDS) * self._shortest_second
         self._valid_until[session] = max(valid_until, self._valid_until.get(session, 0.0))
         # A session that has not expired passes here; check_expired() judges it when it does.

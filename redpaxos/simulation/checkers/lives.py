@@ -128,6 +128,7 @@ class Lives:
             for copy in answer.behind:
                 unaware = [other for other in answers if not copy.is_outlived_by(answers[other].recorded)]
                 is_quorum = quorum.prepared(unaware) or quorum.accepted(unaware)
+                # The answer that involves the copy must itself be part of that quorum.
                 if name in unaware and is_quorum:
                     self.is_unwitnessed = True
 

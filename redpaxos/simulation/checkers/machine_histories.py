@@ -70,6 +70,7 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
     # When each effect was seen, and the number of slots after which it is there at the earliest.
     known = [(one.responded, slot + 1) for one, slot in slots]
     for one in queries:
+        # Watches are checked at the end.
         if one.request.verb == "watch":
             continue
         # A stale answer may miss effects that clients have seen; a fresh answer may not.
@@ -83,6 +84,7 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
                 f"{one.client} {_describe_answer(one)}, which is right after no slot from {least} on", one
             )
         if one.request.verb == "ask":
+            # The client has now seen at least the earliest state that explains this answer.
             known.append((one.responded, right[0]))
     return _wrong_watch(queries, log)
 
@@ -92,6 +94,7 @@ def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) ->
 
     Checks of single sessions would miss this, because a client may send a command again in a new session.
     """
+    # A call without a `key` names no state machine, and only keeps its session alive.
     calls = [one for one in told if one.request.verb == "call" and one.request.key]
     asked = Counter((one.request.key, one.request.value) for one in calls if one.outcome not in _WITHOUT_EFFECT)
     executed = Counter((done.machine, done.command) for done in reference.done.values() if done.machine)
@@ -170,6 +173,7 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
     for one in queries:
         if one.request.verb == "watch" and one.request.key == KEY_VALUE:
             told = decode_result(one.body)
+            # The store at the end of the run has all changes, and an earlier answer must be a beginning of them.
             right = decode_result(store.query(one.request.value))
             assert isinstance(right, Changed)
             if not isinstance(told, Changed) or not _is_prefix(told, right):
@@ -181,6 +185,8 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
 
 def _is_prefix(told: Changed, right: Changed) -> bool:
     """Return whether the answer has all changes up to the revision where it says that it ends."""
+    # The answer ends before change number `next_skip` of `next_revision`. A change that it lacks is missing if the
+    # change's whole revision lies before that end. `lost` says that the store has dropped the changes.
     end = (told.next_revision, told.next_skip)
     missing = [change for change in right.changes[len(told.changes) :] if (change.revision + 1, 0) <= end]
     return told.changes == right.changes[: len(told.changes)] and not missing and not told.lost
@@ -192,7 +198,8 @@ def _is_prefix(told: Changed, right: Changed) -> bool:
 def store_history(told: list[RecordedRequest]) -> list[Operation]:
     """Return the operations on each key of the key-value store.
 
-    Left out are keys that change without a request for them.
+    Left out are keys that change without a request for them: keys with PREFIX, which end with a session or a time to
+    live, and JOB_KEYS, whose claims sum_history() checks.
     """
     mine = [one for one in told if one.request.key == KEY_VALUE and one.request.verb in ("call", "ask")]
     keys = sorted({key for one in mine for key in _keys(one) if not key.startswith(PREFIX)} - set(JOB_KEYS))
@@ -210,8 +217,10 @@ def sum_history(told: list[RecordedRequest]) -> Iterator[Operation]:
                 yield _operation(one, key, ("add", amount), None)
             case Add(key, amount), Found(items):
                 yield _operation(one, key, ("add", amount), int(items[0].value))
+            # Without an answer, any of the keys may have been claimed.
             case ClaimFree(), None:
                 yield from (_operation(one, key, ("add", 1), None) for key in JOB_KEYS)
+            # A key's version is 1 when it is created, and rises with each claim.
             case ClaimFree(), Claimed(keys):
                 yield from (_operation(one, claimed.item.key, ("add", 1), claimed.item.version - 1) for claimed in keys)
 
@@ -251,6 +260,7 @@ def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
     if one.outcome in _WITHOUT_EFFECT:
         return
     result = decode_result(one.body) if one.outcome is OutcomeKind.DONE else None
+    # An answer that shows a key's content, such as its previous value, also counts as a get.
     match _asked(one):
         case Put(key, value, previous):
             yield _operation(one, key, ("put", value.decode()), _revision(result))
@@ -296,6 +306,8 @@ def _transaction_operations(
     puts = [operation for operation in then if isinstance(operation, Put)]
     for put in puts:
         told: Output = result.revision if isinstance(result, Branch) and result.succeeded else None
+        # The simulated clients send at most one condition: on the value of the key that they put. The empty value
+        # stands for a missing key.
         if conditions and isinstance(conditions[0].operand, bytes):
             expected = conditions[0].operand.decode() or None
             refused = isinstance(result, Branch) and not result.succeeded

@@ -138,13 +138,13 @@ class MessageChecker:
                 "releases", f"{envelope.source} has the cluster id {envelope.cluster_id}, decided is {decided}"
             )
         release = self._invariants.release
-        # A client of another cluster is refused as the release that it speaks.
+        # OtherCluster is exempt: it refuses a client of another cluster, in the release that this client speaks.
         if envelope.release > release and OtherCluster not in kinds:
             self._invariants.fail(
                 "releases", f"{envelope.source} speaks as release {envelope.release}, the log names {release}"
             )
-        # `offer` is the highest release that the sender has. Only frames to another node's proposer or learner are
-        # judged by it.
+        # Between nodes, `offer` is the highest release that the sender has; to a client it means something else. So
+        # only channels with LEARNER_SUFFIX are judged, which lead to a node's proposer or learner.
         lacks_release = envelope.offer < release and LEARNER_SUFFIX in channel
         if lacks_release and self._invariants.is_member(envelope.source):
             self._invariants.fail(
@@ -177,6 +177,7 @@ class MessageChecker:
                 self.leader = max(self.leader, message.ballot)
                 self._check_chosen_through(envelope, group, message.chosen_through)
             case LeaderConfirmed():
+                # Equal confirmations form a quorum too, which may rely on an old copy of a disk; see _check_promise().
                 self._invariants.answered(envelope.store_id, group, message.ballot, message)
             case ProbeReply():
                 self._check_chosen_through(envelope, group, message.chosen_through)
@@ -219,8 +220,8 @@ class MessageChecker:
     def _check_catch_up(self, envelope: Envelope, message: AskChosen | AskVotes) -> None:
         """Check that a learner asks the acceptors in the end, if other nodes do not send a missing slot."""
         asked = envelope.store_id, envelope.incarnation, message.first_slot
-        # Frames count, not messages: a starting node holds its messages while it looks for another process on its
-        # store, and then sends them at once, sorted by receiver.
+        # AskChosen asks another node and is counted. AskVotes asks the acceptors and resets the count. Frames count,
+        # not messages, because a starting node holds its messages back for a while and then sends many at once.
         frames = self._asking_frames[asked] | {envelope.sequence} if isinstance(message, AskChosen) else set()
         self._asking_frames[asked] = frames
         if len(frames) > _MOST_ASKS:
@@ -268,7 +269,9 @@ class MessageChecker:
 
     def _check_promise(self, envelope: Envelope, group: str, message: Promise) -> None:
         """Check that the promise and its votes are on disk, and that no vote below the ballot is missing."""
-        # All promises at one ballot count together, so their class stands for the question that they answer.
+        # Tell the facts that this acceptor is part of a quorum of promises, so that they can find quorums that relied
+        # on an old copy of a disk. The last argument only groups the answers; all promises at one ballot form one
+        # group.
         self._invariants.answered(envelope.store_id, group, message.ballot, Promise)
         facts = self._invariants.acceptor(envelope.store_id, group)
         if facts.promised < message.ballot:
@@ -277,6 +280,7 @@ class MessageChecker:
             )
         told = {vote.slot: vote.ballot for vote in message.votes}
         for slot, ballot in told.items():
+            # A new member also reports the votes that it has inherited from other acceptors.
             if (slot, ballot) not in facts.all_votes | facts.inherited:
                 self._invariants.fail(
                     "durable first", f"{envelope.source} reports a vote in slot {slot} that is not on disk"
@@ -306,6 +310,7 @@ class MessageChecker:
 
     def _check_chosen_page(self, envelope: Envelope, group: str, message: ChosenPage) -> None:
         """Check that a page for a learner has only chosen slots, each with its chosen value."""
+        # The page skips truncated slots. `found` pairs each of its values with a slot, and `end` is the slot after it.
         found, end = assign_slots(message.first_slot, message.values, message.truncated_slots)
         self._check_chosen_through(envelope, group, end)
         slots = self._invariants.group(group).slots

@@ -102,6 +102,7 @@ class EphemeralKeys:
                 )
             ttl = asked.ttl
             asked = asked.write
+        # Simulated clients give PREFIX to all keys that may end by themselves, and to no others.
         if not isinstance(asked, Put | CompareAndSet | Delete) or not asked.key.startswith(PREFIX):
             return
         result = decode_result(body)
@@ -119,6 +120,7 @@ class EphemeralKeys:
         for key, write in list(self._writes.items()):
             if write.started_at is None:
                 write.started_at = clock if write.ttl and write.revision <= revision else None
+            # The clock counts whole milliseconds, so one more makes sure that the whole time has passed.
             elif clock - write.started_at >= write.ttl * 1000 + 1:
                 self.expired.append(self._writes.pop(key))
                 self.expired_count += 1
@@ -192,6 +194,7 @@ class ReferenceReplica:
                     self._end(session)
                 case ExpireSession(session, ends_at) if not is_late:
                     state = self._sessions.get(session)
+                    # Another end means that an operation has extended the session since the leader proposed this.
                     if state is not None and state.ends_at == ends_at:
                         self._end(session)
                         self.expired.append(session)
@@ -199,6 +202,7 @@ class ReferenceReplica:
                     self._extend(action.session, is_late=is_late)
                     for number, command in enumerate(action.bodies, action.number):
                         executed += self._execute_operation(slot, action, number, command)
+                # Without a body, no client has called: the leader converts the old state of a replicated class.
                 case ClassChange(call, content) if not call.bodies:
                     self.has_changed = True
                     self._apply(cast(StoredClass, self.machines[call.machine]), content)
@@ -268,6 +272,7 @@ class ReferenceReplica:
         state = self._sessions.get(run.session)
         if state is None:
             return ()
+        # The client has got all results below `first_unanswered`. Those operations are *settled*, and are dropped.
         state.first_unanswered = max(state.first_unanswered, run.first_unanswered)
         state.results = {earlier: body for earlier, body in state.results.items() if earlier >= state.first_unanswered}
         if number < state.first_unanswered or number in state.results:
@@ -305,6 +310,8 @@ class ReferenceReplica:
         try:
             return machine.execute(command)
         except (Exception, SystemExit) as error:
+            # Nodes stop at a fault of their computer, and at an error of a machine that promises never to raise. Before
+            # RAISED_RELEASE they stop at every exception; from then on, any other one is the command's result.
             is_fatal = isinstance(error, MemoryError | OSError) or getattr(machine, "never_raises", False)
             if is_fatal or self.release < RAISED_RELEASE:
                 raise

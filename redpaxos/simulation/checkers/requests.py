@@ -109,6 +109,7 @@ class RequestChecker:
                         self._fail("outcomes", f"{told}, expected {render(done)}")
                 if inconsistency := self._leases.check_alive(result):
                     self._fail("leases", f"{who} tells {client}: {inconsistency}")
+            # In this result, `number` is the nonce of the client's request to open a session.
             case ResultKind.OPENED if result.session not in reference.opened.get((client, result.number), ()):
                 self._fail(
                     "outcomes",

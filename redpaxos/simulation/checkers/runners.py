@@ -18,6 +18,7 @@ class RunnerChecker:
 
     def job_done(self, node: str, runner: Runner, job: RunnerJob, done: JobDone) -> None:
         """Check a runner that has just finished this job."""
+        # A runner may answer only the first reads of a job. Its answers are kept for the check of clients' histories.
         for question, answer in zip(job.reads, done.answers, strict=False):
             self._log.runner_answers.setdefault((done.machine, job.version, question), set()).add(answer)
         if field := runner.field_that_differs():

@@ -94,12 +94,14 @@ class Entrances:
         mailbox = simulated_actor.wiring.mailbox
         # These two methods return whether they took the frame, so `bool` counts the successes.
         self._count_calls(actor, "take_in_lane", IN_LANE, bool)
+        # Only an acceptor takes visits.
         if mailbox.visit is not None:
             self._count_calls(mailbox, "visit", VISIT, bool)
         # A leader sends a lone proposal only to some acceptors, its partners, and to all if one stays silent.
         if actor.log_partners is not None:
             self._count_calls(actor.log_partners, "propose", TO_PARTNERS, _sends_to_partners)
             self._count_calls(actor.log_partners, "handle", SILENT_PARTNER, _sends_to_all)
+        # A real actor allows visits and lanes while its thread waits for a message. No thread waits here.
         mailbox.let_in()
 
     def _count_calls(self, owner: object, method: str, consequence: str, counts: Callable[[Any], bool]) -> None:
@@ -183,12 +185,14 @@ class ActorRunner:
         for other in self.actors:
             self._entrances.connect(endpoint, other.wiring, wiring)
         simulated_actor = SimulatedActor(kind, wiring)
+        # The methods of replicated classes would run on threads of their own. Run them on virtual time instead.
         node_events = simulated_actor.actor._node_events  # noqa: SLF001
         node_events.class_threads = VirtualJobs(wiring, self._cluster)
         self.actors.append(simulated_actor)
         if self._cluster.offers_frames:
             endpoint.offer_lone_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_actor))
         simulated_actor.actor.on_start()
+        # For the run's statistics: the replica starts without its machines' state, and needs another node's.
         self._world.fired["state lacked"] += int(simulated_actor.lacks_state)
         self._entrances.open(simulated_actor)
         self.attach(simulated_actor, self._node.incarnation)
@@ -238,7 +242,7 @@ class ActorRunner:
         round_seconds = self._cluster.round_seconds
         is_delayed = self.lag_seconds or self._node.endpoint.busy_until > now
         if round_seconds:
-            # Actors run in the middle of a round.
+            # Actors run in the middle of a round, after its messages have arrived. Find the next such middle.
             next_round = int(now / round_seconds + 0.5)
             self._world.at((next_round + 0.5) * round_seconds, process)
         elif is_delayed and not self._is_paused:

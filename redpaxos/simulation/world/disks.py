@@ -73,6 +73,7 @@ class Disk:
         """Open the store for the next incarnation of its node."""
         if self.is_old_copy:
             raise StoreDamagedError(f"{self.node}/{self.store}: its guard counts more writes than it holds")
+        # Earlier write faults are over, and explain no error of this incarnation.
         self.is_bad = False
         self.boot_count += 1
         self.opening_count += 1
@@ -158,6 +159,7 @@ class Disk:
         self.is_rolled_back = True
         self._durable_count = chance.randint(0, len(self._batches))
         del self._batches[self._durable_count :]
+        # An old copy has counted fewer starts. Former snapshots are not kept here, so the copy gets none.
         self.boot_count = chance.randint(1, self.boot_count)
         self.snapshot_file = MemorySnapshotFile()
 

@@ -76,6 +76,7 @@ class FileSystem:
 
         Each sector is written with the chance `kept`, perhaps only in part. The rest is as last synced, or zero.
         """
+        # A guard's sector is written whole or not at all.
         torn = 0.0 if name.endswith("-guard") else _TORN_CHANCE
         sectors: list[bytes] = []
         # For the counts of faults: whether a change was lost, one was kept, and one was kept after a lost one.

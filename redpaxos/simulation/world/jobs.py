@@ -32,6 +32,8 @@ class VirtualJobs(ClassThreads):
     def run(self, job: RunJob) -> None:
         """Run the job, show it to the checkers, and put its outcome into the mailbox after a random time."""
         done = job.work()
+        # The work is a `partial`, and the checkers need two of its arguments: the runner, which holds the class's
+        # object, and the runner's job.
         match cast("partial[JobDone]", job.work).args:
             case (_, Runner() as runner, RunnerJob() as runner_job):
                 self._cluster.on_job_done(self._node, runner, runner_job, done)

@@ -57,7 +57,8 @@ def _restorers(found: Any) -> Iterator[Callable[[], object]]:
     Attributes in a `__dict__` come back with that dictionary.
     """
     if isinstance(found, NotingDict):
-        # Its own methods would take this for a call of the replicated class.
+        # This dict is a field of a replicated class, and its own methods would note each change as made by that class.
+        # So use the methods of `dict`.
         yield from (partial(dict.clear, found), partial(dict.update, found, list(dict.items(found))))
     elif isinstance(found, dict | set):
         yield from (found.clear, partial(found.update, found.copy()))
@@ -66,6 +67,7 @@ def _restorers(found: Any) -> Iterator[Callable[[], object]]:
     elif isinstance(found, CellType):
         yield partial(setattr, found, "cell_contents", found.cell_contents)
     elif not _is_frozen_struct(found):
+        # What is left are attributes in `__slots__`, except `__dict__` and `__weakref__`.
         names = (
             name
             for kind in type(found).__mro__

@@ -190,7 +190,8 @@ class Network:
     def _publish_on_servers(self, connections: Connections, packet: Packet) -> None:
         """Send a packet over the servers that its sender chooses, and keep it in case it must be sent again."""
         servers = connections.paths.servers_for(packet.channel, packet.payload, self.world.now)
-        # People publish a proposal on one server, with a plain client.
+        # A proposal on the JSON channel comes from a plain Redis client, which knows one server. The last one stands
+        # for that server.
         for server in servers[-1:] if packet.channel == CHANNELS.json_channel(PROPOSE) else servers:
             self._carry_over(server, packet)
         packet.source.published[packet.channel, packet.payload] = packet
@@ -205,6 +206,7 @@ class Network:
 
     def _carry_over(self, server: int, packet: Packet) -> None:
         """Carry a packet to each subscriber over one of several servers."""
+        # Both ends have to reach the server, so the worse of their two connections counts. An infinite delay is a loss.
         for target, deliver in self._route(packet.channel):
             delay_seconds = max(
                 end.connections.delay_seconds(server) for end in (packet.source, target) if end.connections

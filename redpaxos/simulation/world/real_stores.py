@@ -132,6 +132,7 @@ class RealStoreDisk(Disk):
             with seeded_secrets(self._chance, self.store_id):
                 storage = kind.open(self._path, cluster=self.cluster, node=self.node)
         except StorageError:
+            # A flipped bit is counted once, at the next opening: as refused here, or as harmless below.
             self._fired[FLIP_REFUSED] += int(self._has_new_flip)
             raise
         storage.disk = self
@@ -157,7 +158,7 @@ class RealStoreDisk(Disk):
         """
         self.next_fault = ""
         if self._storage is not None:
-            # Kept for restore_old_copy(), which needs a guard that is newer than the backup.
+            # Keep the guard as it is before the failure: restore_old_copy() needs one that is newer than the backup.
             self._guard = beside(self._path, "-guard").read_bytes()
             self._replace_files(self._file_system.after_failure(self._path.parent, self._chance))
         return 0
@@ -187,6 +188,7 @@ class RealStoreDisk(Disk):
         self._path = self._file_system.path / key / self._path.name
         self._storage = None
         self._queries = dict(self._queries)
+        # The copy needs a random stream of its own, or its draws would shift those of the original.
         self._chance = Random(f"{key} {self._chance.random()}")
         self._path.parent.mkdir()
         self._replace_files(files)
@@ -253,6 +255,7 @@ class RealStoreDisk(Disk):
                 del self._batches[count:]
                 self.sync()
                 return
+            # After the last batch there is none to add, and the loop ends.
             model.write(self._batches[count] if count < len(self._batches) else (), sync=True)
         written = f"{len(self._batches)} writes, {self._durable_count} of them synced"
         self.inconsistency = f"{self.node}: its {self.store} store has no prefix of {written}"

@@ -67,6 +67,7 @@ class _SyncReportingDatabase(Database):
         super().commit(records, owner, sync=sync)
         content = self.path.read_bytes()
         log = self._log.read_bytes()
+        # SQLite does not tell when it syncs, so derive that from the files, by the rules at the top of this file.
         if not self._file_system.is_synced(self.path, content):
             # The database file has changed, so there was a checkpoint.
             self._file_system.note_synced(self.path, content)
