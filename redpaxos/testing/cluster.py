@@ -113,6 +113,7 @@ class LocalCluster:
         client = self._held.enter_context(
             connect_over(link.open, self.name, secret=b"", timeout=timeout, cluster_id="")
         )
+        # cut_off() finds the client's link here.
         self._links[client] = link
         return client
 
@@ -230,6 +231,7 @@ class LocalCluster:
         """Return the leader that all reachable nodes follow, or "" if there is none."""
         health = self._health()
         do_all_agree = all(report.leader == health.leader for report in health.reports)
+        # `well` is the verdict that `redpaxos health` would give on these nodes.
         return health.leader if health.well and do_all_agree else ""
 
     def _has_started(self) -> bool:

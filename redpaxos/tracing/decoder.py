@@ -71,6 +71,7 @@ class EventDecoder:
             return []
         # A node has an acceptor if that sent the frame, or if the node has handed the same messages to it.
         has_acceptor = envelope.store == "acceptor" or _is_handed_over(target)
+        # The sender of any other frame is a proposer or a learner, and both learn.
         self._note_node(envelope.source, ACCEPTORS if has_acceptor else LEARNERS)
         events: list[ProtocolEvent] = []
         for letter in envelope.letters:
@@ -120,6 +121,7 @@ class EventDecoder:
             case "promise" | "accepted" | "refused":
                 yield from self._note_answer(event)
             case "prepare":
+                # From this release on, the own acceptor's promise is not published.
                 if event.target == ACCEPTORS and envelope.release >= HAND_OVER_RELEASE:
                     promise = _own_answer(event, "promise")
                     _remember(self._unheard, (event.group, event.ballot, None), promise)
@@ -137,6 +139,7 @@ class EventDecoder:
         node = event.source
         group = event.group
         known = self._promised.get((group, node), ZERO)
+        # Every answer shows a promise: a refusal names the promised ballot, and any other answer is at that ballot.
         _remember(self._promised, (group, node), max(event.promised or event.ballot, known))
         for vote in event.votes:
             # A vote for another node's proposal went through the transport, and need not be inferred.

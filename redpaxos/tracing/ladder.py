@@ -140,6 +140,7 @@ class _Ladder:
             else:
                 rails[target + 1] = "x" if arrow.is_lost else "<"
         left, right = max(itertools.pairwise(stops), key=lambda gap: gap[1] - gap[0])
+        # Centre the label in the gap. The last 1 is for the blank before the label.
         _write(rails, (left + right + 1 - len(arrow.label)) // 2 - 1, f" {arrow.label} ")
         return "".join(rails)
 
@@ -244,12 +245,14 @@ def _action(action: Action, operation: DescribeOperation | None = None) -> str:
             return action.value.decode(errors="backslashreplace") or "''"
         case OpenSession():
             return f"open {action.client.removeprefix(CLIENT_PREFIX)}"
+        # An operation without a machine only keeps its session alive, and is shown by its number, in the next case.
         case Operations() if operation and action.machine and action.bodies:
             more = f" and {len(action.bodies) - 1} more" if len(action.bodies) > 1 else ""
             return operation(action.machine, action.bodies[0]) + more
         case Operations():
             last = f"-{action.end_number - 1}" if len(action.bodies) > 1 else ""
             return f"operation {action.session}.{action.number}{last}"
+        # Without a body, no client has called: the leader has converted the old state of a replicated class.
         case ClassChange(call):
             return f"change by {_action(call, operation)}" if call.bodies else f"conversion of {call.machine}"
         case CloseSession():

@@ -427,7 +427,7 @@ class Invariants:
         """Return whether a quorum voted for this value in this slot at exactly this ballot."""
         slot = self.group(group).slots.get(number)
         all_voters = slot.voters.get((ballot, value), ()) if slot else ()
-        # Votes that involved a copy that is behind do not count.
+        # Votes that involved a copy that is behind do not count, as long as each quorum has had a witness.
         voters = self.lives.counted((group, ballot), (number, value), all_voters)
         return self._quorums[self._membership_at_ballot.get((group, ballot), 0)].accepted(voters)
 

@@ -120,6 +120,7 @@ class SimulatedClient:
     def _run_pass(self, *acts: Callable[[], object]) -> None:
         """Run the engine, and plan its next pass. Close it when the last caller is done."""
         due = self.engine.run_pass(self._world.now, acts)
+        # Emptying `_callers` makes sure that the engine is closed only once.
         if self._callers and self.is_done:
             self._callers = []
             self.engine.close()
@@ -136,6 +137,7 @@ class SimulatedClient:
     def _count_and_send(self, target: str, group: str, message: WireMessage) -> bool:
         """Send a message for the engine, and count its requests, because a client that never pauses is a fault."""
         is_sent = self._send(target, group, message)
+        # _serve() compares this count with the time that the request took.
         if is_sent and isinstance(message, Submit | Query):
             self._ask_counts[group, message.id if isinstance(message, Query) else message.commands[0].id] += 1
         return is_sent
@@ -161,6 +163,7 @@ class SimulatedClient:
             outcome = OutcomeKind.DONE
         except CommandRaisedError as error:
             outcome = OutcomeKind.DONE
+            # The command was executed. The checkers take the type of its exception for its result.
             record.body = raised_body(error.type_name)
         except RedpaxosError as error:
             outcome = next(outcome for kind, outcome in _OUTCOMES if isinstance(error, kind))
@@ -209,6 +212,8 @@ class SimulatedClient:
                     raise NotDoneError
                 record.body = body
             case _:
+                # Without a command, the engine asks for the decree's value. "forget" does that first, because only a
+                # decided decree may be forgotten.
                 command = None if request.verb in ("query", "forget") else Command(request.id, request.value)
                 if command is not None:
                     self.invariants.requests.note_command(group, command)

@@ -41,6 +41,7 @@ class MembershipChanger:
         `members` may be outdated. So this calls itself with each decided membership, until one has the node's store.
         """
         store_id = node.disk(ACCEPTOR_STORE).store_id
+        # A membership names the acceptor's store of each member that came later. So here the change is decided.
         if members.store_of(node.name) == store_id:
             self._world.note(node.name, f"becomes a member; the members are {members.shown}")
             node.become_member(members)

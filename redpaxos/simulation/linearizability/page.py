@@ -303,6 +303,7 @@ class _Drawing:
             f'<text x="{x:.1f}" y="{y + 3.6:.1f}">{number}</text></g>'
             for number, (x, y) in enumerate(points, start=1)
         ]
+        # A culprit that is in the order has a dot instead of the cross.
         crosses = [bar.cross() for bar in self._bars if bar.is_culprit and bar not in bars]
         return [f'<polyline class="order" points="{line}"/>', *(bar.label() for bar in self._bars), *dots, *crosses]
 
@@ -325,6 +326,7 @@ def _columns(operations: Sequence[Operation]) -> dict[_Event, float]:
     x = 0.0
     for event in sorted({_begin(operation) for operation in operations} | ending.keys()):
         label_ends = [columns[_begin(operation)] + _width(operation) for operation in ending.get(event, ())]
+        # A response moves to the right until the labels of the bars that end there fit.
         x = max([x, *label_ends])
         columns[event] = x
         x += _STEP

@@ -334,6 +334,8 @@ class Search:
                 if not placed & call.bit and step(state, call.input, call.output) == state:
                     placed |= call.bit
                     trail = (trail, call)
+                    # The observer may have needed the latest unknown operation, so no later call has to justify that
+                    # one.
                     before = None
             self._budget.left -= 1 + len(moment.observers)
             bit = moment.call.bit
@@ -389,6 +391,7 @@ class Search:
             yield from self._place_unknown(node, moment, stuck)
         for call, other in possible:
             yield from self._place(node, call, other)
+        # The due call fits as it is, so unknown operations are tried last.
         if after is not None:
             yield from self._place_unknown(node, moment, stuck)
 
@@ -423,6 +426,8 @@ class Search:
         if node.before is None:
             return True
         without = self._model.step(node.before, call.input, call.output)
+        # Such a model promises that an unknown operation is needed only to make a done call possible. So another
+        # resulting state is no reason.
         if self._model.unknown_only_enables and call.output is not UNKNOWN:
             return without is None
         return bool(without != after)
@@ -446,6 +451,7 @@ class Search:
     def _helpers(self, node: WalkPosition, moment: Response, stuck: list[Placeable]) -> Sequence[EquivalentCalls]:
         """Return the unknown operations that may make a stuck call possible, alone or in a chain."""
         timeline = self._timeline
+        # Without that promise of the model, any unknown operation may matter.
         if not self._model.unknown_only_enables:
             return timeline.unknown_groups
         helpers: dict[int, EquivalentCalls] = {}

@@ -154,11 +154,13 @@ def _name_culprit(model: Model[Any], region: list[Operation], step_budget: int) 
     last = max(region, key=lambda operation: -1 if operation.responded is None else operation.responded)
     for culprit in [operation for operation in region if operation.responded == last.responded]:
         others = [operation for operation in region if operation is not culprit]
+        # Other clients may have seen the culprit's effect. Then the region needs the operation, without its answer.
         for rest in (others, [*others, _unended(culprit)]):
             verdict = search(model, rest, Budget(step_budget))
             if isinstance(verdict, Ordered):
                 return Contradiction(model, region, verdict.order, culprit)
-    # Several responses at the same time are wrong, each by itself.
+    # No single operation explains it: several responses at the same time are wrong, or the budget ran out. So name the
+    # operation at which a search of the whole region stops.
     verdict = search(model, region, Budget(step_budget))
     order = verdict.order if isinstance(verdict, Stuck) else []
     return Contradiction(model, region, order, last if isinstance(verdict, Ordered) else verdict.culprit)

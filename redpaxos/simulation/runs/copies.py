@@ -54,6 +54,7 @@ class Copies:
 
     def inject(self, fault: Fault) -> None:
         """Take the copies that a fault needs, and plan their use."""
+        # EMPTIED and FOUNDER need no copy.
         if fault.kind == EMPTIED:
             return self._once_turned(fault, partial(self._prepare_emptying, fault))
         if fault.kind == FOUNDER:
@@ -68,6 +69,7 @@ class Copies:
         """Copy a node's disks, and return the function that uses the copies."""
         if fault.kind == STOPPED_COPY:
             node.stop()
+        # LOG_REVERTED copies only the log's store, and leaves the acceptor's as it is.
         disks = {
             store: disk.copy() for store, disk in node.disks.items() if store == "log" or fault.kind != LOG_REVERTED
         }
@@ -87,6 +89,7 @@ class Copies:
         """
         if self._world.now >= self._calm_at:
             return
+        # A store records its release beside the ids of its peers' stores.
         stores = [store for node in self._nodes.values() if node.is_up for store in node.stores.values()]
         if stores and all(recorded_release(store.peer_stores()) >= LINEAGE_RELEASE for store in stores):
             self._world.fired[fault.kind] += 1
@@ -101,6 +104,7 @@ class Copies:
         """Take a node back to the copies: with its memory if `resume` can do that, else with a crash and a restart."""
         if resume is not None and resume():
             self._world.fired["memory taken back"] += 1
+        # There are no copies if the fault wanted only the log's store, and the node has none.
         elif disks:
             node.crash()
             node.put_back_disks(node.disks | disks)
@@ -111,6 +115,7 @@ class Copies:
         clone = SimulatedNode(node.plan, self._cluster, is_clone=True)
         clone.disks = disks
         end = min(self._world.now + life_seconds, self._calm_at)
+        # An original that starts before this time may find its clone and stop, which is then no violation.
         node.cloned_until = max(node.cloned_until, end)
         # This starts the clone.
         clone.become_member(node.membership)
@@ -129,9 +134,11 @@ class Copies:
         Those frames may not have the cluster's id yet, so the next cluster could not tell them from its own. What is
         sent from now on may reach the next cluster.
         """
+        # The network loses every frame that was sent up to `killed_at`.
         self._cluster.network.killed_at = self._world.now
         for client in self._clients:
             client.cut_off_unless_protected()
+        # Half of the time, so that the disks are emptied before the calm begins.
         self._world.after(min(_EMPTY_SECONDS, self._calm_at - self._world.now) / 2, partial(self._empty, fault))
 
     def _empty(self, fault: Fault) -> None:

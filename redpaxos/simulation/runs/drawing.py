@@ -49,6 +49,7 @@ def page(result: Result, machines: Machines = MACHINES) -> str:
     """Return an HTML page with the histories of all clients, and with the violation, if there is one."""
     violation = result.violation
     has_wrong_answers = violation is not None and violation.invariant == LINEARIZABILITY
+    # The violation has only a text, so judge the answers again to find the wrong one, which the page marks.
     inconsistency = judge(result.told, result.log, machines) if has_wrong_answers else None
     about = inconsistency.about if inconsistency is not None else None
     culprit = (about.client, about.invoked) if about is not None else None

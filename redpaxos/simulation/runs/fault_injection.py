@@ -117,6 +117,7 @@ class Nemesis:
         if LEADER in fault.targets:
             # Before any node has led, the first one stands in.
             leader = self.leader() or next(iter(self._nodes))
+            # The leader comes first, because a partition centres on its first target.
             others = [name for name in fault.targets if name not in (LEADER, leader)]
             fault = replace(fault, targets=(leader, *others))
             self._world.fired["aimed at the leader"] += 1
@@ -173,6 +174,7 @@ class Nemesis:
         for node in self._running_targets(fault):
             for disk in node.disks.values():
                 disk.next_fault = fault.kind
+                # The fault is counted only when a write meets it.
                 disk.on_fault = lambda kind: self._world.fired.update((kind,))
             self._world.note("nemesis", f"{fault.kind} {node.name}")
             self._restart_later(node, fault)
@@ -267,7 +269,8 @@ class Nemesis:
         lost = leaving[0].name if leaving else ""
         latest = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
         others = [self._nodes[name] for name in latest.members if name != lost]
-        # Only one member may be missing at a time, so the others must all be there, and no earlier change may be open.
+        # Only one member may be missing at a time. So the others must all be there, and every earlier new node must
+        # have become a member. A node that only joins need not wait, because no member leaves.
         is_whole = all(node.is_up and node.is_admitted and node.membership == latest for node in others)
         are_earlier_changes_over = self._joined_names <= {*latest.members} and lost in latest.members
         may_replace = are_earlier_changes_over and is_whole
@@ -278,8 +281,10 @@ class Nemesis:
         self._joined_names = (self._joined_names - {lost}) | {new_node.name}
         for node in leaving:
             node.crash()
+            # An absent node ignores the start below.
             node.is_absent = not fault.amount
             self._later(fault.seconds + self._chance.random(), node.start)
+        # The change is made even if the calm has begun by then. It starts from the membership of a random other member.
         self._world.after(
             fault.seconds, lambda: self.add_member(new_node, lost, self._chance.choice(others).membership)
         )
@@ -345,6 +350,7 @@ class Nemesis:
     def _burst(self, fault: Fault) -> None:
         """Make the links worse for a while."""
         self._record_fault(fault)
+        # BURSTS names the properties of the links that get worse, each with a factor for the fault's amount.
         changes = {name: share * fault.amount for name, share in BURSTS[fault.kind].items()}
         end_burst = self._network.quality.worsen(changes)
         self._later(fault.seconds, end_burst)
@@ -353,6 +359,7 @@ class Nemesis:
         """Publish malformed frames on the internal channels: random bytes, some after the start of a real header."""
         for target in (ACCEPTORS, PROPOSERS, LEARNERS, EVERYONE, *fault.targets):
             self._record_fault(fault)
+            # A frame begins with "rp", its wire version, and 0 if it is not signed.
             header = self._chance.choice((b"", b"rp", b"rp\x02\x00"))
             payload = header + self._chance.randbytes(self._chance.randint(0, 60))
             with contextlib.suppress(TransportError):
@@ -381,6 +388,7 @@ class Nemesis:
             network.is_down = True
             self._later(fault.seconds, partial(setattr, network, "is_down", False))
         if fault.kind == "server killed":
+            # A killed server is down as above. It also loses the messages on their way, and all subscriptions.
             network.killed_at = now
             network.drop_subscriptions(
                 network.names, lambda: fault.seconds + self._chance.random() * _RESUBSCRIBE_SECONDS

@@ -81,6 +81,7 @@ class Minimizer:
         failing = self.best
         # Only missing progress needs the calm to show.
         plan = failing.plan if self._invariant == "progress" else replace(failing.plan, calm_seconds=0.0)
+        # This is lazy: runs are made only until enough of them have failed.
         plain = (
             result
             for plain in plain_plans(plan)
@@ -103,6 +104,7 @@ class Minimizer:
     def _simplify_plan(self, failing: Result) -> Result:
         """Apply each change to the failing plan, unless the violation disappears."""
         for change in CHANGES:
+            # A changed plan is another run, so try it with several seeds. If none fails, do without this change.
             failing = next(self._failing(change(failing.plan), max(1, self._limit // _BUDGET_PART // 2)), failing)
         return failing
 
@@ -163,6 +165,7 @@ class Minimizer:
         plan = self.best.plan
         carried = self.best.carried
         units = list(dict.fromkeys(map(unit, carried)))
+        # `heard` lists the only deliveries that arrive. All others are lost.
         minimal_subset(
             units, lambda kept: self.fails(replace(plan, heard=tuple(one for one in carried if unit(one) in kept)))
         )
@@ -247,6 +250,7 @@ def plain_plans(plan: Plan) -> Iterator[Plan]:
     for faults, clients, names in product(((), _CRASHES), asking, (_NAMES[:1], _NAMES)):
         yield Plan(
             seed=plan.seed,
+            # A cluster that is founded before the run has the latest release, so its nodes must have that too.
             nodes=tuple(NodePlan(name, release=RELEASE if plan.is_founded else 1) for name in names),
             members=names,
             links=_NOISE,
@@ -300,6 +304,7 @@ def with_nodes(plan: Plan, nodes: Collection[NodePlan]) -> Plan | None:
     """
     names = [node.name for node in nodes]
     members = tuple(node.name for node in nodes if "acceptor" in node.roles and not node.comes_later)
+    # A proposer with priority 0 never leads.
     proposers = {node.name for node in nodes if "proposer" in node.roles and node.priority}
     core = tuple(name for name in plan.core if name in names)
     if not members or not proposers:

@@ -93,6 +93,7 @@ def draw_rounds(seed: int) -> Plan:
     in_rounds = replace(
         plan,
         calm_seconds=plan.calm_seconds * (_HASTY_CALM if is_hasty else 1),
+        # The rounds replace the duel's own clocks, links and faults.
         nodes=tuple(replace(node, clock_rate=1.0, lag_seconds=0.0) for node in plan.nodes),
         settings=settings,
         links=LinkPlan(),
@@ -105,6 +106,7 @@ def draw_rounds(seed: int) -> Plan:
         ),
         rounds=rounds,
     )
+    # With a different value for each proposal, the checkers can tell which one was chosen.
     return with_fresh_values(in_rounds)
 
 

@@ -65,7 +65,8 @@ class SeatChanges:
             # The minimizer has removed something from the plan that this change needs, so skip the change.
             self._world.after(0.0, self._go_on)
             return True
-        # The change can be made, but has to wait until enough of the others are up and may vote.
+        # The change can be made, but has to wait until enough of the others are up and may vote: a quorum of the
+        # present members or, if the node can still vote, a majority of those that stay.
         needed_count = members.quorum.accept_count if needs_quorum_of_others else len(others) // 2 + 1
         voting = [other for other in others if other.is_up and other.is_admitted and other.has_state]
         if len(voting) < needed_count:
@@ -74,6 +75,7 @@ class SeatChanges:
         self._world.note("nemesis", f"{fault.kind} {node.name}")
         if fault.kind == RETURNED:
             self._empty(node, fault)
+            # A node that is still a member replaces itself. One that was removed joins anew.
             self._changer.add_member(node, node.name if node.name in members.members else "", members, self._go_on)
         else:
             self._remove(node, fault, partial(self._changer.remove_member, node.name, members, proposers, self._go_on))

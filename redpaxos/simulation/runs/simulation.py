@@ -117,6 +117,7 @@ class Simulation:
         self._watch()
         self.nodes = {node.name: SimulatedNode(node, self.cluster) for node in plan.nodes}
         self.nemesis = Nemesis(plan, self.world, self.network, self.nodes)
+        # The checker of messages knows the highest ballot of any heartbeat, and so the leader.
         self.nemesis.leader = lambda: self._observer.leader.node
         changer = MembershipChanger(self.world, self.network, self.cluster.codec, self.invariants, self.nodes)
         self.nemesis.add_member = changer.add_member
@@ -154,6 +155,7 @@ class Simulation:
         self.invariants.former_ids = former.cluster_ids
         # Those clients keep the former checkers, whose violations have to end this run too.
         former.fail = self.invariants.fail  # type: ignore[method-assign]
+        # The prober begins only in the calm, so it belongs to the new cluster.
         self.prober.invariants = self.invariants
 
     def run(self) -> Result:
@@ -239,6 +241,7 @@ class Simulation:
         """Return whether all probes and changes of members succeeded, and the core has learned the whole log."""
         if not self._seat_changes.is_over or not self.prober.is_done:
             return False
+        # The probes go one after the other, and each is repeated until it is done. So the last one stands for all.
         if self.prober.told[-1].outcome is not OutcomeKind.DONE:
             return False
         return all(self._is_complete(self.nodes[name]) for name in self.plan.core)
@@ -251,6 +254,7 @@ class Simulation:
             return True
         if not node.is_up or not node.has_state:
             return False
+        # The first item of `learned_end` is the first slot that the store lacks.
         return store.learned_end(LOG)[0] >= self.invariants.group(LOG).chosen_through
 
     def _missing_progress(self) -> str:

@@ -71,6 +71,7 @@ class Simulate:
         """
         # With this, pytest shows the line of the test instead of this one.
         __tracebackhide__ = True
+        # Refuse an object that is no state machine before any run.
         checked(MACHINE, machine())
         # An iterator yields its items only once, but every seed needs them.
         calls = tuple(calls)

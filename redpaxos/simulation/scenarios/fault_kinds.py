@@ -217,6 +217,7 @@ def cut_links(fault: Fault) -> list[Pair]:
     match fault.kind:
         case "one way":
             return [(names[0], name) for name in names[1:]]
+        # All three begin by cutting off the first node.
         case "isolated" | "flapping" | "constrained":
             return [pair for pair in both if names[0] in pair]
         case "split":

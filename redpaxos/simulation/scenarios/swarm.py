@@ -311,6 +311,7 @@ def _draw_fault(chance: Random, kind: str, names: list[str], chaos_seconds: floa
         "patchwork": chance.choice((0.02, 0.05, 0.2)),
         "split": float(chance.randint(1, max(1, len(names) - 1))),
     }.get(kind, 0.0)
+    # A partition needs all nodes, in a random order. A fault of the server has no targets.
     if kind in LINKS:
         targets = chance.sample(names, len(names))
     elif kind in _SERVER_FAULTS:

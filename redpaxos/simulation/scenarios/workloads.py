@@ -87,12 +87,14 @@ def _draw_request(chance: Random, verb: str, request_id: str, at: float, decree:
     timeout = chance.choice((0.3, 1.0, 3.0))
     match verb:
         case "query":
+            # Clients may share `request_id`, so the time is added to tell their queries apart.
             return Request(at, verb, decree, f"{request_id}-at-{at}", timeout=timeout)
         case "read":
             # For a read, any id means that it waits for new entries, and the value is its first revision.
             waits = "waits" if chance.random() < 0.3 else ""
             return Request(at, verb, chance.choice(("", "", decree)), waits, b"%d" % chance.randint(1, 6), timeout)
         case "garbage":
+            # For garbage, the request's `key` is the channel.
             return Request(at, verb, *_draw_garbage(chance))
         case "door" | "door-decree":
             key = decree if verb == "door-decree" else ""
@@ -209,7 +211,7 @@ def draw_sequential_caller(chance: Random, start: float, end: float) -> ClientPl
             command = chance.choice(("put", "put", "put", "create", "delete"))
             body = encode(_draw_command(chance, command, _SEQUENTIAL_KEYS, b"%d-%d" % (chance.randint(0, 99), number)))
         requests.append(Request(at, verb, KEY_VALUE, f"caller-{number}", body, timeout))
-    # The name decides whether a client keeps its session alive.
+    # A simulated client keeps its session alive or not, depending on its name. These two names give one of each.
     name = chance.choice(("caller1", "caller2"))
     return replace(_with_session(chance, name, requests), lane_count=1)
 
@@ -244,6 +246,7 @@ def _draw_question(chance: Random, keys: list[str], readers: list[str]) -> tuple
     verb = chance.choice(("ask", "ask", "ask", "ask-stale", "watch"))
     question: KeyValueQuestion = Range("k") if chance.random() < 0.3 else Get(chance.choice(keys))
     if verb == "watch":
+        # A watch names a prefix, which is empty for all keys, and its first revision.
         question = Changes(chance.choice(("", chance.choice(keys))), chance.randint(1, 5))
     return verb, encode(question), chance.choice(readers) if chance.random() < 0.6 else ""
 

@@ -128,6 +128,7 @@ class KeyValueModel(Model[KeyState]):
             return state
         if need not in (ANYTHING, NOTHING):
             return self.step(KeyState(need, state.revision), input, output)
+        # What is left is a write that names no value that it needs. Assume that it took effect.
         return _write(state, None if input[0] == "delete" else input[-1], output)
 
     def validate(self, input: Input, output: Heard) -> None:
@@ -164,6 +165,7 @@ class KeyValueModel(Model[KeyState]):
         return (*rest, UNSEEN) if has_value and is_unseen else input
 
     def observes(self, input: Input, output: Heard) -> bool:
+        # False answers a compare-and-set that failed, or a delete that found no key.
         return input[0] == "get" or (output is False and input[0] != "put")
 
     def needs(self, input: Input, output: Heard) -> Hashable:
@@ -176,6 +178,7 @@ class KeyValueModel(Model[KeyState]):
                 return output[0] if isinstance(output, tuple) else output
             case ("compare_and_set", expected, _) if output is not False:
                 return expected
+            # Only a missing key has revision 0.
             case ("compare_and_set_revision", 0, _) if output is not False:
                 return None
             case ("delete",) if output is False:
@@ -193,6 +196,7 @@ class KeyValueModel(Model[KeyState]):
         return state.value
 
     def number(self, input: Input, output: Heard) -> int | None:
+        # Only the revision of a write counts. A number from a get is the key's value.
         if input[0] == "get" or isinstance(output, bool):
             return None
         return output if isinstance(output, int) else None
@@ -268,7 +272,8 @@ def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
     there are no families.
     """
     told = {revision for operation in operations for revision in _told_revisions(operation)}
-    # A trait is a value or a revision. The traits of one operation are joined, as in a union-find.
+    # A trait is a value or a revision. The traits of one operation are joined, as in a union-find, so that any one of
+    # them then stands for the operation's family.
     roots: dict[Hashable, Hashable] = {}
     first_traits: list[Hashable] = []
     for operation in operations:
@@ -319,6 +324,7 @@ def _traits(operation: Operation, told: set[Scalar]) -> set[Hashable] | None:
             return traits | {("value", expected), ("value", value)}
         case ("compare_and_set_revision", 0, value) if output is not False:
             return traits | {("value", None), ("value", value)}
+        # The expected revision links this operation to the write before it, but only if an answer names that revision.
         case ("compare_and_set_revision", expected, value) if output is not False and expected in told:
             return traits | {("revision", expected), ("value", value)}
         case ("delete",) if output is None:

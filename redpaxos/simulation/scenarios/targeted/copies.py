@@ -64,6 +64,7 @@ def with_copies(plan: Plan) -> Plan:
     for share, change in ((0.08, copying), (0.1, revert_voter), (0.11, clone_beside_original), (0.13, emptying)):
         if drawn < share:
             changed = change(plan, chance)
+            # The change may have added proposals, and each proposal needs a value of its own.
             return plan if changed is plan else with_fresh_values(changed)
     return plan
 
@@ -156,6 +157,8 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
     reverted_at = split_at + chance.uniform(0.2, 0.4)
     healed_at = reverted_at + chance.choice((0.0, 0.3))
     kind = chance.choice((REVERTED, STOPPED_COPY, MEMORY_REVERTED))
+    # The voter's disks are copied. The first `size` nodes are split off and decide. Then the copy is used, and the
+    # other voters crash.
     faults = [
         Fault(TURN_SECONDS, kind, (voter,), seconds=reverted_at - TURN_SECONDS),
         Fault(split_at, "split", tuple(names), seconds=healed_at - split_at, amount=float(size)),
@@ -180,7 +183,8 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
         ClientPlan("c3", burst, voter, lane_count=len(burst)),
     )
     return _with_faults(
-        replace(plan, clients=clients, chaos_seconds=healed_at + 1.0, core=tuple(sorted((*voters, *others)))), *faults
+        replace(plan, clients=clients, chaos_seconds=healed_at + 1.0, core=tuple(sorted((*voters, *others)))),
+        *faults,
     )
 
 
@@ -225,6 +229,7 @@ def after_the_turn(plan: Plan) -> Plan:
         for client in plan.clients
     )
     faults = tuple(replace(fault, at=fault.at + TURN_SECONDS) for fault in plan.faults)
+    # Short timeouts let the cluster elect a leader and turn within TURN_SECONDS.
     plan = replace(
         plan,
         settings=replace(

@@ -41,9 +41,11 @@ def roll_back_in_duel(plan: Plan, chance: Random) -> Plan:
     """Proposers compete, and one of them continues on an old log while an acceptor is paused."""
     duel = chance.choice(DUELS)(plan, chance)
     forgetful = chance.choice([node.name for node in duel.nodes if "proposer" in node.roles])
+    # Most of these plans do without the duel's own faults.
     faults = list(duel.faults) if chance.random() < 0.3 else []
     for _ in range(chance.choice((1, 1, 2, 3))):
         at = chance.uniform(0.2, duel.chaos_seconds)
+        # The paused acceptor gets the proposals from before the old log only afterwards.
         stands_still = chance.choice([name for name in duel.members if name != forgetful])
         faults += [
             Fault(at - chance.uniform(0.0, 0.05), "pause", (stands_still,), seconds=chance.choice((0.02, 0.1, 0.3))),

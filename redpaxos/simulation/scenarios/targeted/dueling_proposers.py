@@ -92,6 +92,7 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
         return duel
     names = tuple(node.name for node in nodes)
     slow = tuple(replace(node, clock_rate=chance.choice((1.0, 1.0, 4.0))) for node in nodes)
+    # Each of these kinds cuts off its first target, the leader. For a split, `amount` puts that one node on a side.
     alone = [
         Fault(
             number * 0.15, chance.choice(("isolated", "one way", "split")), (LEADER, *names), seconds=0.12, amount=1.0
@@ -119,6 +120,7 @@ def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
             Request(at, "ask", KEY_VALUE, value=encode(Get("k1")), timeout=0.04, node=node.name) for at in times
         )
         clients.append(ClientPlan(f"c{number}", reads))
+    # The duel may have drawn slow clocks. Here only the leader's is slow, so that it goes on believing that it leads.
     nodes = tuple(replace(node, clock_rate=1.0) for node in plan.nodes)
     faults = (
         Fault(0.5, "slow clock", (LEADER,), seconds=0.8, amount=20.0),

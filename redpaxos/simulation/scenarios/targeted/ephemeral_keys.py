@@ -58,6 +58,7 @@ def _for_ephemeral_key(request: Request, chance: Random) -> Request:
     """Return a request for a single key as one for a key that may be ephemeral. Return other requests unchanged."""
     if request.key != KEY_VALUE or request.verb not in ("call", "ask", "ask-stale"):
         return request
+    # The queries of these verbs, Get and Range, are commands too, so one decoder reads all.
     asked = command_decoder.decode(request.value)
     match asked:
         case Put() | CompareAndSet():

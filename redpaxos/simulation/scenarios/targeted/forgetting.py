@@ -30,6 +30,7 @@ _TRANSFER = "redpaxos.paxos.replica.snapshot_transfer"
 def with_truncation(plan: Plan) -> Plan:
     """Return the same plan, or one that truncates logs. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"far behind {plan.seed}")
+    # truncating() replaces the nodes and faults, which would undo a plan with new members or with rounds.
     is_special = any(node.comes_later for node in plan.nodes) or plan.rounds is not None
     return truncating(plan, chance) if chance.random() < _RUN_SHARE and not is_special else plan
 
@@ -66,6 +67,7 @@ def truncating(plan: Plan, chance: Random) -> Plan:
         nodes=nodes,
         members=names,
         settings=settings,
+        # With small pieces, even a small snapshot is sent in several messages.
         limits=(
             *plan.limits,
             *((_TRANSFER, limit, chance.choice((50, 1000))) for limit in ("_PIECE_BYTES", "_ANSWER_BYTES")),
@@ -82,6 +84,8 @@ def _draw_absence(chance: Random, names: tuple[str, ...], chaos_seconds: float) 
     """Draw a fault that keeps a node away, often for long."""
     kind = chance.choice(("crash", "crash", "stop", "isolated", "pause", "power cut while sending"))
     victim = chance.choice(names)
+    # "isolated" cuts off its first target from the others. Of these kinds, only the power cut uses `amount`: so many
+    # publishes still succeed.
     targets = (victim, *(name for name in names if name != victim)) if kind == "isolated" else (victim,)
     return Fault(
         chance.uniform(0.0, chaos_seconds),
@@ -130,4 +134,5 @@ def forgetting(plan: Plan, chance: Random) -> Plan:
     # The leader looks more often for entries to trim, so that it happens within a short run.
     limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", chance.choice((1, 3))))
     clients = (*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3))
+    # The first releases cannot forget, so all nodes get the latest one.
     return upgraded(replace(plan, settings=settings, limits=limits, clients=clients))

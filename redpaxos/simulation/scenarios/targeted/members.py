@@ -88,7 +88,7 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         plan,
         nodes=(*plan.nodes, *new_nodes),
         faults=tuple(sorted(faults, key=lambda fault: fault.at)),
-        # A new member must learn from more nodes than a quorum.
+        # A new member may have to copy votes from more nodes than a bare quorum leaves, so all members run in the calm.
         core=(*others, *there),
         is_admitted=True,
     )
@@ -117,6 +117,7 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
         is_last_member = there == {name}
         if not other_proposers or is_last_member:
             continue
+        # With fewer members, the others alone would be no quorum for the change.
         may_be_lost = len(there) >= _MIN_MEMBER_COUNT
         loses_disks = name not in gone and may_be_lost and chance.random() < 0.4
         kind = RETURNED if name in gone or loses_disks else REMOVED
@@ -127,6 +128,7 @@ def changing_seats(plan: Plan, chance: Random) -> Plan:
     if not changes:
         return plan
     return replace(
+        # Early releases can neither remove a member nor let one return.
         upgraded(plan),
         faults=tuple(sorted((*plan.faults, *changes), key=lambda fault: fault.at)),
         core=tuple(node.name for node in plan.nodes),

@@ -32,6 +32,7 @@ def with_several_servers(plan: Plan) -> Plan:
     names = [node.name for node in plan.nodes]
     faults = list(plan.faults)
     for kind in chance.choices(list(OUTAGES), k=chance.randint(1, 5)):
+        # A cut concerns only some nodes. The other kinds have no targets, and so concern all.
         targets = tuple(chance.sample(names, chance.randint(1, len(names)))) if kind == ONE_CUT_OFF else ()
         seconds = chance.choice((0.1, 0.5, 2.0))
         faults.append(

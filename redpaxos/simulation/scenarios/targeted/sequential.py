@@ -89,6 +89,7 @@ def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, me
     """Return a plan without other faults, in which this member is reverted or cloned while one caller writes."""
     chance = Random(f"copy under a caller {seed}")
     names = tuple(f"n{number}" for number in range(1, member_count + 1))
+    # By its priority the first node leads. By its lag the bystander votes last, and so is no partner.
     special = {
         LEADING: NodePlan(LEADING, priority=2),
         BYSTANDER: NodePlan(BYSTANDER, lag_seconds=_BYSTANDER_LAG_SECONDS),
