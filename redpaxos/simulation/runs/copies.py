@@ -138,7 +138,7 @@ class Copies:
         self._cluster.network.killed_at = self._world.now
         for client in self._clients:
             client.cut_off_unless_protected()
-        # Half of the time, so that the disks are emptied before the calm begins.
+        # The disks have to be emptied before the calm begins, so wait at most half of the time until then.
         self._world.after(min(_EMPTY_SECONDS, self._calm_at - self._world.now) / 2, partial(self._empty, fault))
 
     def _empty(self, fault: Fault) -> None:

@@ -134,5 +134,5 @@ def forgetting(plan: Plan, chance: Random) -> Plan:
     # The leader looks more often for entries to trim, so that it happens within a short run.
     limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", chance.choice((1, 3))))
     clients = (*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3))
-    # The first releases cannot forget, so all nodes get the latest one.
+    # Release 1 cannot forget, so all nodes get the latest release.
     return upgraded(replace(plan, settings=settings, limits=limits, clients=clients))
