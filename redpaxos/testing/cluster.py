@@ -231,7 +231,7 @@ class LocalCluster:
         """Return the leader that all reachable nodes follow, or "" if there is none."""
         health = self._health()
         do_all_agree = all(report.leader == health.leader for report in health.reports)
-        # `well` is the verdict that `redpaxos health` would give on these nodes.
+        # `well` means that these nodes can choose values: they have a quorum and a leader.
         return health.leader if health.well and do_all_agree else ""
 
     def _has_started(self) -> bool:
