@@ -97,6 +97,7 @@ class Login:
             may_ask_at = self._retry_at if is_urgent else self._rest_until
             if self._is_cheap or time.monotonic() >= may_ask_at:
                 self._start_asking()
+                # A server may refuse every answer, and a command must not run for each refusal.
                 if refused:
                     self._retry_at = self._asked_at + _RETRY_SECONDS
             # An urgent caller waits beyond the command's own limit, because the command's error says more.
@@ -108,6 +109,7 @@ class Login:
                 return self._answer
             if self._is_asking or self._error is None:
                 raise TransportDownError(f"{self.name} gives no answer within {ASK_SECONDS:g} s")
+            # Many callers get this same error, whose traceback would grow with each raise.
             raise self._error.with_traceback(None)
 
     def rest(self) -> None:

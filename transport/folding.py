@@ -61,7 +61,7 @@ class Folding:
         channel = pattern[:-1]
         if not is_folded(channel):
             return None
-        # A client needs no announcement, because others learn of it from its requests.
+        # A client, whose name begins with "client-", needs no announcement: others learn of it from its requests.
         if b"}:client-" not in channel and channel not in self._own:
             self._own.append(channel)
         return channel

@@ -38,5 +38,5 @@ def fill_standard_descriptors() -> None:
     """
     # open() returns the lowest free descriptor. So this fills the gaps, and the first one above 2 is not needed.
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
-        os.set_inheritable(descriptor, True)
+        os.set_inheritable(descriptor, True)  # A child process needs its standard descriptors too.
     os.close(descriptor)

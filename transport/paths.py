@@ -109,6 +109,7 @@ class Paths:
     def set_up(self, servers: Iterable[int]) -> None:
         """Note to which servers there is a connection now."""
         self._up = tuple(servers)
+        # The next payload of each channel becomes a probe, which chooses that channel's servers anew.
         for route in self._routes.values():
             route.probe_at = -math.inf
             route.full_probe_at = -math.inf
@@ -122,6 +123,7 @@ class Paths:
             return self.relays.announcing
         probe_at = route.probe_at if len(payload) <= _SMALL_BYTES else route.probe_at + _LARGE_DELAY_SECONDS
         servers = self._probe(route, now) if now >= probe_at else route.servers
+        # If the payload's only server fails, review() sends the payload again over another.
         is_one_of_several = len(servers) == 1 and len(self._up) > 1
         if is_one_of_several and len(payload) <= _KEPT_BYTES:
             route.kept.append((now, servers[0], payload))

@@ -18,7 +18,10 @@ class SharedTransport:
     """
 
     def __init__(self, transport: Transport, subscribe: Callable[[str, Deliver], None] | None = None) -> None:
-        """`subscribe` takes the place of the transport's own, if only the thread that polls it may call that."""
+        """Share a transport.
+
+        Give `subscribe` if only the polling thread may call the transport's own subscribe(). Endpoints call it instead.
+        """
         self.transport = transport
         self._subscribe = subscribe or transport.subscribe
         self.endpoints: set[_Endpoint] = set()

@@ -57,7 +57,7 @@ class NodeConfig(Struct, frozen=True):
         """Return whether the node may have to ask for a seat, or wait for one, before it starts."""
         asks = bool(self.replaces) or self.joins
         may_wait = self.waits or self.rejoins
-        return asks or (may_wait and "acceptor" in self.roles)
+        return asks or (may_wait and "acceptor" in self.roles)  # Only an acceptor has a seat to wait for.
 
     def checked(self) -> "NodeConfig":
         """Return this configuration. Raises ConfigurationError, with a message of one line, if it is invalid."""

@@ -26,7 +26,7 @@ class NodeMetrics(Collector):
         report = health.nodes.get(self._monitor.name, Report(""))
         yield from PROCESS_COLLECTOR.collect()
         yield _family("ready", "Whether /ready holds.", {"": not self._monitor.why_not_ready(health)})
-        if health.reports:
+        if health.reports:  # The defaults of the empty report would pass for measured values.
             yield from (
                 _family(name, text, {"": value}) for name, value, text in _plain(health, report) if value is not None
             )

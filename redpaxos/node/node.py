@@ -273,7 +273,7 @@ class Node:
         if self._is_forked:
             return  # The node runs in the parent, whose files and sockets this child must leave alone.
         self._stopping.set()
-        self._seat.stop()
+        self._seat.stop()  # The node's thread may be waiting for a seat.
         with self._starting:
             incarnation = self._incarnation
         if incarnation is not None:
@@ -337,7 +337,7 @@ class Node:
     def _set_aside(self, error: Exception) -> None:
         """Move stores that are behind out of the way, so that the node goes on as after a lost disk.
 
-        Stores are behind if they are an old copy. Raises the error if they are no files, and so cannot be moved.
+        Stores are behind if they are an old copy. Only those of disk_stores() can be moved; for others, raise `error`.
         """
         if not isinstance(self._make_storage, DiskStores):
             raise error
@@ -370,8 +370,8 @@ class Node:
 
         host, _, port = self.config.http.rpartition(":")
         try:
-            server = MonitorServer(host.strip("[]"), int(port), monitor)
-        except (OSError, TypeError) as error:
+            server = MonitorServer(host.strip("[]"), int(port), monitor)  # An IPv6 address is given in brackets.
+        except (OSError, TypeError) as error:  # A socket raises TypeError for a host name that it cannot encode.
             kind = _PortTakenError if getattr(error, "errno", 0) == errno.EADDRINUSE else ConfigurationError
             raise kind(f"--http: cannot listen on {self.config.http}: {error}") from error
         server.start()

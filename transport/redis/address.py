@@ -124,6 +124,7 @@ def addresses_of_client(client: Any) -> list[Address]:
         if _is_a(client, "Redis", "Valkey"):
             return [_address_of_pool(client.connection_pool)]
     except (ValueError, TypeError, redis.RedisError):
+        # The error of redis-py is left out, because it may quote a password.
         raise TransportUrlError(
             f"cannot use this {kind.__name__}: redis-py makes no connection with its settings"
         ) from None
@@ -167,6 +168,7 @@ def _address_of_pool(pool: Any, **changes: Any) -> Address:
                 f"cannot use a client of valkey-py with the connection_class {kind.__name__}: give its URL"
             )
         settings.setdefault("redis_connect_func", settings.pop("valkey_connect_func", None))
+        # lib_name and lib_version would make the connection send the library's name; see _NO_NAME.
         settings = {name: value for name, value in settings.items() if not name.startswith("lib_")}
     if is_valkey or manager is not None:
         # The classes of valkey-py and of Sentinel are replaced by the plain class of redis-py for that kind of socket.
@@ -194,6 +196,7 @@ def _cluster_nodes(client: Any) -> list[Address]:
     # All nodes have the same settings, so those of the first one are copied, with each node's host and port.
     client_of = getattr(client, "get_valkey_connection", None) or client.get_redis_connection
     pool = client_of(client.get_nodes()[0]).connection_pool
+    # A cluster client wraps the user's connect function in one that sets up its own parser. Only the user's is kept.
     address = _address_of_pool(pool, redis_connect_func=client.user_on_connect_func)
     return [
         replace(address.at(*node), share=ClusterShare(client, place, len(nodes))) for place, node in enumerate(nodes)

@@ -77,8 +77,10 @@ class Contact:
         Returns why the contact is over, or an empty string.
         """
         if self._heartbeat is None:
+            # The wait for an answer begins at the present time, because `now` is from before the caller's poll.
             self._heartbeat = HeartbeatTracker(time.monotonic(), self.link.round_trip_seconds)
         heartbeat = self._heartbeat
+        # FOLDED_LISTENERS comes first, because the answer to that pattern shows whether the server has patterns.
         wanted = (FOLDED_LISTENERS, *subscriptions.by_key.values(), SERVER_CHANGED, self._heartbeat_channel)
         new = [each for each in wanted if each not in self.answers]
         if new:
@@ -168,7 +170,8 @@ class Contact:
 
     def _refusal(self) -> str:
         """Return a refusal that subscribe() cannot raise, or "". It ends the contact, and the next one asks again."""
-        # Before the first echo, a server that is out of memory or connections fails the whole contact.
+        # A lack of memory or connections may pass, unlike an ACL's refusal. So before the first echo it ends the
+        # contact, and the dialer tries again.
         if not self.echo_count:
             for refusal in self.answers.values():
                 if refusal and is_full(refusal):

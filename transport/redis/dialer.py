@@ -217,6 +217,7 @@ class Dialer:
         try:
             link = Link(address, self._heartbeat_channel.key)
         except TransportDownError as error:
+            # The cause is passed on, because _note_failure() looks there for a mistake in the program.
             raise TransportDownError(f"its primary {address.name}: {error}") from error.__cause__
         if link.is_replica:
             link.close()
@@ -295,6 +296,7 @@ class Dialer:
     def _misses_heartbeats(self, address: Address, contact: Contact) -> bool:
         """Return whether a new connection misses the heartbeats that still come back in the contact."""
         if self._is_full(contact):
+            # Without room for a new connection nothing can be learned, and a later check tries again.
             return False
         connection = connect(address)
         try:
@@ -337,6 +339,7 @@ class Dialer:
         client_count, most_count, role = found.groups()
         free_count = int(most_count) - int(client_count)
         self._may_be_full = free_count < _PLENTY_COUNT
+        # A server that has become a replica suggests a fail-over, which is worth a connection that may be refused.
         return free_count <= 0 and role == b"master"
 
     def _wait(self, is_over: Callable[[], bool], seconds: float | None) -> bool:

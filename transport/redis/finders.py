@@ -118,7 +118,7 @@ class _ClusterNodes(Finder):
             self._nodes = self._ask_any() or self._nodes
         else:
             self._nodes = nodes_of(self._share.client) or [self._node]
-        place = self._share.place % len(self._nodes)
+        place = self._share.place % len(self._nodes)  # The cluster may have shrunk, and no share may be empty.
         own = self._nodes[place :: self._share.count]
         if self._node not in own:
             self._node = own[0]
@@ -150,7 +150,7 @@ class _ClusterNodes(Finder):
         connection = connect(self._address.at(*node))
         ranges = ask(connection, "CLUSTER", "SLOTS")
         close(connection)
-        remap = self._share.client.nodes_manager.remap_host_port
+        remap = self._share.client.nodes_manager.remap_host_port  # Applies the user's `address_remap`, as for a NAT.
         if not isinstance(ranges, list):
             return []  # The node has refused the command.
         listed = set()

@@ -99,7 +99,8 @@ class RoundTrips:
 
     def sending(self, now: float) -> None:
         """Note that a heartbeat is about to be published."""
-        # Echoes are all alike, so that of an earlier heartbeat could be taken for this one's.
+        # Echoes are all alike. So a heartbeat is not timed while an earlier one is, or soon after another one, whose
+        # echo could be taken for this one's.
         follows_closely = now < self._sent_at + BEAT_SECONDS / 2
         if self._timed_since is None and not follows_closely:
             self._timed_since = now

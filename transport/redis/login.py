@@ -26,6 +26,7 @@ _FULL = {
     ),
 }
 _SLOW_ADVICE = "if it is far or slow, allow more seconds with ?socket_timeout=10"
+# An error of TLS, whose words stand between OpenSSL's code and a line number of Python's source.
 _TLS_REASON = re.compile(r"\[.*?\] (.*) \(_ssl\.c:\d+\)")
 
 
@@ -140,7 +141,7 @@ def lacks_patterns(refusal: str) -> bool:
 
 def explain_failure(error: Exception, connection: Any) -> str:
     """Return why a connection of redis-py failed. The address is left out, because the caller adds it."""
-    cause = error.__context__
+    cause = error.__context__  # redis-py raises its error while it handles that of the socket or of TLS.
     system_reason = cause.strerror if isinstance(cause, OSError) else None
     reason = system_reason or explain_reply(str(error))
     if isinstance(cause, ssl.SSLCertVerificationError):

@@ -54,6 +54,7 @@ def find_addresses(servers: object) -> list[Address]:
     twice = [name for name in names if names.count(name) > 1]
     if twice:
         raise TransportUrlError(f"the server {twice[0]} is named twice; pub/sub is the same in all its databases")
+    # A server with a login of its own keeps it. If all have one, the source would never be asked.
     if source is not None and all(map(_has_login, addresses)):
         raise TransportUrlError(
             "--login-file and --login-command are for servers without a password: take it out of the URL or the client"
@@ -78,6 +79,7 @@ def _with_login(address: Address, source: WithLogin | None) -> Address:
         login = source.login_for(address.name, settings.get("username"))
     else:
         return address
+    # redis-py refuses a user name beside a provider. The Login gives the name together with the password.
     return replace(address, settings=settings | {"credential_provider": login, "username": None})
 
 
@@ -89,6 +91,7 @@ def _ask_provider(name: str, provider: redis.CredentialProvider) -> tuple[str, .
     try:
         return provider.get_credentials()
     except Exception as error:
+        # A sound provider may raise these three kinds, as when its service is away. Any other is a mistake.
         mistake = None if isinstance(error, redis.RedisError | OSError | ValueError) else error
         raise TransportDownError(
             f"{name} raised {type(error).__name__}; call its get_credentials() to see why"
@@ -182,7 +185,7 @@ def _has_cut_password(parts: SplitResult) -> bool:
 
 def _option_problem(parts: SplitResult, reason: str) -> str:
     """Return what is wrong with the options of a URL, for which redis-py gives this reason."""
-    # The options may hold the rest of a password, so the reason must not be quoted.
+    # An @ among the options suggests that a ? has cut a password. The reason may quote its rest, and is left out.
     if "@" in parts.query:
         return f"its options are invalid; {_ESCAPES}"
     option = _OPTION.search(reason)
@@ -194,6 +197,7 @@ def _option_problem(parts: SplitResult, reason: str) -> str:
         return f"option {option[1]} needs sentinel://"
     if option[1].startswith("ssl") and parts.scheme not in ("rediss", "valkeys", "sentinels"):
         return f"option {option[1]} needs {'redis' if parts.scheme == 'unix' else parts.scheme}s://"
+    # An unknown option after password= may be the rest of a password with an &, so it is not named.
     if f"&{option[1]}=" in parts.query.partition("password=")[2]:
         return "an option after the password is unknown; in a password write %26 for &"
     return f"unknown option {option[1]}"
@@ -204,5 +208,6 @@ def _without_secrets(url: str) -> str:
     scheme, separator, rest = url.partition("://") if re.match(r"[\w+]*://", url) else ("", "", url)
     address, _, options = rest.partition("?")
     host = address.rpartition("@")[2].partition("/")[0]
+    # An @ among the options suggests that a ? has cut a password, whose beginning would then pass for the host.
     shown = host if all(map(_HOST.fullmatch, host.split(","))) and "@" not in options else "…"
     return f"{scheme}{separator}{shown}" if url else "an empty URL"
