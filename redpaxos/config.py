@@ -99,6 +99,7 @@ def read_options(file: str | None = None) -> dict[str, Any]:
     except ConfigurationError as error:
         raise AddressError(str(error)) from error
     variables = {name: value for name in config.__struct_fields__ if (value := os.environ.get(variable_of(name)))}
+    # No variable sets the settings, so the file's come last.
     return config.options() | variables | {"settings": config.settings}
 
 
@@ -123,7 +124,7 @@ def parsed_option(key: str, value: Any) -> Any:
     if isinstance(value, str) and key in ("members", "roles"):
         return [name.strip() for name in value.split(",")]
     if isinstance(value, str) and key in ("joins", "waits", "rejoins"):
-        return _FLAGS.get(value.strip().lower(), value)
+        return _FLAGS.get(value.strip().lower(), value)  # An unknown word stays, for the check of types to refuse.
     return value
 
 
@@ -207,6 +208,7 @@ def read_config(path: Path) -> ConfigFile:
         raise ConfigurationError(f"{path}: settings = {settings!r} should be a table, [settings]")
     settings = _with_underscores(f"{path}: [settings] ", settings)
     table["settings"] = settings
+    # The settings come first, so that an error names the one setting, and not the whole table.
     _check(f"{path}: [settings] ", settings, Settings)
     _check(f"{path}: ", table, ConfigFile)
     try:
@@ -267,5 +269,6 @@ def _check(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Sett
             # A list of URLs or of a command's arguments may have passwords.
             if key in ("redis", "login_command") and isinstance(value, list | dict):
                 raise ConfigurationError(f"{where}{key} = …: {key} must be text, or a list of texts")
+            # The message shows the value at its beginning, so the reason's own "found …" is cut off.
             expectation, _, _found = reason.rpartition(", found ")
             raise ConfigurationError(f"{where}{key} = {value!r}: {expectation}")

@@ -36,6 +36,7 @@ def why_invalid(name: str, value: Any, kind: Any, *, strict: bool = True) -> str
             # The value has the right shape, so the fault can only be in a field or an element.
             reasons = (why_invalid(*part, strict=strict) for part in parts)
             return next(filter(None, reasons), "")
+    # A value that can stand for a struct was handled above. msgspec would also take a list for some structs.
     expects_struct = any(_is_struct(option) for option in options)
     if not expects_struct and _converts(value, kind, strict):
         return ""
@@ -52,7 +53,8 @@ def struct_from_json(content: bytes, kind: type[S], dec_hook: Callable[[type, An
     try:
         return msgspec.json.decode(content, type=kind, dec_hook=dec_hook)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        # The cause is what the struct's own __post_init__ has raised.
+        # The first reason counts: bad syntax, the error of the struct's own __post_init__, which msgspec gives as the
+        # cause, or else a wrong field.
         reason = why_not_json(content) or error.__cause__ or _why_no_struct(content, kind, dec_hook)
         raise ValueError(reason) from error
 
@@ -108,14 +110,16 @@ def _parts(name: str, value: Any, kind: Any) -> list[tuple[str, Any, Any]] | Non
     else:
         return None
     fields = [field for field in msgspec.structs.fields(kind) if field.name in given]
+    # The outermost struct may have the empty name, and then its fields get no dot.
     return [(f"{name}.{field.name}".lstrip("."), given[field.name], field.type) for field in fields]
 
 
 def _converts(value: Any, kind: Any, strict: bool) -> bool:
     """Return whether msgspec accepts the value as this type, and can encode it."""
     try:
+        # Without `builtin_types`, text would pass for bytes, as base64.
         msgspec.convert(value, kind, strict=strict, builtin_types=(bytes,))
-        msgspec.msgpack.encode(value)
+        msgspec.msgpack.encode(value)  # Fails for a number beyond 64 bits, and for text that is no UTF-8.
     except (msgspec.MsgspecError, TypeError, OverflowError, UnicodeError):
         return False
     return True
@@ -136,6 +140,7 @@ def _describe(kind: Any) -> str:
         return f"one of {', '.join(map(repr, arguments))}"
     if isinstance(kind, type) and issubclass(kind, Enum):
         return f"one of {', '.join(f'{kind.__name__}.{member.name}' for member in kind)}"
+    # Any other generic type counts as a collection, such as tuple[str, ...].
     if origin is not None:
         return "a list"
     if kind in _NOUNS:

@@ -230,6 +230,7 @@ class KeyValueStore(AdvisesOnNames):
         if revision < 0:
             raise RejectedError(f"a key's revision must be at least 0, found {revision}")
         command = CompareAndSet(checked_key(key), revision, None if value is None else checked_value(value), ephemeral)
+        # The store answers Refused if the comparison fails, and otherwise as it does for a put or a delete.
         match self.call(command if ttl is None else with_ttl(command, ttl), timeout):
             case Refused(current):
                 return Swap(succeeded=False, revision=0, current=current)
@@ -401,6 +402,7 @@ class KeyValueStore(AdvisesOnNames):
         if from_revision is None:
             # The revision is read now, and not in the generator, so that no change after this call is missed.
             from_revision = self.ls(key, limit=0, timeout=begin_seconds).revision + 1
+        # Revisions are counted from 1, so a lower number means the very beginning.
         return self._watch(key, max(1, from_revision), node, timeout)
 
     def _watch(self, prefix: str, revision: int, node: str, timeout: float | None) -> Iterator[Change]:
@@ -424,6 +426,7 @@ class KeyValueStore(AdvisesOnNames):
             yield from page.changes
             if is_time_over and not page.changes:
                 return
+            # A page may end within a revision. `next_skip` is how many changes of that revision have come already.
             position = Changes(prefix, page.next_revision, page.next_skip)
             if page.changes and timeout is not None:
                 patience_ends = time.monotonic() + timeout

@@ -51,6 +51,7 @@ def copy_of(raised: Raised, details: Details | None, error: RedpaxosError, repli
 
 def _member(details: Details, group_error: RedpaxosError, replicated: type) -> RedpaxosError:
     """Return the copy of one member of an exception group."""
+    # The member gets its own error of redpaxos: like the group's, but with a message that names the member.
     error = type(group_error).__new__(type(group_error))
     error.args = (f"{group_error}, with {details.raised}", *group_error.args[1:])
     return copy_of(details.raised, details, error, replicated)
@@ -67,6 +68,7 @@ def _known_classes(raised: Raised, details: Details | None, replicated: type) ->
     places = (*bases, *(sys.modules.get(base.__module__) for base in bases), builtins)
     namesakes = [getattr(place, "__dict__", {}).get(raised.type_name) for place in places]
     found = [kind for kind in (*classes[:1], *namesakes, *classes[1:]) if isinstance(kind, type)]
+    # A copy is an Exception anyway. It must not be a KeyboardInterrupt or SystemExit, which would end the caller.
     exceptions = [kind for kind in found if issubclass(kind, Exception) and kind is not Exception]
     return [kind for kind in exceptions if not issubclass(kind, _NEVER_MATCHED)]
 
@@ -113,7 +115,7 @@ def _fill(copy: RedpaxosError, kind: type, details: Details) -> None:
         with suppress(Exception):
             setattr(copy, name, attribute_of(kind, name).decode(encoded))
             lost.remove(name)
-    # The error of redpaxos has promised these two, and Python reads the notes.
+    # These never count as lost: the error of redpaxos always has `type_name` and `text`, and Python reads the notes.
     vars(copy)[_LOST] = lost - {"type_name", "text", "__notes__"}
 
 

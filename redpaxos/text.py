@@ -32,6 +32,7 @@ def read_file(path: str | Path) -> bytes:
 
 def has_byte_order_mark(content: bytes) -> bool:
     """Return whether the content begins with a byte order mark."""
+    # These three names come only for a mark. Without one, the name is "utf-8", or ends in the byte order.
     return json.detect_encoding(content) in ("utf-8-sig", "utf-16", "utf-32")
 
 

@@ -149,6 +149,7 @@ class Recording:
     def _read(self, timeout: float) -> bool:
         """Keep the events of the next frame, which is one published payload, and return whether there was one."""
         events = self._listener.take(timeout)
+        # The nodes also decide matters of their own, such as the cluster's id, which the recording leaves out.
         self._events += [event for event in events or () if event.group == decree_group(_DECREE)]
         return events is not None
 

@@ -131,6 +131,7 @@ def _login(server: Address) -> Finding:
 def _tls(socket: Any, settings: dict[str, Any]) -> Finding:
     """Say whether TLS protects a connection, and whether that matters."""
     if not isinstance(socket, ssl.SSLSocket):
+        # A path means a Unix socket. A connection from a loopback address does not leave this host either.
         if "path" in settings or socket.getsockname()[0] in ("127.0.0.1", "::1"):
             return Finding("TLS", "ok", "none, and the server is on this host")
         text = "none, so the network sees passwords and values; use rediss:// if the server offers it"
@@ -211,6 +212,7 @@ def _channel_commands(channels: Channels, node: str, has_patterns: bool) -> Iter
     `has_patterns` says whether the server allows PSUBSCRIBE.
     """
     client = CLIENT_PREFIX + secrets.token_hex(6)
+    # A node listens as a part of each audience, under its name, and on a channel for its learner or proposer alone.
     targets = (*sorted(BROADCAST_TARGETS), node, node + LEARNER_SUFFIX, client) if node else (client,)
     for pattern in map(channels.incoming, targets):
         if has_patterns:
@@ -258,6 +260,7 @@ def _number(facts: dict[str, str], name: str) -> int | None:
 
 def _role(facts: dict[str, str]) -> Finding:
     """Say whether the server is a primary, as it has to be."""
+    # In a Redis Cluster a replica will do too, because every node passes on what is published.
     if "cluster" in (facts.get("mode"), facts.get("redis_mode")):
         return Finding("role", "ok", "a node of a Redis Cluster; name two or three of its nodes")
     if "role" not in facts:

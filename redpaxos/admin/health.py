@@ -56,6 +56,7 @@ class Health:
         self.reports = reports
         self.nodes = {report.node: report for report in reports}
         self.members = sorted({member for report in reports for member in report.members})
+        # A node may not have learned of the last turn or of the cluster's id yet, so the highest value counts.
         self.release = max((report.cluster_release for report in reports), default=1)
         self.cluster_id = max((report.cluster_id for report in reports), default="")
         # A deposed leader may not know yet that it is deposed, so the highest ballot counts.
@@ -122,6 +123,7 @@ class Health:
 
         A new client might get either cluster.
         """
+        # A node without an id belongs to no cluster yet, so a cluster that it hears is no second one.
         heard = {
             node: other for report in self.reports if report.cluster_id for node, other in report.other_clusters.items()
         }
@@ -201,6 +203,7 @@ class Health:
         # The leader also knows of nodes that are no members, whose reports may have come too late.
         offers = self.nodes[self.leader].offers if self.leader else {}
         needs |= {node: "is upgraded" for node, offer in offers.items() if offer <= self.release}
+        # A node's own report is the best source. `highest_release` is the setting that limits what the node offers.
         for report in self.reports:
             if report.release <= self.release:
                 needs[report.node] = "is upgraded"
@@ -226,7 +229,7 @@ class Health:
         if own.release < self.release:
             return f"it is of release {own.release}, and the cluster runs as release {self.release}: upgrade it"
         refusing_members = [report for report in refusing if report.node in self.members]
-        if len(refusing_members) >= self._needed_count:
+        if len(refusing_members) >= self._needed_count:  # A quorum could work without this node.
             names = _names(report.node for report in refusing)
             return f"{names} refuse its messages: {refusing[0].refused_members[name]}"
         if own.is_mute:
@@ -241,6 +244,7 @@ class Health:
 
     def _why_behind(self, own: Report) -> str:
         """Say what a node has yet to get from the others; empty if nothing."""
+        # At the first start (number 0) all acceptors await admission, and none is behind the others.
         if own.awaits_admission and own.membership.number:
             return "it is a new member, and reads the votes of the others"
         if own.lacks_state:
@@ -256,7 +260,7 @@ class Health:
         if own.leader == "":
             heard = {*own.members} - own.refused_members.keys()
             if own.refused_members and len(heard) < self._needed_count:
-                reason = max(own.refused_members.values())
+                reason = max(own.refused_members.values())  # Any one reason will do, and max() always picks the same.
                 return f"it has no quorum, because it refuses {_names(own.refused_members)}: {reason}"
             if self.leader:
                 return f"it does not hear the leader {self.leader}: if that lasts, check that they share a Redis server"
@@ -270,10 +274,11 @@ class Health:
         own = self.nodes.get(name)
         if own is None:
             return self._why_stopped(name) or f"no answer; {CHECK_NAME_AND_SECRET}"
-        # An acceptor alone knows only to whom it gave its last promise.
+        # A node without a proposer has None as its leader. Then the node of its last promised ballot stands in.
         followed = own.promised[1] if own.leader is None and own.promised else own.leader
         # Another wire version matters only if it is that of the node's leader, or if the node knows no leader.
         unreadable = _other_versions([own]) if followed in ("", *own.other_versions) else ""
+        # A node that is behind counts as ready while nobody leads, but still fails this check.
         return unreadable or self.awaiting_admission([own]) or self.why_not_ready(name) or self._why_behind(own)
 
     def _why_stopped(self, name: str) -> str:
@@ -293,6 +298,7 @@ class Health:
         `waiting` names the nodes that run on an empty directory and wait to become members.
         """
         # The latest membership counts. If nodes were started with different first members, those of most nodes count.
+        # Other nodes have a say only if no member's acceptor answers.
         counts = Counter((report.membership.number, report.members) for report in self._acceptors or self.reports)
         _, members = max(counts, key=lambda key: (key[0], counts[key]), default=(0, ()))
         reasons = {name: self._why_missing(name, members) for name in members}
@@ -385,6 +391,7 @@ def _why_not_founding(report: Report) -> str:
         return (
             f"no cluster with its id {report.given_cluster_id} answers: start that cluster, or leave out --cluster-id"
         )
+    # Enough members have answered, so only the id that the node has heard keeps it from founding a cluster.
     if report.cluster_id and len(report.acquainted) >= report.acquaintances_needed:
         return (
             f"it has heard cluster {report.cluster_id}, which has not admitted it: "

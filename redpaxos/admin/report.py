@@ -171,6 +171,7 @@ def until_complete(node: str, answers: Iterable[RawReport]) -> list[RawReport]:
 
 def _report(answers: dict[str, RawReport]) -> Report:
     """Merge the answers of one node's actors, given by kind of actor, into the node's report."""
+    # The answers are sorted by kind, so the last one, of the proposer or learner, wins over the acceptor's.
     fields = {key: value for raw in answers.values() for key, value in raw.items()}
     for key in fields.keys() & _COMBINED:
         fields[key] = _COMBINED[key]([raw[key] for raw in answers.values() if key in raw])

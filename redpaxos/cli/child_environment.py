@@ -45,9 +45,11 @@ def _lasting_file(given: str, secret: bytes) -> str:
     """
     path = os.path.abspath(given)
     can_be_read_again = os.path.isfile(path) and not path.startswith(_OPEN_FILES)
+    # Only Linux has such files in memory. Elsewhere the command gets the path as it is.
     if can_be_read_again or sys.platform != "linux":
         return path
     # Some builds of Python, such as those of conda-forge, have no os.memfd_create().
     file = ctypes.CDLL(None).memfd_create(b"redpaxos-secret", _MFD_CLOEXEC)
     os.write(file, secret)
+    # The file stays open for as long as this process runs, and the command opens it by this path.
     return f"/proc/{os.getpid()}/fd/{file}"

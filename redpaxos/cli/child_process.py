@@ -86,6 +86,7 @@ class Supervised:
             )
         finally:
             self._is_starting = False
+            # A handler that ran during Popen() had no process to send its signal to.
             for number in self._delayed_signals:
                 self._forward(number)
 
@@ -121,6 +122,7 @@ class Supervised:
         """Stop the command and all that it left running; kill what still runs after `patience_seconds`."""
         deadline = time.monotonic() + patience_seconds
         self._sent.clear()  # A process that has had SIGTERM gets it once more.
+        # A process that may not be signalled could run for ever, so it is not waited for.
         while running := set(self._running()) - self._forbidden:
             self._stop_signal = signal.SIGTERM if time.monotonic() < deadline else signal.SIGKILL
             self._stop_all(running)

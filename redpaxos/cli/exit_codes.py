@@ -118,6 +118,7 @@ def exit_code_of(error: Exception) -> ExitCode | None:
     from redpaxos.transport.base import TransportError, TransportUrlError
 
     match error:
+        # The order matters: an AddressError is also a RejectedError, and a TransportUrlError a TransportError.
         case ConfigurationError() | TransportUrlError():
             return ExitCode.USAGE
         case NodeFailedError() | StorageError():
@@ -163,6 +164,7 @@ def _usage_line(error: click.ClickException) -> str:
         is_negative_number = error.option_name.lstrip("-.")[:1].isdigit()
         if is_negative_number:
             line = f"{line.rstrip('.')} (write -- before a value that begins with a dash)"
+        # The option stands behind a group, such as `kv`, and most likely belongs to one of the group's commands.
         if context is not None and isinstance(context.command, click.Group):
             line = f"{line.rstrip('.')} (options follow the command)"
     if context is None:

@@ -199,6 +199,7 @@ def quieten_transport() -> None:
     """Silence the transport's log: the command itself reports a lost connection, once."""
     import logging
 
+    # Python prints a warning to standard error only if it finds no handler at all.
     logging.getLogger("redpaxos.transport").addHandler(logging.NullHandler())
 
 
@@ -369,7 +370,7 @@ class SynonymGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Run the command under its own name, so that it reads its own environment variables."""
+        """Return the command with its own name instead of the synonym, because click names variables after it."""
         _, command, rest = super().resolve_command(ctx, args)
         name = None if command is None else command.name
         return name, command, rest

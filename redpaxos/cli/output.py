@@ -42,7 +42,10 @@ def _styled(text: str, style: str) -> str:
 
 
 def print_raw(value: bytes, *, ends_line: bool) -> None:
-    """Print a value byte for byte. Only a terminal gets escapes, for all control characters but line feeds and tabs."""
+    """Print a value byte for byte, and with `ends_line` a line feed after it.
+
+    A terminal always gets that line feed, and escapes for all control characters but line feeds and tabs.
+    """
     if sys.stdout.isatty():
         _print_text(printable(value.decode(errors="backslashreplace").replace("\r\n", "\n"), keep="\n\t"))
     else:

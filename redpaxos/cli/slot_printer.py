@@ -52,7 +52,7 @@ class SlotPrinter:
                 case LoggedCommand(revision, command_id, value):
                     yield {
                         "kind": "value",
-                        "revision": revision or None,
+                        "revision": revision or None,  # A command whose id was already in the log got none.
                         "id": command_id or None,
                         "value": msgspec.Raw(value),
                     }
@@ -97,6 +97,7 @@ def _operation_text(machine: str, command: Any) -> str:
 
 def _operations(operations: Operations) -> Iterator[dict[str, Any]]:
     """Yield a record for each of a session's operations. One without a machine only keeps the session alive."""
+    # A session numbers its operations, and `operations.number` is that of the first one here.
     for number, body in enumerate(operations.bodies, operations.number):
         place = {"session": operations.session, "number": number}
         if operations.machine:

@@ -110,6 +110,7 @@ def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder
     def draw() -> None:
         if not rows:
             return
+        # The rows are cleared first, so that after an interruption the `finally` below does not print them again.
         drawn = rows.copy()
         rows.clear()
         for line in draw_events(drawn, decoder.audiences).splitlines():

@@ -158,8 +158,8 @@ def load_machines(given: Any) -> Machines:
     machines = tuple(_imported(part.strip()) if isinstance(part, str) else part for part in parts)
     for name, make in machines:
         try:
-            check_machine(name)
-            checked(name, make())
+            check_machine(name)  # Raises MalformedError if no machine may have this name.
+            checked(name, make())  # Raises if the object is no state machine.
         except MalformedError as error:
             raise ConfigurationError(str(error)) from error
         except Exception as error:

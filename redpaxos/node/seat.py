@@ -77,6 +77,7 @@ class SeatFinder:
         wants_new_seat = self._asks_itself and self._config.replaces != name
         if is_first_member and wants_new_seat:
             raise RejectedError(f"{name} was a member on this directory: only an empty one can take a new place")
+        # A store may have recorded its seat, and not vote yet. That seat counts until the members refuse the store.
         has_valid_seat = seat is not None and not self.was_refused
         if is_admitted or has_valid_seat:
             return seat
@@ -110,10 +111,12 @@ class SeatFinder:
         """
         cause = error.__cause__ or error
         if isinstance(cause, FormerSeatError):
-            # The copy is older than this name's last replacement. If the later disk is in use, this node is a twin.
+            # The store is older than this name's last replacement. If a node runs on the later disk, this node is a
+            # twin, and must not go on as after a lost disk.
             return not self._is_name_in_use()
-        if isinstance(cause, StoreBehindError | BannedStoreError):
+        if isinstance(cause, StoreBehindError | BannedStoreError):  # This run, or an earlier one, has found the copy.
             return True
+        # OldCopyError concerns only the log store. If the acceptor does not vote either, the disk is merely new.
         return isinstance(cause, OldCopyError) and self._is_admitted()
 
     def note_refusal(self, error: Exception) -> None:
@@ -224,8 +227,10 @@ class SeatFinder:
 def _rule_out(reports: Reports, name: str, store_id: str) -> bool:
     """Return whether the reports show that this store cannot be admitted as a first member's."""
     for report in reports:
+        # The first members have the number 0. After a change, a new store needs a seat from a further change.
         have_members_changed = report.membership.number > 0
         is_left_out = report.admitted and name not in report.members
+        # `stores` has the ids that the reporting node has recorded for others. It may have none for this name.
         knows_other_store = (report.stores or {}).get(name, store_id) != store_id
         if have_members_changed or is_left_out or knows_other_store:
             return True

@@ -56,7 +56,7 @@ class DiskStores:
 
         A start after a crash completes the move.
         """
-        self._former.clear()
+        self._former.clear()  # What was checked in these stores says nothing about the new ones.
         moving = self._directory / _MOVING
         with usable(self._directory):
             create_directory(moving)
@@ -143,6 +143,7 @@ def _make_private(directory: Path) -> None:
 
     The directory keeps its mode if it also has other files, as a home or /tmp does.
     """
+    # A disk of the node's own has lost+found, which does not make the directory a shared one.
     paths = [path for path in directory.iterdir() if path.name != "lost+found"]
     own = [path for path in paths if path.name.startswith((*_STORES, _ASIDE))]
     # The sticky bit shows a directory for several users, even if it is empty.

@@ -54,6 +54,7 @@ class Vitals:
             path = self._storage.path
             with contextlib.suppress(OSError):
                 usage = shutil.disk_usage(path)
+                # `usage.total` would also count the blocks that are reserved for root.
                 found |= {"disk_bytes": usage.used + usage.free, "disk_free_bytes": usage.free}
                 # Each file of a store has the database's name and a suffix, which is the key in `sizes`.
                 files = path.parent.glob(f"{path.name}*")

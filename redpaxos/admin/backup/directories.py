@@ -175,6 +175,7 @@ def _copy_stores(directory: Path, scratch: Path) -> Path:
     try:
         with ExitStack() as locks:
             for file in directory.iterdir():
+                # A running node locks these files. Then flock() raises BlockingIOError.
                 if file.name.startswith(_STORES) and file.name.endswith(("-lock", "-guard")):
                     fcntl.flock(locks.enter_context(file.open("rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
             place = Path(tempfile.mkdtemp(dir=scratch))
@@ -267,8 +268,9 @@ class _Merged(State):
         """Return an executor with the machines as of the log's end."""
         executor = Executor(self._given | {KEY_VALUE: self._keys})
         slot = snapshot.slot
-        if snapshot.origin is not None:
+        if snapshot.origin is not None:  # There is a usable snapshot, and its origin names the machines in it.
             self._machines.update(snapshot.origin.machines)
+            # Only the last part has a digest. That part holds the origin, and no state.
             executor.restore(part.content for part in log.snapshot_file.saved() if not part.digest)
         while page := log.learned(LOG, slot, _PAGE_BYTES):
             for learned in page:
@@ -286,15 +288,17 @@ class _Merged(State):
             batch = self._executable(found.value)
             chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp))
             # No node has sent this, so the source is empty.
+            # work() executes the slot if handle() has put that off, as it does for a large one.
             effects = replica.handle("", chosen) + replica.work()
             log.write(effects.persist, sync=False)
-            replica.flush()
+            replica.flush()  # Tells the replica that the store has its records.
 
     def _value_of(self, slot: int) -> Learned | Voted | None:
         """Return the slot as any log has learned it, or else its vote with the highest ballot, or else None."""
         for copy in self._copies:
             if learned := copy.learned(slot):
                 return learned
+        # The range is this one slot, and a page has at least one vote, whatever its limit.
         votes = (vote for copy in self._copies for vote in copy.acceptor.votes(LOG, slot, slot, limit_bytes=0))
         return max(votes, key=lambda vote: vote.ballot, default=None)
 
@@ -344,6 +348,7 @@ def _precedence(found: tuple[DecreeRecord, Ballot]) -> tuple[bool, bool, Ballot]
 def _check_nothing_dropped(next_slot: int, snapshots: dict[_Copy, Verdict]) -> None:
     """Raise RejectedError if a store shows that slots from `next_slot` on were chosen, which the state lacks."""
     for copy, snapshot in snapshots.items():
+        # An acceptor truncates only slots that were chosen, so its truncation shows them as a log's end does.
         if next_slot < max(copy.end_slot, copy.acceptor.truncated(LOG)):
             why = snapshot.problem or "it has no snapshot that covers them"
             advice = "add the directory of another node, or leave this one out to save an earlier state"
@@ -363,7 +368,10 @@ def _check_snapshot(log: SqliteStorage) -> Verdict:
 
 
 def _has_state(log: SqliteStorage, snapshot: Verdict) -> bool:
-    """Return whether the snapshot and the slots after it give the state, by the rule of a replica that starts."""
+    """Return whether the snapshot and the slots after it give the state, by the rule of a replica that starts.
+
+    The snapshot has to cover all truncated slots, and the log has to reach the slot of its last recorded trim.
+    """
     return snapshot.slot >= log.truncated(LOG) and log.learned_end(LOG)[0] >= log.horizon(LOG).end_slot
 
 
@@ -379,7 +387,7 @@ def _decrees_in(store: SqliteStorage) -> Iterator[tuple[DecreeRecord, Ballot]]:
         if store.truncated(group):
             yield DecreeRecord(name, id="", json=None), ZERO  # A truncated decree is a forgotten one.
             continue
-        # A decree has only slot 0.
+        # A decree has only slot 0, and a page has at least one slot, whatever its limit.
         learned = store.learned(group, first_slot=0, limit_bytes=1)
         for found in learned or store.votes(group, first_slot=0, last_slot=0, limit_bytes=1):
             for command in decode_batch(found.value).actions:

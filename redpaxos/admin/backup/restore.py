@@ -104,7 +104,8 @@ def _progress(cluster: Source, backup: BackupFile) -> Restoration:
     found = {
         "another backup": moment.restoration,
         "keys": moment.key_count,
-        "log entries": moment.end_revision - 1,
+        "log entries": moment.end_revision - 1,  # Revisions are counted from 1.
+        # Only a backup with machines could overwrite what the cluster's machines have.
         "state machines": backup.header.machines and any(image.is_used for image in cluster.images().values()),
         "decrees": next(cluster.decrees(), None),
     }
@@ -130,6 +131,7 @@ class _Loader:
         """Load all but the first `done_count` steps of keys, verify everything, and open the store to clients."""
         checksum = self._backup.checksum
         step = 0  # This step has no keys. It begins the restore, and sets the revision at which the store goes on.
+        # The store ignores a step that is done, so a restore that goes on may send this one again.
         self._execute(Restore(checksum, step, revision=revision_after(self._backup.header, time.time())))
         pieces = (piece for key in self._backup.records(KeyRecord) for piece in _pieces(key))
         for step, keys in enumerate(in_pages(pieces, _size_in_step, _STEP_BYTES), 1):
@@ -158,6 +160,7 @@ class _Loader:
         summary = self._backup.summary
         is_new_log = self._log_end() == 1  # Revisions are counted from 1.
         if is_new_log:
+            # The backup's entries begin at the first one whose id still counts, and have to keep their revisions.
             self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
         begin = self._log_end()
         entries = (entry for entry in self._backup.records(EntryRecord) if entry.revision >= begin)
@@ -199,7 +202,7 @@ class _Loader:
                 continue
             if page.problem:
                 raise RejectedError(f"the cluster refuses the entries from revision {first} on: {page.problem}")
-            if page.position > first:
+            if page.position > first:  # The answer's position is the first revision that the log lacks.
                 return page.position
             thread.pause(_POLL_SECONDS)
         raise NotDoneError(f"no leader appended to the log within {self._timeout} s")
@@ -212,6 +215,7 @@ class _Loader:
                 # list() waits for the whole page, and raises the first error.
                 list(threads.map(self._decide, decrees))
         if names := [decree.name for decree in self._backup.records(DecreeRecord) if decree.json is None]:
+            # The nodes' reports are passed because every member has to take part in forgetting.
             forget_decrees(thread_of(self._client), names, self._client.status(timeout=self._timeout), self._timeout)
 
     def _decide(self, decree: DecreeRecord) -> None:

@@ -68,6 +68,7 @@ class State(ABC):
             position = page.position
             self.summary.keys += len(page.keys)
             yield from (KeyRecord(*astuple(key)) for key in page.keys)
+        # The position counts all keys, also the ephemeral ones that the pages skip.
         self.summary.ephemeral_keys_left_out = position - self.summary.keys
 
     def images(self) -> dict[str, Image]:
@@ -86,6 +87,8 @@ class State(ABC):
         revision = 0
         while revision < end:
             page = self._read(Section.LOG, revision)
+            # Entries below `first_revision` have lost their values, and those below `first_id_revision` are gone. A
+            # trim may have passed `end`, but the backup stops there.
             summary.first_revision = max(summary.first_revision, min(page.first_revision, end))
             summary.first_id_revision = max(summary.first_id_revision, min(page.first_id_revision, end))
             revision = max(revision, page.first_id_revision)
@@ -98,7 +101,7 @@ class State(ABC):
                 if entry.revision < end
             )
             revision += len(page.entries)
-        summary.entries = end - summary.first_revision
+        summary.entries = end - summary.first_revision  # Only the entries that still have their values count.
 
     def decrees(self) -> Iterator[DecreeRecord]:
         """Yield the decrees by name, and count them in the summary."""
@@ -232,6 +235,7 @@ def _why_kept(former: Header, header: Header) -> str:
         ("key revision", former.key_revision, header.key_revision),
         ("log revision", former.log_revision, header.log_revision),
     ]
+    # Slots can be compared only within one history, and only the id shows that both backups are of one.
     if former.cluster_id:
         reached.append(("slot", former.slot, header.slot))
     for what, then, now in reached:

@@ -56,6 +56,7 @@ class Source(State):
         self._client = client
         self._timeout = timeout
         report = self._choose_node()
+        # Without a quorum, the votes of the node's acceptor add decrees. One that is not admitted has cast none.
         self._has_acceptor = "acceptor" in report.actors and not report.awaits_admission
         has_quorum = self._is_current(report.node, needs_quorum=needs_quorum)
         super().__init__(report.node, client.cluster_id, has_quorum=has_quorum)

@@ -81,7 +81,7 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
         return wanted
 
     def is_done(members: Membership) -> bool:
-        return name in members.former and name not in members.members
+        return name in members.former and name not in members.members  # A former member's name may have returned.
 
     return _change(client, is_done, propose, timeout)
 
@@ -89,8 +89,8 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
 def require_replicas(members: Membership, leaving: set[str], reports: Reports) -> None:
     """Raise RejectedError if too few of the members that stay could keep the truncated part of the log.
 
-    After a removal each acceptor drops the votes that another one has dropped. So only the replicas' snapshots have
-    these slots.
+    After a removal the members copy each other's votes, and each then truncates as far as any other has. From then on
+    only the snapshots of replicas have the truncated slots, and a member that is only an acceptor has no snapshot.
     """
     replicas = {report.node for report in reports if report.has_state} & {*members.members}
     staying = {*members.members} - leaving
@@ -98,7 +98,8 @@ def require_replicas(members: Membership, leaving: set[str], reports: Reports) -
     # Nothing is at risk if all that stay have replicas, or if no member has one: then no log is truncated.
     if not only_acceptors or not replicas:
         return
-    # At least half of the members that stay, rounded up, need a replica.
+    # The cluster has to survive the loss of any minority of its disks. So it needs one replica more than the largest
+    # minority has members, which is half of the members, rounded up.
     needed_count = (len(staying) + 1) // 2
     if len(replicas & staying) < needed_count:
         names = ", ".join(sorted(only_acceptors))
@@ -127,7 +128,7 @@ def member_states(members: Membership, reports: Reports) -> dict[str, str]:
 
 def _state(report: Report, members: Membership) -> str:
     """Say in a few words what one member does."""
-    if report.admitted is None:
+    if report.admitted is None:  # No acceptor has answered.
         return "has no acceptor" if report.answers and "acceptor" not in report.actors else "does not answer"
     if (report.membership.number, report.members) != (members.number, members.members):
         return "counts other members"
@@ -184,6 +185,7 @@ def _change(
     deadline = time.monotonic() + timeout
     reports = read_reports(client.status(timeout=min(1.0, timeout)))
     members = reported_members(reports)
+    # A repeated call returns here, without the quorum that decided_members() needs.
     if is_done(members):
         return members
     members = decided_members(client, reports, deadline)

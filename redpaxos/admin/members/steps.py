@@ -54,6 +54,7 @@ class MemberCommand:
     def add(self, names: Sequence[str]) -> Membership:
         """Make these waiting nodes members."""
         members = self._members()
+        # A member is skipped below, as an earlier run may have added it. That would hide a member's new disk.
         for name, stores in waiting_stores(self._client).items():
             is_member_to_add = name in names and name in members.members
             if is_member_to_add and members.store_of(name) not in stores:
@@ -98,7 +99,8 @@ class MemberCommand:
         if name != lost:
             has_left = lost in members.former and lost not in members.members
             return has_left and name in members.members
-        # The name stays, so it only shows that the member has come back on a new disk, and that no further node waits.
+        # The name is the same before and after, so it shows nothing. The replacement counts as done if the member has
+        # once returned on a new disk, runs now, and no further node waits under its name.
         is_running = any(report.node == name for report in self.reports)
         has_returned = is_running and name in members.returned
         return has_returned and name not in waiting_stores(self._client)
@@ -142,6 +144,7 @@ class MemberCommand:
 
         Then all members that answer know these members, the `expected` nodes vote, and a node leads.
         """
+        # A proposer that has missed the decision learns it through this.
         announce(self._client, members)
         # The result is not needed: being asked makes a waiting node look whether it has become a member.
         waiting_stores(self._client, _PAUSE_SECONDS)

@@ -46,6 +46,7 @@ class WaitingNode:
             if Letter(LOG, AskReport()) not in self._codec.decode(payload, channel).letters:
                 return
             store = self._store
+            # The message RegisterStore serves here only to carry the store's id.
             answer = Letter(_WAITING, RegisterStore(store.store_id))
             # The fields by which an envelope names its sender, in the envelope's order.
             sender = (store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation)

@@ -34,6 +34,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
                 line = str(error)
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_well = seconds is not None and not verdict.is_half_restored
+        # If the read has failed although the reports show no fault, only the read's error can explain that.
         if is_well or verdict.well:
             # The read's result comes first. Then come the missing nodes, and a warning if one more loss would stop the
             # cluster.

@@ -297,6 +297,7 @@ def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation
         return conditions, then, otherwise
     except (msgspec.MsgspecError, RecursionError) as error:
         shape = "expected a JSON object whose if, then and else are lists of lists of words"
+        # This is empty for valid JSON, whose shape must then be the fault.
         syntax = why_not_json(text.encode())
         raise click.BadParameter(f"not JSON: {syntax}" if syntax else shape, param_hint="TRANSACTION") from error
     except (ValueError, TypeError) as error:

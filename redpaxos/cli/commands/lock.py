@@ -74,6 +74,7 @@ class RunCommand(click.Command):
             return super().parse_args(ctx, options + rest)
         name = rest[0]
         later_options, command = self._split(ctx, rest[1:])
+        # The user's `--` before COMMAND would become an argument, behind the `--` that is added below.
         if later_options[-1:] == ["--"]:
             later_options.pop()
         return super().parse_args(ctx, [*options, *later_options, "--", name, *command])

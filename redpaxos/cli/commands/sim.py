@@ -97,7 +97,7 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
         if resume is not None:
             options = f"--resume {resume}"
         else:
-            options = f"--seed {campaign.next_seed} --runs {len(campaign.seeds)}"
+            options = f"--seed {campaign.next_seed} --runs {len(campaign.seeds)}"  # `seeds` are those not run yet.
         click.echo(f"interrupted; continue with: redpaxos sim run --scheduler {campaign.scheduler} {options}", err=True)
         return ExitCode.INTERRUPTED
     return ExitCode.NO if campaign.summary.violations else ExitCode.DONE

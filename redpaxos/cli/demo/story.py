@@ -102,6 +102,7 @@ class Story:
         self._narrator.decided(heard[0])
         for person, value in proposed.items():
             answer = self._client.decide(_DECREE, value)
+            # The announcement came as JSON, in which a ballot is a list.
             if (answer.value, list(answer.ballot)) != (heard[0]["value"], heard[0]["ballot"]):
                 raise DemoError(
                     f"{person} got {answer.value!r} for {_DECREE}, but the cluster announced {heard[0]['value']!r}"
