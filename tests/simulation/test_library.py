@@ -27,7 +27,7 @@ def is_found(invariant: str, seed_count: int) -> bool:
 def test_a_lock_with_two_holders_is_found_in_a_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulates clusters until one shows the mistake."""
 
-    async def see_nobody(*_):
+    async def see_nobody(*_, **__):
         return None
 
     monkeypatch.setattr(Line, "obstacle_in", see_nobody)
