@@ -369,6 +369,9 @@ def is_same(one: Any, other: Any) -> bool:
     if is_record(kind):
         mine = _attributes(one)
         theirs = _attributes(other)
+        if SCALARS.issuperset(map(type, mine.values())):
+            # Nearly every record has only scalars. Among them `True` is equal to 1.
+            return list(map(type, mine.values())) == list(map(type, map(theirs.get, mine))) and mine == theirs
         return mine.keys() == theirs.keys() and all(map(is_same, mine.values(), map(theirs.get, mine)))
     if isinstance(one, dict):
         has_same_factory = getattr(one, "default_factory", None) is getattr(other, "default_factory", None)

@@ -3,13 +3,18 @@
 A table begins with its *head*. For a dict, list or set the head is the empty collection, and each entry or item
 follows under a key of its own. Any other value is whole in the head.
 
-Of a dict, only the entries that the method has used are compared. Other fields are compared whole, because functions
-such as `heappop` reach into a list unnoticed. Only a value that no longer matches its fingerprint is encoded.
+Of a dict, only the entries that the method has used are compared. Any other field is compared if the method has reached
+it, and then whole, because functions such as `heappop` reach into a list unnoticed. Only a value that no longer matches
+its fingerprint is encoded.
+
+An *alias* is a reference to a mutable part of the state from outside of it, such as a cache. A method may change the
+part through it, so an entry or a field is compared after every call while it has an alias.
 """
 
 from collections import defaultdict
+from collections.abc import Iterable
 from contextlib import suppress
-from itertools import compress, count, islice
+from itertools import chain, compress, count, islice
 from operator import is_not
 from typing import Any
 
@@ -17,12 +22,17 @@ from msgspec.msgpack import decode, encode
 
 from redpaxos.paxos.machines.changes import Edit, Table, edit_between
 from redpaxos.paxos.machines.exact import SCALARS, Unknown, ValueCodec, is_same, pairs_of, parts_of
-from redpaxos.paxos.machines.noting import Fingerprint, NotingDict, Places, ignore, noting
+from redpaxos.paxos.machines.noting import Fingerprint, NotingDict, Places, has_alias, ignore, noting
 
 _HEAD = b""
 _ABSENT = object()
 # A *place* is a key of the field's dict, a position in its list, or this, which stands for the whole field.
 _WHOLE = object()
+# A mutable object without an alias has one reference from its holder, one from `_mutable`, and three from its
+# fingerprint. The outermost object of a place has one of those three from `_items`, `_used` or `value` instead.
+_PART_REFERENCE_COUNT = 5
+# A field's list or dict has no fingerprint. The user's object, `value` and `_mutable` refer to it.
+_COLLECTION_REFERENCE_COUNT = 3
 
 
 class LiveField:
@@ -48,6 +58,10 @@ class LiveField:
         # The keys of a dict that this call has used, each with its value before; and the keys that it has removed.
         self._used: dict[object, object] = {}
         self._removed: set[object] = set()
+        # The keys of a dict whose entries were compared or written since the last search for aliases.
+        self._compared: list[object] = []
+        # Whether a field that is no dict has an alias; None if it was loaded or compared since the last search.
+        self._has_alias: bool | None = None
 
     # ---- from the table to the value ---------------------------------------------------------------------------------
 
@@ -74,13 +88,50 @@ class LiveField:
 
     def follow(self, edit: Edit) -> None:
         """Apply another node's edit to the table and the value."""
-        edit.apply_to(self.table)
-        if edit.is_replaced or _HEAD in edit.written or not isinstance(self.value, NotingDict):
+        keeps_head = not edit.is_replaced and _HEAD not in edit.written
+        # Another version of the class may have made a set of the list, whose entries have no values.
+        is_list = self._is_split and type(self.value) is list and all(edit.written.values())
+        if keeps_head and isinstance(self.value, NotingDict):
+            self._follow_entries(edit)
+        elif keeps_head and is_list:
+            self._follow_items(edit)
+        else:
+            edit.apply_to(self.table)
             self._drop_unknown(self.value)
             self.load(self.table)
-            return
+
+    def _follow_items(self, edit: Edit) -> None:
+        """Apply an edit of the list, which removes items only at its two ends."""
+        former_first = self._first_position()
+        edit.apply_to(self.table)
+        removed = set(map(decode, edit.removed))
+        front_count = 0
+        while former_first + front_count in removed:
+            front_count += 1
+        back_count = len(removed) - front_count
+        self._replace_items(len(self._items) - back_count, back_count, [])
+        self._replace_items(0, front_count, [])
+        for position in removed:
+            self._forget(position)
+        first = self._first_position()
+        for key, encoded in edit.written.items():
+            position = decode(key, type=int)
+            item = self._codec.items.load(encoded, self._unknown)
+            self._replace_items(position - first, 1, [item])
+            self._remember(position, item)
+
+    def _replace_items(self, index: int, item_count: int, items: list[object]) -> None:
+        """Put these items in the place of so many, from this index on."""
+        replaced = slice(index, index + item_count)
+        self._drop_unknown(self._items[replaced])
+        self._items[replaced] = items
+        self.value[replaced] = items
+
+    def _follow_entries(self, edit: Edit) -> None:
+        edit.apply_to(self.table)
         for stored_key in edit.removed:
             key = self._codec.keys.load(stored_key, {})
+            self._used.pop(key, None)
             self._drop_unknown(dict.pop(self.value, key))
             self._forget(key)
             del self._stored_keys[key]
@@ -90,6 +141,7 @@ class LiveField:
         for stored_key, encoded in entries.items():
             key = self._codec.keys.load(stored_key, {})
             if key in mapping:
+                self._used.pop(key, None)
                 self._drop_unknown(dict.get(mapping, key))
                 self._forget(key)
             self._stored_keys[key] = stored_key
@@ -109,6 +161,8 @@ class LiveField:
             self.value.note_removal = ignore
         self._used = {}
         self._removed.clear()
+        self._compared = []
+        self._has_alias = None
         self._items = []
         self.value = value
         if not self._is_split or type(value) is set:
@@ -155,13 +209,16 @@ class LiveField:
 
     # ---- from the value to the table ---------------------------------------------------------------------------------
 
-    def edit_for(self, value: Any) -> Edit | None:
+    def edit_for(self, value: Any, *, is_reached: bool) -> Edit | None:
         """Return how the table has to change for the field's value after a call; None if it has that value.
 
         The caller applies the edit. If it does not, or if this raises, the field has to be loaded again.
         """
         if value is self.value and isinstance(value, NotingDict):
             return self._edit_entries() if self._used else None
+        if value is self.value and not is_reached and self._has_alias is False:
+            return None
+        self._has_alias = None
         if self._is_split and type(value) is list and type(self.value) is list:
             return self._edit_items(value)
         if value is not self.value:
@@ -170,11 +227,43 @@ class LiveField:
             return None
         return self._edit_set() if self._is_split else self._edit_whole(value)
 
+    def find_aliases(self) -> None:
+        """After a call, note which of the places that it has compared must be compared after the next call too."""
+        if isinstance(self.value, NotingDict):
+            self._note_entries_with_alias()
+        elif self._has_alias is None:
+            is_list = self._is_split and type(self.value) is list
+            has_list_alias = is_list and has_alias(self._mutable[_WHOLE], _COLLECTION_REFERENCE_COUNT)
+            self._has_alias = has_list_alias or self._has_part_alias(chain.from_iterable(self._mutable.values()))
+
+    def _note_entries_with_alias(self) -> None:
+        if len(self._mutable[_WHOLE]) > 1:
+            # The dict that the stand-in has replaced would look like an alias of each entry.
+            self._count_collection([self.value])
+        # An alias of the dict may be a view, which hands out the values unnoticed.
+        has_dict_alias = has_alias(self._mutable[_WHOLE], _COLLECTION_REFERENCE_COUNT)
+        while self._compared:
+            key = self._compared.pop()
+            self._note(key)
+            if not has_dict_alias and not self._has_part_alias(self._mutable.get(key, ())):
+                del self._used[key]
+
+    def _has_part_alias(self, mutable: Iterable[object]) -> bool:
+        parts = list(mutable)
+        # This list is one more reference. So is each list below, and the note of a record's unknown attributes.
+        own_count = _PART_REFERENCE_COUNT + 1
+        if not self._unknown:
+            return has_alias(parts, own_count)
+        with_unknown = [part for part in parts if id(part) in self._unknown]
+        others = [part for part in parts if id(part) not in self._unknown]
+        return has_alias(with_unknown, own_count + 2) or has_alias(others, own_count + 1)
+
     def _edit_entries(self) -> Edit | None:
         """Compare the entries of the dict that the method has used."""
         mapping = self.value
         used = self._used
         self._used = {}
+        self._compared = list(used)
         removed = []
         written = {}
         new_count = 0
@@ -208,7 +297,7 @@ class LiveField:
         removed = sorted(self._stored_keys.pop(item) for item in self._stored_keys.keys() - self.value)
         added = {item: self._codec.items.dump(item, {}) for item in self.value - self._stored_keys.keys()}
         self._stored_keys |= added
-        self._fingerprints[_WHOLE] = Fingerprint([self.value])
+        self._remember(_WHOLE, self.value)
         return Edit(self.name, removed, dict.fromkeys(sorted(added.values()), b"")) if removed or added else None
 
     def _edit_items(self, items: list[object]) -> Edit | None:
@@ -247,8 +336,9 @@ class LiveField:
             table |= self._entries_of(value)
         self._begin_with(value, first_position=0)
         if isinstance(self.value, NotingDict):
+            self._compared = list(value)
             for key, entry in pairs_of(value):
-                self._mutable[key] = self._places.add(self.name, parts_of(entry))
+                self._remember(key, entry)
         return edit_between(self.name, self.table, table)
 
     def _entries_of(self, value: Any) -> Table:

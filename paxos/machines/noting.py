@@ -1,17 +1,22 @@
 """What the runner notes around a call, so that it need not encode the whole state afterwards.
 
+- A `Watch` notes which fields a method reaches.
 - A `NotingDict` notes which keys a method uses.
 - A `Fingerprint` tells whether a method has changed a value in place.
 - `Places` tells whether a method has put one object into two places.
+- `has_alias` tells whether the program could change an object without reaching its field.
 """
 
-from collections import Counter, OrderedDict, defaultdict, deque
+from abc import ABCMeta
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from operator import is_
+from sys import getrefcount
 from typing import Any
+from weakref import getweakrefcount
 
-from redpaxos.paxos.machines.exact import declared_fields, is_record
+from redpaxos.paxos.machines.exact import declared_fields, is_record, parts_of
 
 Note = Callable[[Any], None]
 """Is told a key before its entry is handed out, written or removed."""
@@ -19,6 +24,66 @@ Note = Callable[[Any], None]
 
 def ignore(key: object) -> None:
     """Note nothing. A dict that is no field has this."""
+
+
+class Watch:
+    """Notes which attributes of the user's object a method gets. Meanwhile the object has a subclass of its class."""
+
+    def __init__(self, instance: object) -> None:
+        self._instance = instance
+        self._kind = type(instance)
+        self._names: set[str] = set()
+        self._subclass = _noting_subclass(self._kind, self._names.add) if _allows_subclass(self._kind) else None
+        # Whether the last method had no way to a field but by its name.
+        self._is_complete = False
+
+    def run(self, method: Callable[[], object]) -> object:
+        """Call a method of the object."""
+        if self._subclass is None:
+            return method()
+        self._names.clear()
+        attributes = [getattr(self._instance, "__dict__", {})]
+        # The object and this list hold its attributes. So does a program that has kept `vars(self)`.
+        has_kept_attributes = has_alias(attributes, own_count=2)
+        object.__setattr__(self._instance, "__class__", self._subclass)
+        try:
+            return method()
+        finally:
+            self._is_complete = type(self._instance) is self._subclass and not has_kept_attributes
+            object.__setattr__(self._instance, "__class__", self._kind)
+
+    def may_have_reached(self, field: str) -> bool:
+        """Return whether the last method may have got this field's value from the object."""
+        return field in self._names or not self._is_complete
+
+
+def _allows_subclass(kind: type) -> bool:
+    """Return whether a subclass would run no code of the user's, and see every access. That of a Struct would not."""
+    users_bases = [base for base in kind.__mro__ if base.__module__ != "typing" and base is not object]
+    has_hook = any(vars(base).keys() & {"__init_subclass__", "__getattribute__"} for base in users_bases)
+    return type(kind) in (type, ABCMeta) and not has_hook
+
+
+def _noting_subclass(kind: type, note: Callable[[str], None]) -> type:
+    """Return a subclass of the same name, whose objects tell `note` the name of each attribute that is got."""
+
+    def get_attribute(instance: object, name: str) -> object:
+        if name == "__class__":
+            return kind
+        if name.startswith("__"):
+            # `vars`, `copy` and `pickle` get all fields at once. They find an ordinary object, and the watch ends.
+            object.__setattr__(instance, "__class__", kind)
+        note(name)
+        return object.__getattribute__(instance, name)
+
+    names = {"__module__": kind.__module__, "__qualname__": kind.__qualname__}
+    return type(kind.__name__, (kind,), {"__slots__": (), "__getattribute__": get_attribute, **names})
+
+
+def has_alias(objects: list[Any], own_count: int) -> bool:
+    """Return whether one of these objects has a weak reference, or more references than the caller knows of."""
+    # `getrefcount` also counts its own argument.
+    return max(map(getrefcount, objects), default=0) > own_count + 1 or any(map(getweakrefcount, objects))
 
 
 class NotingDict(dict[Any, Any]):
@@ -168,13 +233,13 @@ class Fingerprint:
 
 @cache
 def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
-    """Return a function that lists what an object of this type holds; None if that cannot change."""
+    """Return a function that lists what an object of this type holds; None if it holds nothing."""
     if issubclass(kind, OrderedDict):
         return lambda mapping: [*mapping, *mapping.values()]
     if issubclass(kind, dict):
         return lambda mapping: [*dict.keys(mapping), *dict.values(mapping)]
     if not is_record(kind):
-        return iter if issubclass(kind, list | set | deque | bytearray) else None
+        return iter if issubclass(kind, list | tuple | set | frozenset | deque | bytearray) else None
     if not any(getattr(base, "__slots__", ()) for base in kind.__mro__):
         return lambda record: getattr(record, "__dict__", {}).values()
     names = list(declared_fields(kind))
@@ -185,13 +250,13 @@ class Places:
     """Counts in how many places of the state each mutable object is. Bytes cannot bring one back in two places."""
 
     def __init__(self) -> None:
-        self._counts = Counter[int]()
+        self._counts: dict[int, int] = {}
         # The objects that were counted twice since the last check, each with the field that got it last.
         self._suspects: dict[int, str] = {}
 
     def add(self, field: str, parts: list[Any]) -> list[object]:
         """Count the mutable ones of these objects, and return them. The caller keeps them until it removes them."""
-        mutable = [part for part in parts if _is_mutable(part.__class__)]
+        mutable = [part for part in parts if _is_mutable(part.__class__) or _holds_mutable(part)]
         for part in mutable:
             count = self._counts.get(id(part), 0) + 1
             self._counts[id(part)] = count
@@ -202,15 +267,23 @@ class Places:
     def remove(self, mutable: list[object]) -> None:
         """Stop counting what add() has returned."""
         for part in mutable:
-            self._counts[id(part)] -= 1
-            if not self._counts[id(part)]:
-                self._counts.pop(id(part))
+            count = self._counts.pop(id(part))
+            if count > 1:
+                self._counts[id(part)] = count - 1
 
     def field_that_shares(self) -> str:
         """Return a field that has got an object which is also in another place; empty if there is none."""
+        if not self._suspects:
+            return ""
         suspects = self._suspects
         self._suspects = {}
-        return next((field for number, field in suspects.items() if self._counts[number] > 1), "")
+        return next((field for number, field in suspects.items() if self._counts.get(number, 0) > 1), "")
+
+
+def _holds_mutable(value: object) -> bool:
+    """Return whether a value that is not mutable itself, such as a tuple, leads to one that is."""
+    has_parts = _reader_of(value.__class__) is not None
+    return has_parts and any(_is_mutable(part.__class__) for part in parts_of(value))
 
 
 @cache

@@ -15,7 +15,7 @@ from functools import cache, cached_property
 from itertools import repeat
 from typing import Any, NamedTuple
 
-from msgspec import Struct
+from msgspec import MsgspecError, Struct
 from msgspec import inspect as types
 from msgspec.msgpack import encode
 
@@ -39,6 +39,8 @@ class Passed(Annotation):
 
     def encode(self, value: object) -> bytes:
         """Return the value's bytes. Raises TypeError if it does not fit, or would arrive as another value."""
+        if (plain := self._encoded_if_plain(value)) is not None:
+            return plain
         try:
             encoded = super().encode(value)
             arrived = self.decode(encoded)
@@ -52,6 +54,17 @@ class Passed(Annotation):
         except Exception as error:
             # Decoding runs a program's `__post_init__`, and comparing runs its `__eq__`.
             raise TypeError(f"{self._what} cannot be copied: {error!r}") from error
+
+    def _encoded_if_plain(self, value: object) -> bytes | None:
+        """Return the bytes of a number, a text or the like that arrives as it is; None for any other value."""
+        if type(value) not in _PLAIN:
+            return None
+        try:
+            encoded = encode(value)
+            arrived = self._decode(encoded)
+        except (ValueError, OverflowError, MsgspecError):
+            return None
+        return encoded if type(arrived) is type(value) and arrived == value else None
 
     def decode(self, encoded: bytes) -> Any:
         """Return a new value, with its time zones if the bytes have them."""

@@ -70,15 +70,19 @@ class _DetailedCall(_Call, frozen=True, array_like=True):
     zoned_arguments: dict[str, bytes] = {}
 
 
+_decode_call = msgspec.msgpack.Decoder(_Call).decode
+_decode_detailed_call = msgspec.msgpack.Decoder(_DetailedCall).decode
+
+
 def asking_for_details(command: bytes) -> bytes:
     """Return the same command or question for a caller that wants time zones and the details of an exception."""
-    call = msgspec.msgpack.decode(command, type=_DetailedCall)
+    call = _decode_detailed_call(command)
     return encode(msgspec.structs.replace(call, asks_for_details=True))
 
 
 def result_for_caller(body: bytes, result: bytes) -> bytes:
     """Return the encoded result of a command or question, without its time zones for a proxy of release 4."""
-    if is_zoned(result) and not msgspec.msgpack.decode(body, type=_DetailedCall).asks_for_details:
+    if is_zoned(result) and not _decode_detailed_call(body).asks_for_details:
         return without_zones(result)
     return result
 
@@ -89,7 +93,7 @@ def result_of_exception(command: bytes, error: BaseException) -> bytes | Raised:
     A proxy of release 4 would take any NoResult for a call that was not done, so it gets only the type and the text.
     """
     raised = Raised.of(error)
-    if not msgspec.msgpack.decode(command, type=_DetailedCall).asks_for_details:
+    if not _decode_detailed_call(command).asks_for_details:
         return raised
     return encode(NoResult(raised.reason.decode(), raised, details_of(error), has_run=True))
 
@@ -100,7 +104,7 @@ def describe_call(body: bytes) -> str | None:
     Return None if the command is no call of a replicated class.
     """
     try:
-        call = msgspec.msgpack.decode(body, type=_Call)
+        call = _decode_call(body)
         arguments = [f"{name}={msgspec.msgpack.decode(encoded)!r}" for name, encoded in call.arguments.items()]
     except (msgspec.MsgspecError, TypeError, ValueError, OverflowError, RecursionError):
         return None
@@ -130,14 +134,19 @@ class Method:
         self._arguments = {
             one.name: Passed(f"argument {one.name!r} of {name}()", _hint(one, hints[one.name])) for one in parameters
         }
+        # Whether each argument may be given by position or by name. A call that gives them all needs no binding.
+        self._is_simple = all(one.kind is one.POSITIONAL_OR_KEYWORD for one in parameters)
 
     def encode(self, *args: object, **kwargs: object) -> bytes:
         """Return the command or question, or raise TypeError if the arguments do not fit.
 
         An argument that the caller leaves out is not sent: the node that runs the method has its own default.
         """
-        bound = self._signature.bind(*args, **kwargs)
-        arguments = {name: self._arguments[name].encode(value) for name, value in bound.arguments.items()}
+        if self._is_simple and len(args) == len(self._arguments) and not kwargs:
+            given = dict(zip(self._arguments, args, strict=True))
+        else:
+            given = self._signature.bind(*args, **kwargs).arguments
+        arguments = {name: self._arguments[name].encode(value) for name, value in given.items()}
         zoned = {name: encoded for name, encoded in arguments.items() if is_zoned(encoded)}
         if not zoned:
             return encode(_Call(self.name, arguments))
@@ -146,20 +155,23 @@ class Method:
 
     def with_defaults(self, command: bytes) -> bytes:
         """Return a command with all its defaults, for replicas that run it again after the defaults have changed."""
-        call = msgspec.msgpack.decode(command, type=_DetailedCall)
+        call = _decode_detailed_call(command)
         defaults = self._signature.bind_partial()
         defaults.apply_defaults()
         lacking = {name: value for name, value in defaults.arguments.items() if name not in call.arguments}
         added = {name: without_zones(self._arguments[name].encode(value)) for name, value in lacking.items()}
         return encode(msgspec.structs.replace(call, arguments=call.arguments | added))
 
-    def decode(self, arguments: dict[str, bytes]) -> inspect.BoundArguments:
-        """Return the arguments of a call; TypeError if they do not fit."""
+    def decode(self, arguments: dict[str, bytes]) -> tuple[tuple[object, ...], dict[str, object]]:
+        """Return the positional and the named arguments of a call; TypeError if they do not fit."""
+        if self._is_simple and arguments.keys() == self._arguments.keys():
+            return tuple([passed.decode(arguments[name]) for name, passed in self._arguments.items()]), {}
         if unknown := [name for name in arguments if name not in self._arguments]:
             raise TypeError(f"{self.name}() has no argument {unknown[0]!r}")
         given = self._signature.bind_partial()
         given.arguments.update({name: self._arguments[name].decode(encoded) for name, encoded in arguments.items()})
-        return self._signature.bind(*given.args, **given.kwargs)
+        bound = self._signature.bind(*given.args, **given.kwargs)
+        return bound.args, bound.kwargs
 
 
 def _hint(parameter: inspect.Parameter, hint: Any) -> Any:
@@ -189,13 +201,13 @@ def bind_call(instance: object, body: bytes, *, has_zones: bool) -> tuple[Method
     """
     kind: type = type(instance)
     try:
-        call = msgspec.msgpack.decode(body, type=_DetailedCall if has_zones else _Call)
+        call = _decode_detailed_call(body) if has_zones else _decode_call(body)
         method = methods_of(kind)[call.method]
         zoned = call.zoned_arguments if isinstance(call, _DetailedCall) else {}
-        arguments = method.decode(call.arguments | zoned)
+        args, kwargs = method.decode(call.arguments | zoned)
     except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError):
         return None
-    return method, partial(getattr(instance, method.name), *arguments.args, **arguments.kwargs)
+    return method, partial(getattr(instance, method.name), *args, **kwargs)
 
 
 class ReplicatedClass:

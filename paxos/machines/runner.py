@@ -23,7 +23,7 @@ from redpaxos.paxos.machines.changes import (
 from redpaxos.paxos.machines.exact import Unknown, ValueCodec
 from redpaxos.paxos.machines.exceptions import details_of
 from redpaxos.paxos.machines.live import LiveField
-from redpaxos.paxos.machines.noting import Places
+from redpaxos.paxos.machines.noting import Places, Watch
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import (
     NO_SUCH_METHOD,
@@ -76,15 +76,15 @@ class Blueprint:
         for field in fields:
             # No value of the user's is this one, so the whole field differs.
             field.value = object()
-        return _edits(instance, fields, places)
+        return _edits(instance, fields, places, lambda _: True)
 
 
-def _edits(instance: object, fields: list[LiveField], places: Places) -> list[Edit]:
+def _edits(instance: object, fields: list[LiveField], places: Places, is_reached: Callable[[str], bool]) -> list[Edit]:
     """Return how the fields of an object differ from their tables. Raises FieldError."""
     edits = []
     for field in fields:
         try:
-            edit = field.edit_for(getattr(instance, field.name))
+            edit = field.edit_for(getattr(instance, field.name), is_reached=is_reached(field.name))
         except BaseException as error:
             raise FieldError(field.name, f"cannot be stored ({Raised.of(error)})") from None
         if edit is not None:
@@ -101,6 +101,7 @@ class _LiveObject:
 
     def __init__(self, blueprint: Blueprint, tables: Tables) -> None:
         self.instance = copy(blueprint.instance)
+        self.watch = Watch(self.instance)
         self._tables = tables
         self._places = Places()
         unknown: Unknown = {}
@@ -127,9 +128,14 @@ class _LiveObject:
         self._set_fields()
         return True
 
+    def find_aliases(self) -> None:
+        """Note what the next method could change without reaching its field."""
+        for field in self._fields.values():
+            field.find_aliases()
+
     def edits(self) -> list[Edit]:
         """Return what the last method has changed. Unless these edits are kept, the object must be made again."""
-        edits = _edits(self.instance, list(self._fields.values()), self._places)
+        edits = _edits(self.instance, list(self._fields.values()), self._places, self.watch.may_have_reached)
         self._set_fields()
         return edits
 
@@ -178,6 +184,7 @@ class Runner:
         size = 0
         for question in job.reads:
             answers.append(encode(self._read(question)))
+            self._find_aliases()
             size += len(answers[-1])
             if size >= _ANSWER_BYTES:
                 break
@@ -185,6 +192,7 @@ class Runner:
         size = 0
         for command in job.calls:
             outcomes.append(encode(self._call(command)))
+            self._find_aliases()
             size += len(outcomes[-1])
             if size >= CHANGE_BYTES:
                 break
@@ -221,7 +229,7 @@ class Runner:
         method, call = bound
         if not method.is_read:
             return b""
-        result = self._result(question, method, call)
+        result = self._result(live, question, method, call)
         if isinstance(result, BaseException):
             result = NoResult(f"it raised {Raised.of(result)}", Raised.of(result), details_of(result))
         try:
@@ -241,7 +249,7 @@ class Runner:
         bound = _bound(live.instance, command)
         if isinstance(bound, NoResult):
             return self._rejection(bound)
-        ending = self._result(command, *bound)
+        ending = self._result(live, command, *bound)
         if isinstance(ending, NoResult):
             self._live = None
             return self._rejection(ending)
@@ -263,15 +271,23 @@ class Runner:
         """Return the outcome of a call that has changed nothing. The log carries it too, so that it stays true."""
         return CallOutcome(self.version, b"", encode(reason))
 
-    def _result(self, body: bytes, method: Method, call: Callable[[], object]) -> Answer | BaseException:
+    def _result(
+        self, live: _LiveObject, body: bytes, method: Method, call: Callable[[], object]
+    ) -> Answer | BaseException:
         """Return a method's encoded result, why that cannot be sent, or whatever the method raises."""
         self.method = method.name
         try:
-            return _encoded(body, method, call())
+            return _encoded(body, method, live.watch.run(call))
         except BaseException as error:
-            return error
+            # The frames of the traceback would look like aliases of what the method has used.
+            return error.with_traceback(None)
         finally:
             self.method = ""
+
+    def _find_aliases(self) -> None:
+        """Prepare for the next method. The last one's arguments must be gone, or they look like aliases."""
+        if self._live is not None:
+            self._live.find_aliases()
 
 
 def _encoded(body: bytes, method: Method, result: object) -> Answer:

@@ -109,8 +109,11 @@ class StoredClass:
     def _edit_table(self, edit: Edit) -> None:
         table = self._tables.setdefault(edit.field, {})
         lost = table.keys() if edit.is_replaced else {*edit.removed, *edit.written}
-        self._checksum -= sum(zlib.crc32(key + table[key]) for key in lost if key in table)
-        self._checksum += sum(zlib.crc32(key + value) for key, value in edit.written.items())
+        for key in lost:
+            if key in table:
+                self._checksum -= zlib.crc32(key + table[key])
+        for key, value in edit.written.items():
+            self._checksum += zlib.crc32(key + value)
         edit.apply_to(table)
 
     def _drop_old(self) -> None:
