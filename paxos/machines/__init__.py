@@ -11,7 +11,7 @@ stored      the machine of such a class: its fields as bytes
 changes     what the log carries for that machine, and its versions
 runner      calls the methods of the class, outside the replica
 live        finds what a method has changed in one field
-noting      notes which keys a method uses, and which objects it changes or shares
+noting      notes which fields and keys a method uses, and which objects it changes, shares or keeps
 exact       encodes values so that they come back the same
 loading     saves users' machines for a backup, and loads them into a new cluster
 kv/         the key-value store

@@ -22,7 +22,7 @@ from msgspec.msgpack import decode, encode
 
 from redpaxos.paxos.machines.changes import Edit, Table, edit_between
 from redpaxos.paxos.machines.exact import SCALARS, Unknown, ValueCodec, is_same, pairs_of, parts_of
-from redpaxos.paxos.machines.noting import Fingerprint, NotingDict, Places, has_alias, ignore, noting
+from redpaxos.paxos.machines.noting import Fingerprint, NotingDict, Places, has_alias, has_alias_of_vars, ignore, noting
 
 _HEAD = b""
 _ABSENT = object()
@@ -209,6 +209,11 @@ class LiveField:
 
     # ---- from the value to the table ---------------------------------------------------------------------------------
 
+    @property
+    def is_compared_whole(self) -> bool:
+        """Whether the value has parts that are all compared, if a method has reached the field."""
+        return bool(self._fingerprints or self._items) and not isinstance(self.value, NotingDict)
+
     def edit_for(self, value: Any, *, is_reached: bool) -> Edit | None:
         """Return how the table has to change for the field's value after a call; None if it has that value.
 
@@ -250,6 +255,8 @@ class LiveField:
 
     def _has_part_alias(self, mutable: Iterable[object]) -> bool:
         parts = list(mutable)
+        if has_alias_of_vars(parts):
+            return True
         # This list is one more reference. So is each list below, and the note of a record's unknown attributes.
         own_count = _PART_REFERENCE_COUNT + 1
         if not self._unknown:

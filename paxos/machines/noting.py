@@ -1,6 +1,6 @@
 """What the runner notes around a call, so that it need not encode the whole state afterwards.
 
-- A `Watch` notes which fields a method reaches.
+- A `FieldWatch` notes which fields a method reaches.
 - A `NotingDict` notes which keys a method uses.
 - A `Fingerprint` tells whether a method has changed a value in place.
 - `Places` tells whether a method has put one object into two places.
@@ -26,7 +26,7 @@ def ignore(key: object) -> None:
     """Note nothing. A dict that is no field has this."""
 
 
-class Watch:
+class FieldWatch:
     """Notes which attributes of the user's object a method gets. Meanwhile the object has a subclass of its class."""
 
     def __init__(self, instance: object) -> None:
@@ -37,14 +37,13 @@ class Watch:
         # Whether the last method had no way to a field but by its name.
         self._is_complete = False
 
-    def run(self, method: Callable[[], object]) -> object:
-        """Call a method of the object."""
-        if self._subclass is None:
+    def run(self, method: Callable[[], object], *, is_needed: bool) -> object:
+        """Call a method of the object. Unless the watch `is_needed`, every field counts as reached."""
+        self._is_complete = False
+        if self._subclass is None or not is_needed:
             return method()
         self._names.clear()
-        attributes = [getattr(self._instance, "__dict__", {})]
-        # The object and this list hold its attributes. So does a program that has kept `vars(self)`.
-        has_kept_attributes = has_alias(attributes, own_count=2)
+        has_kept_attributes = has_alias_of_vars([self._instance])
         object.__setattr__(self._instance, "__class__", self._subclass)
         try:
             return method()
@@ -60,7 +59,7 @@ class Watch:
 def _allows_subclass(kind: type) -> bool:
     """Return whether a subclass would run no code of the user's, and see every access. That of a Struct would not."""
     users_bases = [base for base in kind.__mro__ if base.__module__ != "typing" and base is not object]
-    has_hook = any(vars(base).keys() & {"__init_subclass__", "__getattribute__"} for base in users_bases)
+    has_hook = any(vars(base).keys() & {"__init_subclass__", "__getattribute__", "__class__"} for base in users_bases)
     return type(kind) in (type, ABCMeta) and not has_hook
 
 
@@ -84,6 +83,13 @@ def has_alias(objects: list[Any], own_count: int) -> bool:
     """Return whether one of these objects has a weak reference, or more references than the caller knows of."""
     # `getrefcount` also counts its own argument.
     return max(map(getrefcount, objects), default=0) > own_count + 1 or any(map(getweakrefcount, objects))
+
+
+def has_alias_of_vars(objects: list[Any]) -> bool:
+    """Return whether the program has kept what `vars` returns for one of these objects."""
+    attributes = [vars(one) for one in objects if hasattr(one, "__dict__")]
+    # Each dict is held by its object and by this list.
+    return has_alias(attributes, own_count=2)
 
 
 class NotingDict(dict[Any, Any]):
@@ -280,10 +286,11 @@ class Places:
         return next((field for number, field in suspects.items() if self._counts.get(number, 0) > 1), "")
 
 
-def _holds_mutable(value: object) -> bool:
+def _holds_mutable(value: Any) -> bool:
     """Return whether a value that is not mutable itself, such as a tuple, leads to one that is."""
     has_parts = _reader_of(value.__class__) is not None
-    return has_parts and any(_is_mutable(part.__class__) for part in parts_of(value))
+    parts: list[Any] = parts_of(value) if has_parts else []
+    return any(_is_mutable(part.__class__) for part in parts)
 
 
 @cache

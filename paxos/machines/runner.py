@@ -23,7 +23,7 @@ from redpaxos.paxos.machines.changes import (
 from redpaxos.paxos.machines.exact import Unknown, ValueCodec, is_same
 from redpaxos.paxos.machines.exceptions import details_of
 from redpaxos.paxos.machines.live import LiveField
-from redpaxos.paxos.machines.noting import Places, Watch
+from redpaxos.paxos.machines.noting import FieldWatch, Places
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import (
     NO_SUCH_METHOD,
@@ -101,7 +101,7 @@ class _LiveObject:
 
     def __init__(self, blueprint: Blueprint, tables: Tables) -> None:
         self.instance = copy(blueprint.instance)
-        self.watch = Watch(self.instance)
+        self._watch = FieldWatch(self.instance)
         self._tables = tables
         self._places = Places()
         unknown: Unknown = {}
@@ -128,6 +128,11 @@ class _LiveObject:
             return False
         return True
 
+    def run(self, method: Callable[[], object]) -> object:
+        """Call a method of the object, and note which fields it reaches if that saves comparing one."""
+        is_needed = any(field.is_compared_whole for field in self._fields.values())
+        return self._watch.run(method, is_needed=is_needed)
+
     def find_aliases(self) -> None:
         """Note what the next method could change without reaching its field."""
         for field in self._fields.values():
@@ -135,7 +140,7 @@ class _LiveObject:
 
     def edits(self) -> list[Edit]:
         """Return what the last method has changed. Unless these edits are kept, the object must be made again."""
-        edits = _edits(self.instance, list(self._fields.values()), self._places, self.watch.may_have_reached)
+        edits = _edits(self.instance, list(self._fields.values()), self._places, self._watch.may_have_reached)
         self._set_fields()
         return edits
 
@@ -294,7 +299,7 @@ class Runner:
         """Return a method's encoded result, why that cannot be sent, or whatever the method raises."""
         self.method = method.name
         try:
-            return _encoded(body, method, live.watch.run(call))
+            return _encoded(body, method, live.run(call))
         except BaseException as error:
             # The frames of the traceback would look like aliases of what the method has used.
             return error.with_traceback(None)

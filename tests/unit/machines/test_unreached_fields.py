@@ -107,6 +107,7 @@ def require_found(kind, *steps):
         ("self.log[1].tags", "it.append('a')"),
         ("self.log[:]", "it[2].count += 1"),
         ("weakref.ref(self.log[1])", "it().count += 1"),
+        ("vars(self.log[1])", "it['count'] += 1"),
         ("self.rows[1]", "it.count += 1"),
         ("self.rows[1].tags", "it.append('a')"),
         ("self.rows.values()", "list(it)[1].count += 1"),
@@ -192,3 +193,12 @@ def test_one_row_takes_the_same_steps_however_large_the_other_fields_are(writer,
 
     steps(10)
     assert steps(10) == steps(200)
+
+
+def test_comparing_everything_finds_a_change_that_went_around_the_runner():
+    host = Host(Book)
+    assert host.runner.field_that_differs() == ""
+    host.call("do", fill(3))
+    assert host.runner.field_that_differs() == ""
+    host.call("do", "dict.get(self.rows, 1).count += 1")
+    assert host.runner.field_that_differs() == "rows"
