@@ -39,7 +39,8 @@ class Details(Struct, frozen=True, array_like=True):
 
 def details_of(error: BaseException) -> Details | None:
     """Return the details of any exception, or None if they are too large or cannot be read."""
-    with suppress(Exception):
+    # An exception's properties are a user's code, which may raise anything.
+    with suppress(BaseException):
         details = _details(error)
         if len(encode(details)) <= DETAILS_BYTES:
             return details

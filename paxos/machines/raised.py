@@ -30,7 +30,8 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
         """Describe any exception, in a bounded size."""
         try:
             text = str(error)
-        except Exception:
+        except BaseException:
+            # `__str__` is a user's code, so even its SystemExit must not end the thread.
             text = "(its text cannot be shown)"
         return cls(_cut(type(error).__name__, _NAME_LENGTH), _cut(text, TEXT_LENGTH))
 

@@ -100,7 +100,10 @@ class _LiveObject:
     """The user's object, made from tables. A field without a table has its first value."""
 
     def __init__(self, blueprint: Blueprint, tables: Tables) -> None:
-        self.instance = copy(blueprint.instance)
+        try:
+            self.instance = copy(blueprint.instance)
+        except BaseException as error:
+            raise FieldError("", f"its object cannot be copied ({Raised.of(error)})") from None
         self._tables = tables
         self._places = Places()
         unknown: Unknown = {}
