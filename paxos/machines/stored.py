@@ -5,6 +5,9 @@ It runs no code of the class. The leader's runner does that (paxos/machines/runn
 Before the turn to release 5 the log carries calls, and every replica runs them (paxos/machines/replicated.py). What
 they have made is the *old state*. The leader ends it by the *conversion*: a change that carries all fields. An old
 state that cannot be stored stays, and its calls go on as before.
+
+An old state depends on the node's version of the class, so it never decides whether a change applies. The conversion is
+a change to the empty tables, and the executor tells by the slots whether an old call has outdated it.
 """
 
 import zlib
@@ -32,6 +35,12 @@ from redpaxos.paxos.machines.replicated import NoResult, ReplicatedClass
 from redpaxos.paxos.machines.runner import Blueprint, FieldError, Runner, RunnerJob
 from redpaxos.paxos.storage.snapshot import split_into_parts
 
+OLD_STATE_ADVICE = (
+    "if a replicated class has changed since release 4 ran it, start this node with the former version of the class, "
+    "and change it after its conversion (docs/upgrading.md)"
+)
+"""What a node says when its version of a class does not fit the old state or the old calls."""
+
 # The first part of a snapshot of tables begins with this byte, with which no MessagePack of an old state begins.
 _OF_TABLES = b"\xc1"
 # So much of the latest edits is kept. A runner that is further behind gets all tables.
@@ -45,8 +54,7 @@ def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
     edits = encode(blueprint.whole_state(old.instance))
     if len(edits) > CHANGE_BYTES:
         raise FieldError("", f"its fields have {len(edits)} bytes, and one change may have {CHANGE_BYTES}")
-    # The digest that the replica keeps is not for other threads.
-    return encode(CallOutcome(old.fields.digest(), edits, b""))
+    return encode(CallOutcome(FIRST_VERSION, edits, b""))
 
 
 class StoredClass:
@@ -82,8 +90,8 @@ class StoredClass:
 
     @property
     def version(self) -> int:
-        """The version of the state. An old state has its digest as its version."""
-        return self._version if self._old is None else self._old.digest()
+        """The version of the tables. They are empty while there is an old state."""
+        return self._version
 
     def apply(self, content: bytes) -> bytes | Raised | None:
         """Apply the content of a change, and return its result; None if the change is *stale*: of another version."""
@@ -173,8 +181,8 @@ class StoredClass:
         return lambda: self.query(question) if runs_here else _NOT_HERE
 
     def digest(self) -> int:
-        """Return a checksum of the version and all entries."""
-        return self.version ^ self._checksum
+        """Return a checksum of the version and all entries, or of the old state."""
+        return self._version ^ self._checksum if self._old is None else self._old.digest()
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the state in parts. A class that was never called has none, so that any version of it fits."""

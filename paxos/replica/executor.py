@@ -24,7 +24,7 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, Loader
 from redpaxos.paxos.machines.port import LeftoverMachine, Machine, SessionMachine, UpgradableMachine, batch_executor
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.stored import StoredClass
+from redpaxos.paxos.machines.stored import OLD_STATE_ADVICE, StoredClass
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.machine_use import MachineUse
 from redpaxos.paxos.replica.sessions import (
@@ -86,6 +86,7 @@ class _Head(Struct, frozen=True, array_like=True):
     missing_machines: tuple[str, ...] = ()
     release: int = 1
     old_calls_end: int = 0
+    old_state_ends: dict[str, int] = {}
 
 
 class _Piece(Struct, frozen=True, array_like=True):
@@ -110,12 +111,19 @@ def take_snapshot(machine: Machine) -> Iterator[bytes]:
     return iter(list(parts)) if inspect.isgeneratorfunction(machine.snapshot) else parts
 
 
+def _restore_failure(machine: Machine, problem: str) -> RestoreFailedError:
+    """Return the error for a machine that does not fit its snapshot, with advice if that has a class's old state."""
+    is_old = isinstance(machine, StoredClass) and machine.takes_calls
+    return RestoreFailedError(f"{problem}; {OLD_STATE_ADVICE}" if is_old else problem)
+
+
 def _restore(name: str, machine: Machine, pieces: Iterable[_Piece]) -> None:
     """Restore a machine from its snapshot; RestoreFailedError if it raises."""
     try:
         machine.restore(piece.body for piece in pieces)
     except Exception as error:
-        raise RestoreFailedError(f"state machine {name!r} cannot be restored from its snapshot: {error!r}") from error
+        problem = f"state machine {name!r} cannot be restored from its snapshot: {error!r}"
+        raise _restore_failure(machine, problem) from error
 
 
 def _turn(machines: Mapping[str, Machine], release: int) -> int:
@@ -131,9 +139,8 @@ def _check_digests(digests: Mapping[str, int], machines: Mapping[str, Machine]) 
     """RestoreFailedError if a machine's digest is not the one in the snapshot."""
     for name, machine in machines.items():
         if name in digests and machine.digest() != digests[name]:
-            raise RestoreFailedError(
-                f"state machine {name!r} was restored to another state than it had when its snapshot was saved"
-            )
+            problem = f"state machine {name!r} was restored to another state than it had when its snapshot was saved"
+            raise _restore_failure(machine, problem)
 
 
 def verify_snapshot(contents: Iterable[bytes], machines: Mapping[str, Machine]) -> None:
@@ -181,6 +188,9 @@ class Executor:
         self.change_count = 0
         # The slots below may have calls of a replicated class whose state the log has converted since.
         self.old_calls_end = 0
+        # For each class, the slot after the last one that may have changed its old state. A snapshot by release 4 lacks
+        # this, which does no harm: it is from before the turn, and every leader that makes a change has seen the turn.
+        self._old_state_ends: dict[str, int] = {}
         # Every slot below is executed.
         self.end_slot = 0
         self.use = MachineUse(machines)
@@ -276,6 +286,7 @@ class Executor:
             tuple(self.use.missing),
             self.release,
             self.old_calls_end,
+            dict(self._old_state_ends),
         )
         sessions = self.sessions.snapshot()
         machines = [(name, take_snapshot(machine)) for name, machine in self.machines.items()]
@@ -304,6 +315,7 @@ class Executor:
         self.end_slot = head.slot + 1
         self.leader_ballot = head.leader_ballot
         self.old_calls_end = head.old_calls_end
+        self._old_state_ends = head.old_state_ends
         self.sessions.clock = head.clock
         self.sessions.opened_count = head.opened_count
         self.use.missing = dict.fromkeys(head.missing_machines)
@@ -347,7 +359,7 @@ class Executor:
             self.use.uncalled.discard(call.machine)
             self.change_count += 1
             is_conversion = not call.bodies
-            if is_conversion and machine.apply(change.content) is not None:
+            if is_conversion and self._apply(machine, change) is not None:
                 self.old_calls_end = self.end_slot + 1
         session = self.sessions.enter(call, is_late=is_late)
         if session is None:
@@ -357,11 +369,22 @@ class Executor:
         if not session.has_room or self.sessions.remembered_bytes >= self._result_limit_bytes:
             self.sessions.remember(call.session, call.number, (None,))
             return [(session.client, refused(call))]
-        body = machine.apply(change.content)
+        body = self._apply(machine, change)
         if body is None:
             return []
         self.sessions.remember(call.session, call.number, (body,))
         return [(session.client, executed(call.session, call.number, body))]
+
+    def _apply(self, machine: StoredClass, change: ClassChange) -> bytes | Raised | None:
+        """Apply a change and return its result, or return None if it is stale. Only the log decides that."""
+        has_missed_old_call = change.seen_end < self._old_state_ends.get(change.call.machine, 0)
+        return None if has_missed_old_call else machine.apply(change.content)
+
+    def _note_old_states(self, called: str) -> None:
+        """Note which old states an operation for this machine may change. The loader of backups may change any."""
+        for name, machine in self.classes.items():
+            if called in (name, LOADER) and machine.takes_calls:
+                self._old_state_ends[name] = self.end_slot + 1
 
     def _execute_repeated(self, session: Session, run: Operations) -> Iterator[Result]:
         """Execute those of the operations that are new, while the session lasts.
@@ -392,6 +415,7 @@ class Executor:
         self.change_count += 1
         if run.machine not in self.use.built_in_names:
             self.use.note_call(run.machine, self.end_slot, is_missing=run.machine not in self._execute_some)
+            self._note_old_states(run.machine)
         if (machine := self._session_machines.get(run.machine)) is not None:
             machine.enter_session(run.session)
         results: list[Result] = []
@@ -452,10 +476,12 @@ class Executor:
         if mine != most:
             # Different results in a replay may come from another version of a machine, which all replicas may have.
             error = NoMajorityDigestError if is_replay else StateDiffersError
+            has_run_old_calls = any(machine.old_use_count for machine in self.classes.values())
+            advice = f"; {OLD_STATE_ADVICE}" if has_run_old_calls else ""
             raise error(
                 f"state differs: after slot {majority.slot} most replicas had the digest {most}, "
                 f"this one {mine}, found at slot {slot}; "
-                "give this node the state machines that the other nodes have, in the same versions"
+                f"give this node the state machines that the other nodes have, in the same versions{advice}"
             )
         if self.raised_slot is not None and majority.slot >= self.raised_slot:
             self.raised_slot = None

@@ -1,8 +1,9 @@
 """Copies the state of another replica to one that can no longer restore its own.
 
-A replica is without state if the others have truncated slots that it missed, or if it lost its snapshot. It learns,
-votes and serves the log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part
-by part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
+A replica is without state if the others have truncated slots that it missed, if it lost its snapshot, or if its
+version of a class does not fit the slots before that class's conversion (paxos/machines/stored.py). It learns, votes
+and serves the log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part by
+part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 
 A snapshot consists of numbered *parts*, of which only the last has a digest. A *page* carries a piece of one part.
 """
@@ -150,8 +151,8 @@ class SnapshotTransfer:
         self._settings = context.settings
         self._store_id = store_reader.identity.store_id
         self._replica = replica
-        # The log has every slot from here on, so an older snapshot is of no use.
-        self._from_slot = store_reader.truncated(replica.group)
+        # The replica can execute every slot from here on, so an older snapshot is of no use.
+        self._from_slot = max(store_reader.truncated(replica.group), replica.needed_snapshot_slot)
         # The replica whose snapshot is copied.
         self._source = ""
         self._copier: SnapshotCopier | None = None

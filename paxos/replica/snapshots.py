@@ -19,6 +19,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.storage.snapshot import LogPosition, Origin, SnapshotWriter, Verdict, check_snapshot, origin_of
+from redpaxos.paxos.values import ClassChange
 
 SAVE = "save"
 # A leftover is removed state that a machine has not freed yet. A snapshot frees all leftovers at once, so none begins
@@ -200,6 +201,23 @@ class Snapshots:
                 executor.execute(learned.slot, decode_batch(learned.value), is_replay=True)
                 slot = learned.slot + 1
                 self.count_executed(slot, learned.value)
+
+    def conversions_end(self, end_slot: int) -> int:
+        """Return the slot after the last conversion of a class (paxos/machines/stored.py) that the snapshot lacks.
+
+        Return 0 if the stored log, which ends at `end_slot`, has no such conversion.
+        """
+        first_part = next(iter(self._store_reader.snapshot_file.saved()), None)
+        snapshot_slot = 0 if first_part is None else first_part.slot
+        slot = max(snapshot_slot, self._store_reader.truncated(self._group))
+        found_end = 0
+        while slot < end_slot:
+            for learned in self._store_reader.learned(self._group, slot, _REPLAY_BYTES):
+                slot = learned.slot + 1
+                actions = decode_batch(learned.value).actions
+                if any(isinstance(action, ClassChange) and not action.call.bodies for action in actions):
+                    found_end = slot
+        return found_end
 
     def move_to(self, store_reader: StoreReader) -> None:
         """Go on with the reopened store, after the node has restarted in its process."""

@@ -6,20 +6,22 @@ Each class has one runner on each node (paxos/machines/runner.py), which gets on
 - The leader proposes each change under its call's session and number, so a call counts once, however often it runs.
 - The next job begins when these changes are executed.
 
-A change that does not fit the replica's version is *stale*. It does nothing and leaves no result in the session. So its
-call is still open: this leader runs it again, or the client sends it to the next leader.
+A change is *stale* if it does not fit the replica's version, or if the log has run a call since its job began. It does
+nothing and leaves no result in the session. So its call is still open: this leader runs it again, or the client sends
+it to the next leader.
 """
 
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from itertools import islice
+from itertools import islice, repeat
 from typing import assert_never, get_args
 
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending_local
 from redpaxos.paxos.machines.changes import CHANGES_RELEASE
+from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.runner import Runner, RunnerJob
 from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, RunJob
@@ -43,9 +45,10 @@ def _run(name: str, runner: Runner, job: RunnerJob) -> JobDone:
 def _convert(name: str, converter: Callable[[], bytes]) -> JobDone:
     try:
         return JobDone(name, [], [converter()])
-    except Exception as error:
+    except BaseException as error:
         # Besides a field that cannot be stored, this may be a call that changes the state just now.
-        return JobDone(name, [], [], problem=str(error) or repr(error))
+        raised = Raised.of(error)
+        return JobDone(name, [], [], problem=raised.text or raised.type_name)
 
 
 class ClassQueue:
@@ -143,6 +146,7 @@ class ClassQueue:
     def _begin_conversion(self) -> Effects:
         """Begin a job that makes a change of the whole old state. Calls and reads wait, since they would disturb it."""
         self._job_began_at = self._context.time.milliseconds
+        self._job_end_slot = self._executor.end_slot
         self._is_converting = True
         self._converted_use_count = self._machine.old_use_count
         return sending_local(RunJob(self._name, partial(_convert, self._name, self._machine.converter())))
@@ -154,8 +158,10 @@ class ClassQueue:
             # An earlier call has run meanwhile, or the term has ended.
             return NOTHING
         self._why_old = done.problem
+        if done.problem:
+            return NOTHING
         no_call = Operations(0, 0, 0, self._name, ())
-        return NOTHING if done.problem else self._propose([ClassChange(no_call, done.outcomes[0])])
+        return self._propose([ClassChange(no_call, done.outcomes[0], self._job_end_slot)])
 
     def _propose_calls(self) -> Effects:
         """Propose the calls themselves, for every replica to run on its old state."""
@@ -209,7 +215,8 @@ class ClassQueue:
         sends = [
             Send(client, answer_with(number, body, self._job_end_slot)) for ((client, number), _), body in answered
         ]
-        changes = list(map(ClassChange, islice(self._calls, self._job_call_count), done.outcomes))
+        calls = islice(self._calls, self._job_call_count)
+        changes = list(map(ClassChange, calls, done.outcomes, repeat(self._job_end_slot)))
         effects = Effects(send=tuple(sends))
         return effects + self._propose(changes) if changes else effects
 

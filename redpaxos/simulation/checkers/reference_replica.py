@@ -165,6 +165,8 @@ class ReferenceReplica:
         # The sessions that expired since LeaseChecker last read this.
         self.expired: list[int] = []
         self._sessions: dict[int, _Session] = {}
+        # The last slot in which each machine has run a command.
+        self._called_slots: dict[str, int] = {}
         self._clock = 0
         # The highest ballot of a batch so far. Timestamps of later batches with a lower ballot do not count.
         self._highest_ballot = ZERO
@@ -199,12 +201,12 @@ class ReferenceReplica:
                     self._extend(action.session, is_late=is_late)
                     for number, command in enumerate(action.bodies, action.number):
                         executed += self._execute_operation(slot, action, number, command)
-                case ClassChange(call, content) if not call.bodies:
+                case ClassChange(call) if not call.bodies:
                     self.has_changed = True
-                    self._apply(cast(StoredClass, self.machines[call.machine]), content)
-                case ClassChange(call, content):
+                    self._apply(cast(StoredClass, self.machines[call.machine]), action)
+                case ClassChange(call):
                     self._extend(call.session, is_late=is_late)
-                    executed += self._execute_operation(slot, call, call.number, call.bodies[0], content)
+                    executed += self._execute_operation(slot, call, call.number, call.bodies[0], action)
                 case Tick(revision) if not is_late:
                     self._tick(revision)
                 case Upgrade(release) if release > self.release:
@@ -256,7 +258,7 @@ class ReferenceReplica:
             state.ends_at = max(self._clock + state.expiry_milliseconds, state.ends_at + (1 if is_late else 0))
 
     def _execute_operation(
-        self, slot: int, run: Operations, number: int, command: bytes, change: bytes = b""
+        self, slot: int, run: Operations, number: int, command: bytes, change: ClassChange | None = None
     ) -> tuple[ExecutedOperation, ...]:
         """Execute one of these operations.
 
@@ -277,11 +279,12 @@ class ReferenceReplica:
         if isinstance(machine, SessionMachine):
             machine.enter_session(run.session)
         body: bytes | None = b""
-        if isinstance(machine, StoredClass) and change:
+        if isinstance(machine, StoredClass) and change is not None:
             body = self._apply(machine, change)
         elif isinstance(machine, StoredClass) and not machine.takes_calls:
             body = None
         elif machine is not None:
+            self._called_slots[run.machine] = slot
             body = self._result(machine, command)
         if body is None:
             return ()
@@ -291,13 +294,14 @@ class ReferenceReplica:
         self.done[run.session, number] = done
         return (done,)
 
-    def _apply(self, machine: StoredClass, change: bytes) -> bytes | None:
+    def _apply(self, machine: StoredClass, change: ClassChange) -> bytes | None:
         """Apply a change and return its result, or return None if the change is stale."""
-        outcome = decode_outcome(change)
-        if outcome.base != machine.version:
+        outcome = decode_outcome(change.content)
+        has_missed_call = self._called_slots.get(change.call.machine, -1) >= change.seen_end
+        if has_missed_call or outcome.base != machine.version:
             self.stale_count += 1
             return None
-        machine.apply(change)
+        machine.apply(change.content)
         return raised_body(outcome.result.type_name) if isinstance(outcome.result, Raised) else outcome.result
 
     def _result(self, machine: Machine, command: bytes) -> bytes:

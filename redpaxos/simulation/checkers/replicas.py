@@ -11,6 +11,7 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
 )
 from redpaxos.paxos.machines.port import Machine
+from redpaxos.paxos.machines.stored import OLD_STATE_ADVICE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.simulation.checkers.facts import Fail
 from redpaxos.simulation.checkers.reference_replica import (
@@ -29,6 +30,8 @@ class ReplicaChecker:
     def __init__(self, reference: ReferenceReplica, fail: Fail) -> None:
         self._reference = reference
         self._fail = fail
+        # The nodes that got another version of a class. Such a version need not restore the class's old state.
+        self.changed_nodes: set[str] = set()
         # The first digest of all results before each slot, and the node that had it.
         self._result_digests: dict[int, tuple[int, str]] = {}
         # The same for the digest of the whole state, which only slots with a digest request have.
@@ -41,7 +44,8 @@ class ReplicaChecker:
             return None
         slot = replica.next_slot
         executor = replica.executor
-        if replica.restore_error:
+        has_outgrown_old_state = node in self.changed_nodes and OLD_STATE_ADVICE in replica.restore_error
+        if replica.restore_error and not has_outgrown_old_state:
             return self._fail("one state", f"{node}: {replica.restore_error}")
         expected = self._reference.checksum_before(slot)
         if expected is None:

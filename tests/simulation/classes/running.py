@@ -54,6 +54,8 @@ class ClassSimulation(Simulation):
     def _deploy(self, deployment: Deployment) -> None:
         if self._is_new_cluster or not self._book.takes_calls:
             self.nodes[deployment.node].machines = tuple(_machines(deployment.version).items())
+            if deployment.version is not FirstBook:
+                self.invariants.replicas.changed_nodes.add(deployment.node)
             self.world.note(deployment.node, f"gets {deployment.version.__name__}")
             self.world.fired["deployment"] += 1 if deployment.at else 0
 

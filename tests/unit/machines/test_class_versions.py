@@ -1,5 +1,6 @@
 """Several versions of a class share one stored state, and lose nothing of each other's."""
 
+import sys
 from dataclasses import dataclass, field, make_dataclass, replace
 from datetime import datetime
 from typing import Any
@@ -225,12 +226,12 @@ def old_state(code):
     return machine
 
 
-def test_an_old_state_is_converted_whole_unless_a_call_comes_between():
+def test_an_old_state_is_converted_whole_and_once():
     machine = old_state("self.total = 2**70; self.anything = {1: NOON}")
     outdated = machine.converter()()
     machine.execute(methods_of(COUNTER)["do"].encode("self.anything[2] = None"))
-    assert machine.apply(outdated) is None
     assert machine.apply(machine.converter()()) == b""
+    assert machine.apply(outdated) is None
     shown = Host(COUNTER, machine).restarted().read("show", "self.total, self.anything")
     assert shown == repr((2**70, {1: NOON, 2: None}))
 
@@ -269,3 +270,32 @@ def test_a_version_whose_validator_refuses_the_stored_state_rejects_calls(has_lo
     lenient.call("lower")
     assert "field 'level' cannot be set (ValueError: too low)" in strict.call("lower").reason
     assert lenient.call("lower") == -3
+
+
+def throw(error):
+    raise error
+
+
+class ExitingTextError(Exception):
+    def __str__(self):
+        raise SystemExit
+
+
+class ExitingArgumentsError(Exception):
+    @property
+    def args(self):
+        raise SystemExit
+
+
+@pytest.mark.parametrize("error", [ExitingTextError, ExitingArgumentsError])
+def test_an_exception_that_exits_when_it_is_described_is_a_result_like_any_other(error):
+    host = Host(version({"error": error, "throw": throw}, total=(int, 0)))
+    assert host.call("do", "self.total = 1; raise error").type_name == error.__name__
+    assert host.read("show", "throw(error())").raised.type_name == error.__name__
+    assert host.read("show", "self.total") == "1"
+
+
+def test_a_class_that_exits_when_its_object_is_copied_rejects_its_calls(monkeypatch):
+    host = Host(Lenient)
+    monkeypatch.setattr(Lenient, "__copy__", lambda _: sys.exit(), raising=False)
+    assert "its object cannot be copied (SystemExit)" in host.call("lower").reason

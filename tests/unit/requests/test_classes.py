@@ -1,5 +1,6 @@
 """The leader runs a call of a replicated class until the log has its change, and reads see only executed changes."""
 
+import sys
 from itertools import count
 
 import pytest
@@ -289,6 +290,14 @@ def test_a_conversion_runs_outside_the_actor_and_begins_again_if_a_call_or_an_el
     node.ask()
     node.run()
     assert node.answers == [None, 3]
+
+
+def test_a_conversion_that_exits_leaves_the_old_state_and_is_named(monkeypatch):
+    node = Node(release=4).lead()
+    monkeypatch.setattr(node.executor.classes["sum"].blueprint, "whole_state", lambda _: sys.exit())
+    node.execute(add(1, 1), Upgrade(5))
+    assert node.run() == []
+    assert node.classes.troubles()["sum"].endswith("because SystemExit")
 
 
 def test_a_session_does_not_expire_while_its_client_repeats_a_slow_call():

@@ -1,0 +1,204 @@
+"""A replica reaches the leader's state at a conversion, whatever its version of the class makes of the old calls."""
+
+import pytest
+
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.errors import NoMajorityDigestError, RestoreFailedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.loading import LOADER
+from redpaxos.paxos.machines.port import checked
+from redpaxos.paxos.machines.replicated import methods_of
+from redpaxos.paxos.messages.local import Begin, Chosen, Stopping
+from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.replica.snapshot_transfer import SnapshotTransfer
+from redpaxos.paxos.storage.records import Truncated
+from redpaxos.paxos.values import Batch, ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
+from tests.unit.machines.classes import Host
+from tests.unit.node_context import FIRST, context, empty_store, end_cycle
+
+NO_CALL = Operations(0, 0, 0, "sum", ())
+
+
+class Sum:
+    total: int = 0
+
+    def add(self, amount: int) -> int:
+        self.total += amount
+        return amount
+
+
+class OtherState(Sum):
+    def add(self, amount: int) -> int:
+        self.total += 2 * amount
+        return amount
+
+
+class NoState(Sum):
+    def add(self, amount: int) -> int:
+        return amount
+
+
+class OtherResult(Sum):
+    def add(self, amount: int) -> int:
+        return -amount
+
+
+class NoDisk(Sum):
+    def add(self, amount: int) -> int:
+        raise OSError(5, "no disk")
+
+
+class Misfit(Sum):
+    total: str = ""
+
+
+def add(amount, number):
+    return Operations(1, number, 0, "sum", (methods_of(Sum)["add"].encode(amount),))
+
+
+class Node:
+    """A replica of a cluster that has run one old call and has turned."""
+
+    def __init__(self, kind=Sum):
+        self.store = empty_store()
+        self.restart(kind)
+        self.execute(Upgrade(4), OpenSession("c", 1, 1000), add(5, 1))
+        self.execute(Upgrade(5), DigestRequest())
+
+    @property
+    def machine(self):
+        return self.replica.executor.classes["sum"]
+
+    def restart(self, kind):
+        """Start as a node does, which executes the whole log if it cannot restore the snapshot."""
+        try:
+            self.replica = Replica(LOG, self.store, {"sum": checked("sum", kind())})
+        except RestoreFailedError as error:
+            self.replica = Replica(LOG, self.store, {"sum": checked("sum", kind())}, restore_error=str(error))
+
+    def execute(self, *actions):
+        chosen = Chosen(self.replica.next_slot, FIRST, encode_batch(FIRST, actions))
+        end_cycle(self.store, self.replica, self.replica.handle("n", chosen))
+
+    def conversion(self):
+        return ClassChange(NO_CALL, self.machine.converter()(), self.replica.next_slot)
+
+    def confirm_digest(self):
+        self.execute(MajorityDigest(1, self.replica.executor.digest_after(1)))
+
+    def save(self, store):
+        parts = list(self.replica.begin_saving().save)
+        while more := self.replica.snapshots.save_more().save:
+            parts += more
+        for part in parts:
+            store.snapshot_file.save(part)
+
+    def save_and_truncate(self):
+        self.save(self.store)
+        self.store.write([Truncated(LOG, self.replica.next_slot)], sync=True)
+
+    def asked_slot(self):
+        """Return the slot from which on the replica asks for a snapshot."""
+        (send,) = SnapshotTransfer(context(), self.store, self.replica).handle("n", Begin()).send
+        return send.message.from_slot
+
+
+@pytest.mark.parametrize("kind", [OtherState, NoState])
+def test_a_replica_with_another_old_state_takes_the_conversion_and_the_changes_after_it(kind):
+    leader = Node()
+    follower = Node(kind)
+    conversion = leader.conversion()
+    leader.execute(conversion)
+    change = ClassChange(add(1, 2), Host(Sum, leader.machine).change("add", 1), leader.replica.next_slot)
+    leader.execute(change)
+    follower.execute(conversion, change)
+    assert not follower.machine.takes_calls
+    assert list(follower.machine.snapshot()) == list(leader.machine.snapshot())
+
+
+@pytest.mark.parametrize("kind", [Sum, NoState])
+@pytest.mark.parametrize("between", [add(1, 2), add(0, 2), Operations(1, 2, 0, LOADER, (b"",))])
+def test_an_operation_that_the_leader_has_not_seen_outdates_the_conversion_also_after_a_restart(kind, between):
+    conversion = Node().conversion()
+    node = Node(kind)
+    node.execute(between)
+    node.save_and_truncate()
+    node.restart(kind)
+    node.execute(conversion)
+    assert node.machine.takes_calls
+    node.execute(node.conversion())
+    assert not node.machine.takes_calls
+
+
+@pytest.mark.parametrize("kind", [Sum, NoState])
+def test_an_old_call_outdates_a_first_change_whatever_it_does_to_the_state(kind):
+    executor = Executor({"sum": checked("sum", kind())})
+    executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c", 1, 1000))))
+    change = ClassChange(add(1, 2), Host(Sum).change("add", 1), executor.end_slot)
+    replies = executor.execute(1, Batch(FIRST, (add(5, 1), change)))
+    assert [result.number for _, result in replies] == [1]
+
+
+def test_a_version_that_cannot_restore_the_old_state_gets_it_from_the_conversion_in_a_whole_log():
+    class Renamed:
+        amounts: tuple[int, ...] = ()
+
+        def add(self, amount: int) -> int:
+            return amount
+
+    node = Node()
+    node.save(node.store)
+    node.confirm_digest()
+    node.execute(node.conversion())
+    converted = list(node.machine.snapshot())
+    node.restart(Renamed)
+    assert "cannot be restored" in node.replica.restore_error
+    assert list(node.machine.snapshot()) == converted
+
+
+def test_a_version_that_cannot_restore_the_old_state_goes_on_from_a_snapshot_after_the_conversion():
+    node = Node()
+    node.save_and_truncate()
+    node.execute(node.conversion())
+    healthy = Node()
+    healthy.replica = node.replica
+    node.restart(Misfit)
+    assert node.replica.is_without_state
+    assert "former version of the class" in node.replica.problem
+    assert node.asked_slot() == 3
+    healthy.save(node.store)
+    node.restart(Misfit)
+    assert list(node.machine.snapshot()) == list(healthy.machine.snapshot())
+
+
+@pytest.mark.parametrize("kind", [OtherResult, NoDisk])
+def test_a_version_with_other_results_asks_for_a_later_snapshot_and_leaves_the_store_to_the_former_version(kind):
+    node = Node()
+    node.execute(node.conversion())
+    node.confirm_digest()
+    converted = list(node.machine.snapshot())
+    node.restart(kind)
+    assert node.replica.is_without_state
+    assert node.asked_slot() == 3
+    assert node.replica.handle("n", Stopping()).save == ()
+    node.restart(Sum)
+    assert list(node.machine.snapshot()) == converted
+
+
+def test_without_a_conversion_in_its_log_a_version_that_does_not_fit_stops_with_advice():
+    node = Node()
+    node.confirm_digest()
+    with pytest.raises(NoMajorityDigestError, match="start this node with the former version of the class"):
+        node.restart(OtherResult)
+    node.save_and_truncate()
+    with pytest.raises(RestoreFailedError, match="start this node with the former version of the class"):
+        node.restart(Misfit)
+
+
+def test_a_conversion_that_the_snapshot_has_already_is_no_reason_to_ask_for_another_snapshot():
+    node = Node()
+    node.execute(node.conversion())
+    assert node.replica.snapshots.conversions_end(node.replica.next_slot) == 3
+    node.save(node.store)
+    assert node.replica.snapshots.conversions_end(node.replica.next_slot) == 0
