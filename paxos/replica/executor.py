@@ -448,8 +448,9 @@ class Executor:
         except BaseException as error:
             # The machine is a user's code, so even its SystemExit is reported as a failure of the machine.
             where = f"slot {self.end_slot}, session {run.session}, from operation {run.number} on"
+            advice = f"; {OLD_STATE_ADVICE}" if run.machine in self.classes else ""
             raise MachineError(
-                f"state machine {run.machine!r} has no result for a command ({where}): {Raised.of(error)}"
+                f"state machine {run.machine!r} has no result for a command ({where}): {Raised.of(error)}{advice}"
             ) from error
 
     def _session_ended(self, session: int) -> None:

@@ -1,9 +1,10 @@
 """A replica reaches the leader's state at a conversion, whatever its version of the class makes of the old calls."""
 
 import pytest
+from msgspec.structs import replace
 
 from redpaxos.paxos.batch import encode_batch
-from redpaxos.paxos.errors import NoMajorityDigestError, RestoreFailedError
+from redpaxos.paxos.errors import MachineError, NoMajorityDigestError, RestoreFailedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.loading import LOADER
 from redpaxos.paxos.machines.port import checked
@@ -140,6 +141,14 @@ def test_an_old_call_outdates_a_first_change_whatever_it_does_to_the_state(kind)
     assert [result.number for _, result in replies] == [1]
 
 
+def test_an_old_call_of_another_class_does_not_outdate_a_change():
+    executor = Executor({"sum": checked("sum", Sum()), "other": checked("other", Sum())})
+    executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c", 1, 1000))))
+    change = ClassChange(add(1, 2), Host(Sum).change("add", 1), executor.end_slot)
+    replies = executor.execute(1, Batch(FIRST, (replace(add(5, 1), machine="other"), change)))
+    assert [result.number for _, result in replies] == [1, 2]
+
+
 def test_a_version_that_cannot_restore_the_old_state_gets_it_from_the_conversion_in_a_whole_log():
     class Renamed:
         amounts: tuple[int, ...] = ()
@@ -191,6 +200,8 @@ def test_without_a_conversion_in_its_log_a_version_that_does_not_fit_stops_with_
     node.confirm_digest()
     with pytest.raises(NoMajorityDigestError, match="start this node with the former version of the class"):
         node.restart(OtherResult)
+    with pytest.raises(MachineError, match="start this node with the former version of the class"):
+        node.restart(NoDisk)
     node.save_and_truncate()
     with pytest.raises(RestoreFailedError, match="start this node with the former version of the class"):
         node.restart(Misfit)
