@@ -89,6 +89,11 @@ class StoredClass:
         return self._old is not None
 
     @property
+    def needs_code(self) -> bool:
+        """Whether the log has run a call on this replica, or may do so. If not, changes alone have made the state."""
+        return self.takes_calls or self.old_use_count > 0
+
+    @property
     def version(self) -> int:
         """The version of the tables. They are empty while there is an old state."""
         return self._version

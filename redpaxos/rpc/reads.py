@@ -70,10 +70,12 @@ class Reads:
         patience = _FIRST_PATIENCE_SECONDS
         has_failed = False
         was_declined = False  # Whether a node has said that it cannot answer.
+        delay = ""  # What the read waits for, if a node has said so.
         while loop.now < deadline:
             leader = None
             if needs_leader:
                 leader = leaders.leader or await leaders.find(leads, deadline)
+            # A search that finds no leader has used up the time, so nothing is sent in that case.
             if leader is not None:
                 target = leader.node
             else:
@@ -84,16 +86,20 @@ class Reads:
                 if answer.known:
                     return answer.body
                 was_declined = True
+                delay = answer.delay or delay
                 await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
             # This node has not helped, so the next try searches again.
             leaders.doubt(leader)
             self.leave(target)
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
             has_failed = True
+        if delay:
+            raise NotDoneError(f"no answer within {timeout} s, because {delay}: redpaxos status shows if it still is")
         if was_declined:
             asked = f"node {node} could not" if node else "no node could"
             advice = "redpaxos status shows the leader, and which nodes have no state"
             raise NotDoneError(f"{asked} answer within {timeout} s: {advice}")
+        # A proposer has answered during this call, so the connection works, and only a leader is missing.
         if needs_leader and leaders.last_heard_at >= began:
             problem = f"no quorum answered within {timeout} s, though node {leaders.last_heard_node} is up"
             raise NotDoneError(f"{problem}: redpaxos status shows which are not")
@@ -120,6 +126,7 @@ class Reads:
             other = self._connection.other_cluster
             if other is not None and loop.now - other.first_heard_at >= self.patience_seconds:
                 raise self._connection.silence("the watch has ended")
+            # The node has failed the watch, so the next try uses the other kind: the leader, or any node.
             if self._any_node == target:
                 self._any_node = ""
                 self._waits_at_leader = not self._waits_at_leader
@@ -209,8 +216,9 @@ class Reads:
         if not isinstance(answer, Answer):
             return None
         if answer.known:
+            # The answer reflects the slots below `end_slot`. A later read with "session" must reflect them too.
             self._connection.seen_slot = max(self._connection.seen_slot, answer.end_slot)
-        elif answer.body:
+        elif answer.body:  # An answer that is not `known` has a body only to say why the query is refused for good.
             raise RejectedError(answer.body.decode(errors="replace"))
         return answer
 
