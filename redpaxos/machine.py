@@ -85,10 +85,13 @@ class MachineClient:
             # Until the cluster has turned to that release, an exception of a method would stop every node.
             thread = self._session.thread
             thread.require_release(RAISED_RELEASE, "a replicated class", thread.seconds(timeout))
+            # Before release 5 the log carries the call itself. It then needs its defaults, or a replay with a later
+            # version of the class would use other ones.
             is_run_by_replicas = thread.engine.connection.release < CHANGES_RELEASE
             return self.call(method.with_defaults(command) if is_run_by_replicas else command, timeout=timeout)
 
         ask = partial(self.ask, consistency=consistency, timeout=timeout)
+        # Whatever the consistency of the reads, the check of a command is linearizable.
         ask_leader = partial(self.ask, timeout=timeout)
         return cast(T, Proxy(kind, _Caller(kind, ask, ask_leader, call)))
 
@@ -160,6 +163,7 @@ class _Caller:
         try:
             answer = self._call(method, asking_for_details(body))
         except CommandRaisedError as error:
+            # While replicas run the calls, they send only the exception's type and text.
             raise copy_of(Raised(error.type_name, error.text), None, error, self._kind) from None
         return self._result(method, answer)
 
@@ -181,6 +185,7 @@ class _Caller:
         Raises CommandRaisedError instead if a command has raised, since what it has changed stays.
         If the method has raised, the error is also an instance of the exception's class.
         """
+        # This stays the answer if the bytes cannot be decoded as one.
         answer: Answer = NoResult("the machine of this name is no replicated class")
         with suppress(msgspec.MsgspecError, UnicodeDecodeError):
             answer = _decode_answer(encoded)

@@ -36,6 +36,7 @@ def copy_of(raised: Raised, details: Details | None, error: RedpaxosError, repli
 
     Return `error` alone if this process knows no class of the exception. Nodes of release 4 send no details.
     """
+    # Every copy takes over the error's attributes, so these two always arrive.
     vars(error).update(type_name=raised.type_name, text=raised.text)
     members = [_member(member, error, replicated) for member in details.members] if details else []
     for kind in _known_classes(raised, details, replicated):
@@ -44,6 +45,7 @@ def copy_of(raised: Raised, details: Details | None, error: RedpaxosError, repli
             continue
         if details is not None:
             _fill(copy, kind, details)
+        # The copy has the original's text, so a note in the traceback says whether the call ran.
         BaseException.add_note(copy, str(error))
         return copy
     return error

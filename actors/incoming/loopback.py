@@ -15,17 +15,22 @@ class LoopbackCheck:
     def __init__(self, node: str, clock: Callable[[], int]) -> None:
         self._node = node
         self._clock = clock
-        # When the check began, or when the message was last overdue.
+        # When the actor started, or when the message was last overdue. A later check may so find it overdue at once,
+        # which makes the actor send it.
         self._since = clock()
         # How often the message was overdue since the last one came.
         self.missed_count = 0
+        # The actor clears this after each report, because Redis may have forbidden the node to publish meanwhile.
         self.is_heard = False
         self._was_ever_heard = False
         # Whether messages of others arrive, while the actor's own first one has not, or a later one stays overdue.
         self.is_mute = False
 
     def is_missed(self, source: str) -> bool:
-        """Note a message from `source`. Return whether the actor's own message is overdue, and has to be sent again."""
+        """Note a message from `source`. Return whether the actor's own message is overdue, and has to be sent again.
+
+        The actor calls this only while `is_heard` is false.
+        """
         if source == self._node:
             self.is_heard = True
             self._was_ever_heard = True

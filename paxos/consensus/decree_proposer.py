@@ -139,11 +139,14 @@ class DecreeProposer(Proposer):
     def _elected(self, won: Preparing) -> Effects:
         """Lead. If no acceptor of the quorum has voted and nothing waits to be proposed, the decree is undecided."""
         effects = super()._elected(won)
-        # Had an acceptor reported a vote, the call above would have proposed its value again in slot 0.
+        # `won.leading` is now the proposer's phase. Had an acceptor reported a vote, the call above would have proposed
+        # its value again in slot 0.
         has_no_vote = won.leading.next_slot == 0
         if not (self._is_finding_decision and has_no_vote and not self.queue):
             return effects
         self._is_finding_decision = False
+        # The proposer gives up the ballot, because the next question needs a campaign of its own, and a proposer that
+        # leads begins none. The retry timer may run on: an idle proposer ignores its expiry.
         self.phase = Idle()
         return effects + sending_local(Undecided())
 

@@ -239,9 +239,11 @@ def admission_of(
 ) -> Admission | StateTransfer:
     """Return what has to happen before the store may vote.
 
-    One of the cluster's first members needs the admission. A member that came later copies the others' votes instead.
+    While the cluster has its first members, a store needs the admission. After a change of the members, every store
+    that is not admitted yet copies the others' votes instead, whichever member it belongs to.
     """
     admission = Admission(context, store_reader, store_id, has_replica=has_replica)
+    # Memberships are numbered from 0, and each change of the members raises the number.
     has_first_members = context.quorum.number == 0
     if has_first_members or admission.is_admitted:
         return admission

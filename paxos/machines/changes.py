@@ -73,10 +73,12 @@ def next_version(base: int, edits: bytes) -> int:
 def edit_between(field: str, old: Table, new: Table) -> Edit | None:
     """Return the edit that turns one table into another, in its order; None if they are the same."""
     kept = [key for key in old if key in new]
+    # An edit can add keys only at the end, so any other order needs a whole new table.
     if kept != list(new)[: len(kept)]:
         return Edit(field, [], new, is_replaced=True)
     removed = [key for key in old if key not in new]
     written = {key: value for key, value in new.items() if old.get(key) != value}
+    # The whole table has fewer keys than the list of removals.
     if len(removed) > len(new):
         return Edit(field, [], new, is_replaced=True)
     return Edit(field, removed, written) if removed or written else None

@@ -51,6 +51,7 @@ class ValueCodec:
 
     def dump(self, value: object, unknown: Unknown) -> bytes:
         """Return the value's encoding, or raise if no encoding would bring the same value back."""
+        # Only a tagged encoding has room for the attributes that this version does not declare.
         has_unknown = bool(unknown) and any(id(part) in unknown for part in parts_of(value))
         if not has_unknown:
             with suppress(Exception):
@@ -68,6 +69,7 @@ class ValueCodec:
             name, content = decode(encoded[1:])
             return self._build(self.type_named(name), content, unknown)
         value = self._decode(encoded)
+        # msgspec drops undeclared attributes in silence. If it has, the value encodes to other bytes.
         if type(value) not in SCALARS and encode(value) != encoded:
             _note_unknown(value, encoded, unknown)
         return value
@@ -94,6 +96,7 @@ class ValueCodec:
         """Return what stands in the brackets of the annotation's mapping, or of its other collection."""
         for option in self._options:
             origin = get_origin(option)
+            # Any collection can be iterated, and only a mapping has keys.
             if hasattr(origin, "__iter__") and hasattr(origin, "keys") is is_mapping:
                 return get_args(option)
         return ()
@@ -110,8 +113,10 @@ class ValueCodec:
         if kind in _COLLECTIONS or _is_named_tuple(kind):
             return getattr(value, "maxlen", None), [self.items.dump(item, unknown) for item in value]
         if kind in (datetime, time):
+            # `fold` tells apart the two moments that have the same time of day when clocks are set back.
             return value.replace(tzinfo=None).isoformat(), value.fold, _describe_zone(value.tzinfo)
         if kind is int:
+            # MessagePack has no number beyond 64 bits.
             return hex(value)
         if issubclass(kind, Enum):
             return _codec_of(Any).dump(value.value, unknown)
@@ -284,7 +289,8 @@ def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
             attributes[name] = _codecs(kind)[name].load(declared.pop(field.encode_name), unknown)
         elif name not in attributes:
             attributes[name] = _default_of(field)
-    # A Struct cannot be made without its constructor. A record may be frozen.
+    # A Struct cannot be made without its constructor, so its attributes are set again below, in case `__post_init__`
+    # has changed them. They are set by force, because a record may be frozen.
     is_struct = issubclass(kind, Struct)
     record = kind(**{name: attributes[name] for name in declared_fields(kind)}) if is_struct else object.__new__(kind)
     for name, value in attributes.items():
@@ -294,6 +300,7 @@ def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
             vars(record)[name] = value
         else:
             object.__setattr__(record, name, value)
+    # What is left of the stored attributes is not declared by this version.
     if declared:
         unknown[id(record)] = (record, declared)
     return record
@@ -310,8 +317,10 @@ def _note_unknown(value: Any, plain: bytes | Raw, unknown: Unknown) -> None:
     parts: Iterable[tuple[object, Raw]] = ()
     kind = value.__class__
     config = getattr(kind, "__struct_config__", None)
+    # A Struct that is encoded as an array has no names for its attributes, so none can be kept.
     if is_record(kind) and not getattr(config, "array_like", False):
         stored = decode(plain, type=dict[str, Raw])
+        # The key that names a Struct's class in a union is no attribute.
         stored.pop(getattr(config, "tag_field", ""), None)
         fields = [field for field in declared_fields(kind).values() if field.encode_name in stored]
         parts = [(getattr(value, field.name), stored.pop(field.encode_name)) for field in fields]
@@ -377,6 +386,7 @@ def is_same(one: Any, other: Any) -> bool:
         has_same_factory = getattr(one, "default_factory", None) is getattr(other, "default_factory", None)
         return has_same_factory and is_same(list(pairs_of(one)), list(pairs_of(other)))
     if isinstance(one, set | frozenset):
+        # This finds each item's equal in the other set, which may be of another type, as 1.0 is for 1.
         equals = {item: item for item in other}
         return one == other and all(is_same(item, equals[item]) for item in one)
     if isinstance(one, _COLLECTIONS):

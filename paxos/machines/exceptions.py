@@ -51,6 +51,7 @@ def details_of(error: BaseException) -> Details | None:
 def attribute_of(kind: type, name: str) -> Passed:
     """Return the annotation of an exception's attribute, which is `Any` unless the class has one that msgspec knows."""
     what = f"attribute {name!r}"
+    # The annotations in the body of the class come first, then those of each `__init__`.
     for place in (kind, *(vars(base).get("__init__") for base in kind.__mro__)):
         with suppress(KeyError, NameError, TypeError):
             return Passed(what, get_type_hints(place, include_extras=True)[name])
@@ -74,6 +75,7 @@ def _attributes(error: BaseException) -> dict[str, object]:
     """Return an exception's attributes, also those in slots, such as the `errno` and `filename` of an OSError."""
     members = [item for base in type(error).__mro__ for item in vars(base).items()]
     slots = [name for name, member in members if isinstance(member, MemberDescriptorType)]
+    # Of Python's own attributes, only the notes of add_note() travel.
     names = [name for name in (*slots, *vars(error)) if name == "__notes__" or not name.startswith("__")]
     if isinstance(error, BaseExceptionGroup):
         # These two are given when a group is made.

@@ -72,13 +72,15 @@ class Fields:
             for name, hint in hints.items()
             if ClassVar not in (hint, get_origin(hint))
         }
+        # Data in the body of the class is state too, so it needs an annotation like the object's own attributes.
         shared = [name for base in kind.__mro__ for name, value in vars(base).items() if _looks_like_field(name, value)]
         if unknown := [name for name in (*self._values(), *shared) if name not in hints]:
             raise TypeError(f"field {unknown[0]!r} needs an annotation in the body of the class")
         if missing := [name for name in self._annotations if not hasattr(owner, name)]:
             raise TypeError(f"field {missing[0]!r} needs a first value")
         for name, annotation in self._annotations.items():
-            # With a copy, the nodes of one process do not share a default in the body of the class.
+            # With a copy, the nodes of one process do not share a default in the body of the class. The copy is the
+            # one that a snapshot would bring back, unless a method could tell that from the first value.
             first = getattr(owner, name)
             restored = annotation.copy(first)
             is_same = _shape(restored, set()) == _shape(first, set())
@@ -110,6 +112,7 @@ class Fields:
 
     def undo(self, saved: dict[str, bytes | None]) -> list[str]:
         """Set back the fields that have changed since they were saved, and return their names."""
+        # No encoding is empty, so an attribute that was added since counts as changed.
         changed = [name for name, encoded in self.save().items() if encoded != saved.get(name, b"")]
         for name in changed:
             if name in saved:
@@ -130,6 +133,7 @@ class Fields:
 
 def _looks_like_field(name: str, value: object) -> bool:
     """Return whether an attribute of a class is data, and neither a constant nor Python's own."""
+    # `typing.Protocol` gives its subclasses flags whose names begin with `_is_`.
     return type(value) in _BUILT_IN and not (name.isupper() or name.startswith(("__", "_is_")))
 
 
@@ -205,6 +209,7 @@ def _shape(value: Any, seen: set[int], depth: int = 0) -> bytes:
     if kind is float:
         # A field of floats may hold 1, which comes back as 1.0.
         return encode(int(value) if value.is_integer() and abs(value) < 2**63 else value)
+    # A type counts as mutable if it has no hash, or only the hash by identity.
     is_mutable = kind.__hash__ in (None, object.__hash__)
     is_shared = is_mutable and id(value) in seen
     if is_shared or depth > _DEPTH:
@@ -217,6 +222,7 @@ def _shape(value: Any, seen: set[int], depth: int = 0) -> bytes:
 def _content(value: Any, seen: set[int], depth: int) -> object:
     """Return the shapes of a value's parts, or its encoding if it has no parts."""
     if _is_record(value.__class__):
+        # An attribute at its default is left out, so that one which a later version adds does not change the shape.
         attributes = _attributes(value).items()
         return [
             (name, shape)

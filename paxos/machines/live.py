@@ -9,6 +9,13 @@ its fingerprint is encoded.
 
 An *alias* is a reference to a mutable part of the state from outside of it, such as a cache. A method may change the
 part through it, so an entry or a field is compared after every call while it has an alias.
+
+*Unknown* attributes are those that another version of the class has stored in a record, such as a dataclass, and that
+this version does not declare. The codecs keep them in `_unknown` by the record's id, and store them with the record
+again (exact.py). For the keys of a dict the codecs get an empty dict instead, so none are kept there.
+
+A field's dict is a `NotingDict`, whose methods note each key as used by the user's method. So this file reaches into it
+with the methods of `dict` itself.
 """
 
 from collections import defaultdict
@@ -78,6 +85,8 @@ class LiveField:
             # An item of a set is its own key. The annotation may have changed from one collection to another.
             items = [self._codec.items.load(item or key, self._unknown) for key, item in entries.items()]
             value = type(value)(items)
+            # Only a list's entries have values. If the table has the layout of the other kind, single items cannot be
+            # edited, and the next change writes the whole field.
             was_list = all(entries.values())
             if was_list != isinstance(value, list):
                 self._is_split = False
@@ -105,6 +114,8 @@ class LiveField:
         former_first = self._first_position()
         edit.apply_to(self.table)
         removed = set(map(decode, edit.removed))
+        # An item keeps its position in the table when those before it leave. So the removed positions that follow on
+        # from the former first one are the front, and the others are the back.
         front_count = 0
         while former_first + front_count in removed:
             front_count += 1
@@ -117,6 +128,7 @@ class LiveField:
         for key, encoded in edit.written.items():
             position = decode(key, type=int)
             item = self._codec.items.load(encoded, self._unknown)
+            # At the end of the list this appends.
             self._replace_items(position - first, 1, [item])
             self._remember(position, item)
 
@@ -128,6 +140,7 @@ class LiveField:
         self.value[replaced] = items
 
     def _follow_entries(self, edit: Edit) -> None:
+        """Apply an edit of the dict, and decode only the entries that it writes."""
         edit.apply_to(self.table)
         for stored_key in edit.removed:
             key = self._codec.keys.load(stored_key, {})
@@ -138,6 +151,7 @@ class LiveField:
         self._write_entries(self.value, edit.written)
 
     def _write_entries(self, mapping: dict[object, object], entries: Table) -> None:
+        """Decode these entries into the dict, and forget what was noted of the values that they replace."""
         for stored_key, encoded in entries.items():
             key = self._codec.keys.load(stored_key, {})
             if key in mapping:
@@ -157,6 +171,7 @@ class LiveField:
         for place in list(self._mutable):
             self._forget(place)
         if isinstance(self.value, NotingDict):
+            # The program may have kept the former stand-in, which is no longer the field.
             self.value.note = ignore
             self.value.note_removal = ignore
         self._used = {}
@@ -176,6 +191,7 @@ class LiveField:
             self.value = noting(value)
             self.value.note = self._note
             self.value.note_removal = self._removed.add
+            # The replaced dict counts too, in case the method has also put it in another place.
             self._count_collection([value, self.value])
 
     def _count_collection(self, objects: list[object]) -> None:
@@ -217,7 +233,8 @@ class LiveField:
     def edit_for(self, value: Any, *, is_reached: bool) -> Edit | None:
         """Return how the table has to change for the field's value after a call; None if it has that value.
 
-        The caller applies the edit. If it does not, or if this raises, the field has to be loaded again.
+        `is_reached` if the method may have got the field from the object. The caller applies the edit. If it does not,
+        or if this raises, the field has to be loaded again.
         """
         if value is self.value and isinstance(value, NotingDict):
             return self._edit_entries() if self._used else None
@@ -230,6 +247,7 @@ class LiveField:
             return self._edit_whole(value)
         if self._is_unchanged(_WHOLE, value, self.value):
             return None
+        # Dicts and lists were handled above, so a value that is split here is a set.
         return self._edit_set() if self._is_split else self._edit_whole(value)
 
     def find_aliases(self) -> None:
@@ -242,6 +260,7 @@ class LiveField:
             self._has_alias = has_list_alias or self._has_part_alias(chain.from_iterable(self._mutable.values()))
 
     def _note_entries_with_alias(self) -> None:
+        """Count each compared entry that has an alias as used already, so that it is compared after the next call."""
         if len(self._mutable[_WHOLE]) > 1:
             # The dict that the stand-in has replaced would look like an alias of each entry.
             self._count_collection([self.value])
@@ -254,6 +273,7 @@ class LiveField:
                 del self._used[key]
 
     def _has_part_alias(self, mutable: Iterable[object]) -> bool:
+        """Return whether one of these objects has more references than the state and this field's notes hold."""
         parts = list(mutable)
         if has_alias_of_vars(parts):
             return True
@@ -275,6 +295,8 @@ class LiveField:
         written = {}
         new_count = 0
         for key, former in used.items():
+            # A key that was removed and set again has moved to the end of the dict. So it is removed from the table
+            # too, and counts as new below.
             if key in self._removed and former is not _ABSENT:
                 removed.append(self._stored_keys.pop(key))
                 self._forget(key)
@@ -301,6 +323,7 @@ class LiveField:
 
     def _edit_set(self) -> Edit | None:
         """Return the items that the set has lost and gained; None if there are none."""
+        # Sorting gives the same edit in every process, whatever the order of the set.
         removed = sorted(self._stored_keys.pop(item) for item in self._stored_keys.keys() - self.value)
         added = {item: self._codec.items.dump(item, {}) for item in self.value - self._stored_keys.keys()}
         self._stored_keys |= added
@@ -312,12 +335,14 @@ class LiveField:
         former = self._items
         former_first = self._first_position()
         former_end = former_first + len(former)
+        # So many items have left the front: those before the one that is first now. If that one is new, none have.
         dropped_count = next((index for index, item in enumerate(former) if item is items[0]), 0) if items else 0
         first = former_first + dropped_count
         end = first + len(items)
         removed = [*range(former_first, first), *range(end, former_end)]
         for position in removed:
             self._forget(position)
+        # The positions that hold another object now, and those whose object was changed in place.
         replaced = compress(count(first), map(is_not, former[dropped_count:], items))
         altered = [position for position, fingerprint in self._fingerprints.items() if not fingerprint.matches()]
         written = {}
@@ -343,6 +368,7 @@ class LiveField:
             table |= self._entries_of(value)
         self._begin_with(value, first_position=0)
         if isinstance(self.value, NotingDict):
+            # The method may have kept an alias of any entry of the new dict, so all are searched for one.
             self._compared = list(value)
             for key, entry in pairs_of(value):
                 self._remember(key, entry)
@@ -372,7 +398,8 @@ class LiveField:
         encoded = codec.dump(value, self._unknown)
         if not stored or encoded == stored:
             return encoded
-        # The stored bytes may be of another kind of collection. An item with unknown attributes may have moved.
+        # The stored bytes may be of another kind of collection, and fail to load. They may also have the unknown
+        # attributes of an equal item that was in this place before, so those have to match too.
         with suppress(Exception):
             unknown: Unknown = {}
             former = codec.load(stored, unknown)

@@ -75,6 +75,7 @@ class Loader:
         if pieces is None or piece.number < len(pieces):
             # The client has repeated a piece.
             return b""
+        # Pieces count only during a restore, and only in their order.
         is_restoring = self._store is not None and self._store.is_restoring
         if not is_restoring or piece.number > len(pieces):
             raise ValueError("no restore has come to this piece")
@@ -83,6 +84,7 @@ class Loader:
             self._pieces[piece.machine] = pieces
             return b""
         machine = self._machines[piece.machine]
+        # A machine can be restored only while it has its first state.
         if machine.digest() != self._first_digests[piece.machine]:
             raise ValueError("it has other data")
         msgspec.msgpack.decode(b"".join((*pieces, piece.content)), type=Image).load_into(machine)

@@ -43,11 +43,13 @@ class FieldWatch:
         if self._subclass is None or not is_needed:
             return method()
         self._names.clear()
+        # Through a kept `vars(self)`, a method reaches fields unnoticed.
         has_kept_attributes = has_alias_of_vars([self._instance])
         object.__setattr__(self._instance, "__class__", self._subclass)
         try:
             return method()
         finally:
+            # The subclass ends the watch if the method gets all fields at once, and the object then has its own class.
             self._is_complete = type(self._instance) is self._subclass and not has_kept_attributes
             object.__setattr__(self._instance, "__class__", self._kind)
 
@@ -101,6 +103,7 @@ class NotingDict(dict[Any, Any]):
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
+        # So that the user's methods and the codecs take the stand-in for an ordinary dict.
         return dict
 
     def _note_all(self) -> None:
@@ -240,12 +243,15 @@ class Fingerprint:
 @cache
 def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
     """Return a function that lists what an object of this type holds; None if it holds nothing."""
+    # An OrderedDict has its own order, which the methods of `dict` do not see.
     if issubclass(kind, OrderedDict):
         return lambda mapping: [*mapping, *mapping.values()]
     if issubclass(kind, dict):
+        # The methods of `dict` itself do not make a NotingDict note its keys.
         return lambda mapping: [*dict.keys(mapping), *dict.values(mapping)]
     if not is_record(kind):
         return iter if issubclass(kind, list | tuple | set | frozenset | deque | bytearray) else None
+    # Without slots, a record has all attributes in its `__dict__`, which is the quickest to read.
     if not any(getattr(base, "__slots__", ()) for base in kind.__mro__):
         return lambda record: getattr(record, "__dict__", {}).values()
     names = list(declared_fields(kind))
@@ -281,6 +287,7 @@ class Places:
         """Return a field that has got an object which is also in another place; empty if there is none."""
         if not self._suspects:
             return ""
+        # An object that has only moved was counted twice for a moment, so its count is looked at again.
         suspects = self._suspects
         self._suspects = {}
         return next((field for number, field in suspects.items() if self._counts.get(number, 0) > 1), "")

@@ -39,6 +39,7 @@ class Passed(Annotation):
 
     def encode(self, value: object) -> bytes:
         """Return the value's bytes. Raises TypeError if it does not fit, or would arrive as another value."""
+        # Most values are plain, and need no comparison part by part.
         if (plain := self._encoded_if_plain(value)) is not None:
             return plain
         try:
@@ -118,13 +119,15 @@ def _may_convert(pair: _Pair) -> bool:
     kind: type = type(pair.sent)
     is_known = kind.__module__.partition(".")[0] in _KNOWN_PACKAGES
     if isinstance(pair.sent, dict):
+        # A program's own subclass of a container may hold more than its items, which would be lost.
         return is_known
     if _is_record(kind):
-        # A module that was loaded twice has two classes of each name.
+        # A module that was loaded twice has two classes of each name. A subclass of the same name is no such twin.
         return kind.__qualname__ == type(pair.arrived).__qualname__ and not isinstance(pair.sent, type(pair.arrived))
     if isinstance(pair.sent, _COLLECTIONS):
         is_same_family = isinstance(pair.sent, type(pair.arrived))
         return is_known and (is_same_family or _is_named(pair.declared))
+    # A plain value may be parsed into the annotation's type, as a text into a date or a member of an Enum.
     is_parsed = kind in _PLAIN and type(pair.arrived) not in _PLAIN
     return is_parsed or (_is_named(pair.declared) and pair.sent == pair.arrived)
 
@@ -137,6 +140,7 @@ def _parts(pair: _Pair) -> Iterable[_Pair]:
         return _entries(pair)
     if isinstance(pair.sent, _COLLECTIONS):
         return _items(pair)
+    # _may_convert() has judged a value that arrives as another type.
     is_converted = type(pair.sent) is not type(pair.arrived)
     if is_converted or _is_equal(pair.sent, pair.arrived):
         return ()
@@ -195,6 +199,7 @@ def _items(pair: _Pair) -> Iterator[_Pair]:
         raise _DifferenceError(pair, "an item would be lost")
     arrived = pair.arrived
     if isinstance(pair.sent, set | frozenset) or isinstance(arrived, set | frozenset):
+        # A set has no order, so each sent item is paired with the arrived one that equals it.
         equal_items = {item: item for item in arrived}
         arrived = [equal_items.get(item, _ABSENT) for item in pair.sent]
     for index, parts in enumerate(zip(pair.sent, arrived, _item_types(pair.declared), strict=False)):

@@ -211,6 +211,7 @@ class _WatchAll:
         self._waiters: dict[Waiter, None] = {}
 
     def waiter(self, question: bytes) -> Waiter:
+        # A machine may return the same function twice. The partial makes each waiter a key of its own.
         waiter = partial(self._machine.waiter(question))
         self._waiters[waiter] = None
         return waiter
@@ -238,6 +239,7 @@ def checked(name: str, instance: object) -> Machine:
     machine = cast(Machine, instance)
     if missing := [method for method in _METHODS if not callable(getattr(instance, method, None))]:
         needs = f"state machine {name!r} needs the methods {', '.join(missing)}: see redpaxos.paxos.machines.port"
+        # An object with most of the methods is meant to have all, and is no replicated class.
         if len(missing) < len(_METHODS) / 2:
             raise ConfigurationError(needs)
         try:
@@ -260,6 +262,8 @@ def batch_executor(machine: Executes, release: int) -> Callable[[Sequence[bytes]
 
     What it raises must stop the node.
     """
+    # From that release on an exception is the result of its command, so commands run one by one unless the machine
+    # promises to raise none. In the other cases an exception stops the node.
     if release >= RAISED_RELEASE and not getattr(machine, "never_raises", False):
         return partial(_one_by_one, partial(_result_or_raised, machine))
     if isinstance(machine, BatchMachine):

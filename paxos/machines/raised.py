@@ -41,6 +41,7 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
         if not reason.startswith(_REASON):
             return None
         shown = reason.removeprefix(_REASON).decode(errors="replace")
+        # Undo the escapes of __str__(). The codec for that reads only Latin-1, so other characters are escaped first.
         unescaped = shown.encode("ascii", "backslashreplace").decode("unicode_escape", "replace")
         type_name, _, text = unescaped.partition(": ")
         return cls(type_name, text)
@@ -69,5 +70,6 @@ def is_fault_of_node(error: BaseException) -> bool:
 
 def _cut(text: str, length: int) -> str:
     """Return at most so many characters, all of which UTF-8 can encode."""
+    # One more character shows whether the text is too long. UTF-8 cannot encode a lone surrogate, which is escaped.
     text = text[: length + 1].encode(errors="backslashreplace").decode()
     return text if len(text) <= length else f"{text[: length - 3]}..."

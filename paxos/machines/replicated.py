@@ -124,6 +124,7 @@ class Method:
         is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
         if is_async or inspect.isgeneratorfunction(function):
             raise TypeError(f"{name}() must return its result, without async or yield")
+        # The first parameter is `self`.
         parameters = list(inspect.signature(function).parameters.values())[1:]
         self._signature = inspect.Signature(parameters)
         hints = get_type_hints(function, include_extras=True)
@@ -151,6 +152,7 @@ class Method:
         zoned = {name: encoded for name, encoded in arguments.items() if is_zoned(encoded)}
         if not zoned:
             return encode(_Call(self.name, arguments))
+        # Nodes of release 4 read only the plain arguments, so those with zones travel twice.
         plain = {name: without_zones(encoded) for name, encoded in arguments.items()}
         return encode(_DetailedCall(self.name, plain, zoned_arguments=zoned))
 
@@ -171,6 +173,7 @@ class Method:
             raise TypeError(f"{self.name}() has no argument {unknown[0]!r}")
         given = self._signature.bind_partial()
         given.arguments.update({name: self._arguments[name].decode(encoded) for name, encoded in arguments.items()})
+        # Binding them once more raises TypeError if a required argument is missing.
         bound = self._signature.bind(*given.args, **given.kwargs)
         return bound.args, bound.kwargs
 
@@ -217,7 +220,7 @@ class ReplicatedClass:
     def __init__(self, instance: object) -> None:
         self.instance = instance
         kind: type = type(instance)
-        methods_of(kind)
+        methods_of(kind)  # Raises TypeError if the methods cannot be replicated.
         self.fields = Fields(instance)
         # Both take time in proportion to the state, so they are kept until it changes.
         self._digest = cache(self.fields.digest)
@@ -262,7 +265,7 @@ class ReplicatedClass:
             if error.errno is not None:
                 raise
             # The method raised this itself, as in `raise PermissionError("not yours")`. As an OSError it would stop
-            # every node.
+            # every node, so it becomes an ordinary exception with the same name and text.
             raise type(type(error).__name__, (Exception,), {})(str(error)) from error
 
     def _read(self, method: Method, call: Callable[[], object]) -> Answer:

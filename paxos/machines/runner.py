@@ -2,6 +2,9 @@
 
 The runner shares nothing with the replica. It gets a *job* with the replica's state and the waiting reads and calls,
 and returns bytes. So a node can run it on another thread, where a slow method delays only its own class.
+
+The state has a *table* for each field: its value as encoded keys and values. An *edit* changes one table, and a
+*version* names one state (changes.py). An *alias* is a reference to a part of the state from outside of it (live.py).
 """
 
 from collections.abc import Callable
@@ -92,6 +95,7 @@ def _edits(instance: object, fields: list[LiveField], places: Places, is_reached
             raise FieldError(field.name, f"cannot be stored ({Raised.of(error)})") from None
         if edit is not None:
             edits.append(edit)
+    # The fields have counted their mutable objects in `places`. One that is in two places would be loaded as two.
     if name := places.field_that_shares():
         raise FieldError(name, "cannot be stored: it has an object that is in two places; store a copy")
     if undeclared := getattr(instance, "__dict__", {}).keys() - {field.name for field in fields}:
@@ -110,6 +114,8 @@ class _LiveObject:
         self._watch = FieldWatch(self.instance)
         self._tables = tables
         self._places = Places()
+        # The attributes of stored records that this version of the class does not declare. The fields share this dict,
+        # because a method may move a record from one field to another.
         unknown: Unknown = {}
         self._fields = {name: LiveField(name, codec, self._places, unknown) for name, codec in blueprint.codecs.items()}
         for name, first in blueprint.first_tables.items():
@@ -123,6 +129,8 @@ class _LiveObject:
     def follow(self, edit: Edit) -> bool:
         """Apply another node's edit to its table and the object. Return False if the object must be made again."""
         field = self._fields.get(edit.field)
+        # A field that this version of the class lacks only needs its table. One that had no table holds its first
+        # value, which the edit does not build on, so the object is made again.
         if field is None or edit.field not in self._tables:
             edit.apply_to(self._tables.setdefault(edit.field, {}))
             return field is None
@@ -161,6 +169,7 @@ class _LiveObject:
     def keep(self, edits: list[Edit]) -> None:
         """Apply the object's own edits to the tables."""
         for edit in edits:
+            # A field's first table is the one that its LiveField has, so that both go on with the same dict.
             edit.apply_to(self._tables.setdefault(edit.field, self._fields[edit.field].table))
 
     def _set_fields(self) -> None:
@@ -193,6 +202,7 @@ class Runner:
         The reads come first, because they must not see changes that the log does not have yet.
         """
         self._catch_up(job)
+        # Each job tries to load the object anew, because the state may fit the class by now.
         self.problem = self._blueprint.why_missing
         self._load()
         answers: list[bytes] = []
@@ -209,6 +219,7 @@ class Runner:
             outcomes.append(encode(self._call(command)))
             self._find_aliases()
             size += len(outcomes[-1])
+            # This bounds what one job proposes. The other calls wait for the next job.
             if size >= CHANGE_BYTES:
                 break
         return answers, outcomes
@@ -227,6 +238,7 @@ class Runner:
         return ""
 
     def _catch_up(self, job: RunnerJob) -> None:
+        """Bring the tables, and the object if there is one, to the job's version."""
         self.version = job.version
         if job.tables is not None:
             self._tables = job.tables
@@ -265,6 +277,7 @@ class Runner:
         except FieldError as error:
             changed = [error.field]
         if changed:
+            # Dropping the object undoes the change, because the next method gets one that is made from the tables.
             self._live = None
             return NoResult(f"it is marked as a read, but changed field {changed[0]!r}; the change was undone")
         return result
@@ -279,8 +292,10 @@ class Runner:
             return self._rejection(bound)
         ending = self._result(live, command, *bound)
         if isinstance(ending, NoResult):
+            # The result cannot be sent. Dropping the object undoes the call, since the tables are as before.
             self._live = None
             return self._rejection(ending)
+        # An exception is a result like any other: what the method has changed until then stays.
         result = result_of_exception(command, ending) if isinstance(ending, BaseException) else encode(ending)
         try:
             edits = live.with_first_values(live.edits())

@@ -45,12 +45,14 @@ OLD_STATE_ADVICE = (
 _OF_TABLES = b"\xc1"
 # So much of the latest edits is kept. A runner that is further behind gets all tables.
 _RECENT_BYTES = 4 * 1024 * 1024
+# About what a kept edit takes in memory, and an entry in a snapshot, besides its own bytes.
 _EDIT_BYTES = 128
 _ENTRY_BYTES = 16
 _NOT_HERE = encode(NoResult("a replica does not run the methods of this class"))
 
 
 def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
+    """Return the content of a change that writes all fields of the old state. Raises FieldError."""
     edits = encode(blueprint.whole_state(old.instance))
     if len(edits) > CHANGE_BYTES:
         raise FieldError("", f"its fields have {len(edits)} bytes, and one change may have {CHANGE_BYTES}")
@@ -108,9 +110,11 @@ class StoredClass:
         return outcome.result
 
     def _edit(self, outcome: CallOutcome) -> None:
+        """Apply a change's edits, keep them for runners that lag, and end the old state."""
         for edit in decode_edits(outcome.edits):
             self._edit_table(edit)
         self._version = next_version(outcome.base, outcome.edits)
+        # The conversion is not kept: after it a runner gets all tables.
         if not self.has_old_state:
             self._recent.append((outcome.base, outcome.edits))
             self._recent_bytes += len(outcome.edits) + _EDIT_BYTES
@@ -120,6 +124,7 @@ class StoredClass:
         self._drop_old()
 
     def _edit_table(self, edit: Edit) -> None:
+        """Apply one edit, and keep the checksum up to date."""
         table = self._tables.setdefault(edit.field, {})
         lost = table.keys() if edit.is_replaced else {*edit.removed, *edit.written}
         for key in lost:
@@ -143,6 +148,7 @@ class StoredClass:
 
     def job_for(self, runner_version: int, reads: list[bytes], calls: list[bytes]) -> RunnerJob:
         """Return a job on the present state, which must be no old one, for a runner that has this version."""
+        # Go back through the latest edits to the runner's version. If they do not lead there, the job has all tables.
         missed: list[bytes] = []
         reached = self._version
         for base, edits in reversed(self._recent):
@@ -185,6 +191,7 @@ class StoredClass:
 
     def waiter(self, question: bytes) -> Callable[[], bytes]:
         """Return a function that answers at once, since no method waits."""
+        # Only the runner may run a method, unless the replicas still run this class's calls.
         runs_here = self.has_old_state or self._release < CHANGES_RELEASE
         return lambda: self.query(question) if runs_here else _NOT_HERE
 
@@ -195,6 +202,7 @@ class StoredClass:
     def snapshot(self) -> Iterator[bytes]:
         """Return the state in parts. A class that was never called has none, so that any version of it fits."""
         if self._old is not None:
+            # Before the turn, the snapshot is the one that release 4 saves, also of a class that was never called.
             is_needed = self.has_old_state or self._release < CHANGES_RELEASE
             return self._old.snapshot() if is_needed else iter(())
         tables = self._copy_of_tables()
@@ -210,6 +218,7 @@ class StoredClass:
             self._restore_tables(decode(first[1:], type=int), rest)
         elif first and self._old is not None:
             self._old.restore(chain([first], rest))
+            # An object with only its first values needs no conversion.
             self.has_old_state = self._old.digest() != FIRST_VERSION
 
     def _restore_tables(self, version: int, parts: Iterable[bytes]) -> None:

@@ -44,6 +44,7 @@ def with_zones(plain: bytes, decoded: object, originals: Originals) -> bytes:
             times[place] = _EXACT.dump(_in_known_zone(originals[id(moment)]), {})
         return moment
 
+    # This walk replaces nothing. It finds the places by the same steps as the receiver's walk.
     _with_times(decoded, b"", note)
     return _ZONED + encode(_Zoned(plain, times))
 
@@ -60,7 +61,7 @@ def decode_zoned(encoded: bytes, decode_plain: Callable[[bytes], object]) -> obj
     def original(place: bytes, moment: datetime) -> Any:
         try:
             return _EXACT.load(zoned.times[place], {}) if place in zoned.times else moment
-        except KeyError as error:
+        except KeyError as error:  # ZoneInfoNotFoundError is a KeyError.
             raise TypeError(f"this host lacks a time zone ({error}): install the package tzdata") from None
 
     return _with_times(decode_plain(zoned.plain), b"", original)
@@ -81,7 +82,10 @@ def _in_known_zone(moment: datetime) -> datetime:
 
 
 def _with_times(value: Any, place: bytes, replace: Callable[[bytes, datetime], datetime]) -> Any:
-    """Return a value that was just decoded, with each `datetime` replaced. Its records are changed in place."""
+    """Return a value that was just decoded, with each `datetime` replaced. Its records are changed in place.
+
+    `place` is the encoded path to the value. A set has no positions, so the step to one of its items is the item.
+    """
 
     def part(step: object, item: object) -> object:
         return _with_times(item, place + encode(without_sets(step)), replace)

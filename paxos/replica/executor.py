@@ -6,6 +6,10 @@ one must stop. A replica that executes its log again compares only the results, 
 compute its digest in another way.
 
 Of an exception that is a command's result, the digest has only the type (paxos/machines/raised.py).
+
+For a replicated class the log carries *changes*. Before release 5 it carried *old calls*, which every replica ran, and
+which made the class's *old state*. The *conversion* is the change that ends that state (paxos/machines/stored.py).
+A result is *settled* once its client has said that it has the result.
 """
 
 import inspect
@@ -222,6 +226,8 @@ class Executor:
                     if session is None:
                         # A session that has ended has no client to reply to.
                         continue
+                    # A number below the session's end may have been executed before, since clients send operations
+                    # again.
                     execute = self._execute_new if action.number >= session.end_number else self._execute_repeated
                     replies += zip(repeat(session.client), execute(session, action))
                 case ClassChange():
@@ -241,6 +247,7 @@ class Executor:
                 case Upgrade(release) if release > self.release:
                     self._turn_to(release)
                 case _:
+                    # The action is not for the executor, or its condition above does not hold.
                     continue
         for client, result in replies:
             # One by one, since all results together may be large.
@@ -319,6 +326,8 @@ class Executor:
         self.sessions.clock = head.clock
         self.sessions.opened_count = head.opened_count
         self.use.missing = dict.fromkeys(head.missing_machines)
+        # A machine that the snapshot lacks was added since. It may begin with its first state only if the log had no
+        # operation for it.
         for name in self.machines.keys() - head.digests.keys():
             if self.use.has_missed(name):
                 raise RestoreFailedError(
@@ -355,28 +364,35 @@ class Executor:
         call = change.call
         machine = self.classes.get(call.machine)
         if machine is not None:
+            # The leader waits for this count before it runs more calls, so a change that does nothing counts too.
             machine.met_count += 1
             self.use.uncalled.discard(call.machine)
             self.change_count += 1
+            # A conversion has no call and no session, so it is applied here, and the function returns just below.
             is_conversion = not call.bodies
             if is_conversion and self._apply(machine, change) is not None:
                 self.old_calls_end = self.end_slot + 1
         session = self.sessions.enter(call, is_late=is_late)
         if session is None:
             return []
+        # The change is not applied. The call gets the result that it has already, or is treated like any operation for
+        # a machine that is no class here.
         if machine is None or not session.awaits(call.number):
             return [(session.client, result) for result in self._execute_repeated(session, call)]
         if not session.has_room or self.sessions.remembered_bytes >= self._result_limit_bytes:
+            # None is remembered for a refusal, so that the call is refused again if it is repeated.
             self.sessions.remember(call.session, call.number, (None,))
             return [(session.client, refused(call))]
         body = self._apply(machine, change)
         if body is None:
+            # The call of a stale change stays open, and a leader runs it again.
             return []
         self.sessions.remember(call.session, call.number, (body,))
         return [(session.client, executed(call.session, call.number, body))]
 
     def _apply(self, machine: StoredClass, change: ClassChange) -> bytes | Raised | None:
         """Apply a change and return its result, or return None if it is stale. Only the log decides that."""
+        # The leader had executed the slots below `seen_end` when it made the change.
         has_missed_old_call = change.seen_end < self._old_state_ends.get(change.call.machine, 0)
         return None if has_missed_old_call else machine.apply(change.content)
 
@@ -423,9 +439,11 @@ class Executor:
             if not session.has_room or self.sessions.remembered_bytes >= self._result_limit_bytes:
                 self.sessions.remember(run.session, run.number, (None,) * len(run.bodies))
                 return [*results, refused(run)]
+            # The session has room for so many more results. The machine may execute fewer, and the loop goes on.
             bodies = self._results(run, run.bodies[: KEPT_RESULT_COUNT - len(session.results)])
             self.sessions.remember(run.session, run.number, bodies)
             if Raised in map(type, bodies):
+                # An exception is a result of another kind, so these operations cannot share one Result.
                 self.raised_slot = self.end_slot
                 results += map(executed, repeat(run.session), count(run.number), bodies)
             else:
@@ -440,6 +458,7 @@ class Executor:
         """Execute the first commands on the machine, and return their results."""
         execute_some = self._execute_some.get(run.machine)
         if execute_some is None:
+            # The operation only keeps its session alive, or this replica lacks the machine.
             return [b""] * len(commands)
         try:
             return execute_some(commands)
@@ -473,6 +492,7 @@ class Executor:
         """Compare the majority's digest with the one that this replica had."""
         ignored_bits = _STATE_BITS if is_replay else 0
         most = majority.digest >> ignored_bits
+        # A replica that has no digest of that slot, as after a start from a later snapshot, has nothing to compare.
         mine = self._digests.get(majority.slot, majority.digest) >> ignored_bits
         if mine != most:
             # Different results in a replay may come from another version of a machine, which all replicas may have.

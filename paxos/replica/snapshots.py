@@ -166,7 +166,8 @@ class Snapshots:
             verdict = check_snapshot(parts, end_slot, self._origin(executor))
         # The slots between the snapshot and the rest of the log are gone.
         has_gap = verdict.slot < truncated
-        # A horizon ahead of the log came from another node. This node lacks ids that count in the slots up to it.
+        # A horizon ahead of the log came from another node. This node then lacks the ids of trimmed entries, which it
+        # would need to recognise repeated commands in the slots up to that horizon.
         lacks_ids = end_slot < horizon.end_slot
         if has_gap or lacks_ids:
             if restore_error or verdict.lacks_machines:
@@ -183,6 +184,7 @@ class Snapshots:
             self._was_copied = verdict.origin.is_unconfirmed
             # The part with the digest only ends the snapshot.
             executor.restore(part.content for part in parts if not part.digest)
+            # A new executor takes all machines for uncalled, and a node may drop only such a machine.
             executor.use.uncalled -= _called_machines(verdict.origin, executor)
         self._replay(executor, end_slot)
         if verdict.origin is not None:
@@ -215,12 +217,14 @@ class Snapshots:
             for learned in self._store_reader.learned(self._group, slot, _REPLAY_BYTES):
                 slot = learned.slot + 1
                 actions = decode_batch(learned.value).actions
+                # A conversion is the only change whose call has no body.
                 if any(isinstance(action, ClassChange) and not action.call.bodies for action in actions):
                     found_end = slot
         return found_end
 
     def move_to(self, store_reader: StoreReader) -> None:
         """Go on with the reopened store, after the node has restarted in its process."""
+        # The snapshot that the former store has synced stays durable.
         self._restored_slot = self.durable_slot
         self._store_reader = store_reader
         if self._snapshot_writer is not None:

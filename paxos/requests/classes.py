@@ -9,6 +9,10 @@ Each class has one runner on each node (paxos/machines/runner.py), which gets on
 A change is *stale* if it does not fit the replica's version, or if the log has run a call since its job began. It does
 nothing and leaves no result in the session. So its call is still open: this leader runs it again, or the client sends
 it to the next leader.
+
+Until the cluster *turns* to release 5, the log carries the calls themselves, and every replica runs them. What they
+have made is the class's *old state*. After the turn the leader *converts* that state: it proposes one change that has
+all fields (paxos/machines/stored.py). A *term* is the time for which this node leads at one ballot.
 """
 
 from collections import deque
@@ -71,12 +75,15 @@ class ClassQueue:
         # How many calls of this term the job has, and the end of the log in the state on which it began.
         self._job_call_count = 0
         self._job_end_slot = 0
-        # All changes that this leader has proposed are executed when the machine has met so many.
+        # The machine counts the changes that it meets in the log. When that count has reached this one, all changes
+        # that this leader has proposed are executed.
         self._awaited_count = 0
         # Whether the runner has had a job in this term, so that it has tried to load the state.
         self._has_run = False
-        # Whether the present job converts the old state, and that state's count of uses then; None after its term.
+        # Whether the present job converts the old state.
         self._is_converting = False
+        # How many calls and reads had run on the old state when that job began. One more makes its outcome worthless.
+        # The end of the term sets this to None, which has the same effect.
         self._converted_use_count: int | None = None
         # Why this leader cannot convert the machine's old state; empty if it has found no reason.
         self._why_old = ""
@@ -90,6 +97,7 @@ class ClassQueue:
     def takes_reads(self) -> bool:
         """Whether reads go to the runner, and not to the replica."""
         has_turned = max(self._context.releases.cluster, self._executor.release) >= CHANGES_RELEASE
+        # Reads wait for the runner during a conversion too, because a read on the old state would void it.
         return self._is_converting or (has_turned and not self._machine.has_old_state)
 
     @property
@@ -120,6 +128,7 @@ class ClassQueue:
 
     def add_read(self, client: str, read: Read) -> Effects:
         """Take a read for which the replica has executed enough, or refuse it if too much waits."""
+        # A client that repeats its read has waited already, so it is told of a job of any length.
         if (client, read.number) in self._reads:
             return self._tell_delay(client, read.number) if self._busy_milliseconds else NOTHING
         if self.is_full:
@@ -150,6 +159,7 @@ class ClassQueue:
 
     def go_on(self, *, is_leading: bool) -> Effects:
         """Begin the next job if one is due. `is_leading` if this node leads, and has executed all former slots."""
+        # The runner is busy, or the state still lacks changes of its last job.
         if self._job_began_at is not None or self._machine.met_count < self._awaited_count:
             return NOTHING
         has_turned = self._executor.release >= CHANGES_RELEASE
@@ -180,6 +190,7 @@ class ClassQueue:
         self._why_old = done.problem
         if done.problem:
             return NOTHING
+        # A conversion belongs to no client, so its call has no session and no body.
         no_call = Operations(0, 0, 0, self._name, ())
         return self._propose([ClassChange(no_call, done.outcomes[0], self._job_end_slot)])
 
@@ -216,6 +227,7 @@ class ClassQueue:
     def _begin_job(self, *, has_calls: bool) -> Effects:
         """Begin a job if anything waits. A new leader begins one anyway, to learn whether it can load the state."""
         calls = self._open_calls() if has_calls and self._calls else []
+        # A machine that still takes calls from the log has had no change, and so has no stored fields to load.
         is_first = has_calls and not self._has_run and not self._machine.takes_calls
         if not (calls or self._reads or is_first):
             return NOTHING
@@ -236,6 +248,8 @@ class ClassQueue:
         sends = [
             Send(client, answer_with(number, body, self._job_end_slot)) for ((client, number), _), body in answered
         ]
+        # The calls stay in the queue until they have a result, so that one whose change is stale runs again. The job
+        # may have run only the first ones, and map() ends with its outcomes.
         calls = islice(self._calls, self._job_call_count)
         changes = list(map(ClassChange, calls, done.outcomes, repeat(self._job_end_slot)))
         effects = Effects(send=tuple(sends))

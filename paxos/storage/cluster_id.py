@@ -81,8 +81,9 @@ class ClusterId:
         self.known = ""
         # The id that the operator expects, if any.
         self.given = given
-        # The id of the acceptor store in this process, from which the log store takes the cluster's id; empty if there
-        # is none.
+        # A node has one store for its acceptor and one for its log, each with an id of its own. This is the id of the
+        # acceptor's store; empty if the node has none. The log's actor takes the cluster's id from that store's frames
+        # without a proof (paxos/joining/id_proof.py).
         self.acceptor_store_id = acceptor_store_id
         # Whether this node leads a new cluster, and proposes nothing to the log until the id is decided.
         self.is_awaited = False

@@ -35,7 +35,8 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
     ) -> bool:
         """Acquire the lock, and return whether that worked in time.
 
-        Callers get it in the order of asking, and do not poll.
+        Callers get it in the order of asking, and do not poll. So `sleep`, redis-py's pause between two tries, has only
+        one effect: if it is longer than `blocking_timeout`, the caller does not wait, as in redis-py.
         """
         begin_flow()  # So later calls recognise this caller, and the tasks and threads that have its context.
         return self._acquire(token, blocking, blocking_timeout, sleep)

@@ -64,7 +64,8 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
     ) -> bool:
         """Acquire the lock, and return whether that worked in time.
 
-        Callers get it in the order of asking, and do not poll.
+        Callers get it in the order of asking, and do not poll. So `sleep`, redis-py's pause between two tries, has only
+        one effect: if it is longer than `blocking_timeout`, the caller does not wait, as in redis-py.
         """
         return await run_in_greenlet(partial(self._acquire, token, blocking, blocking_timeout, sleep))
 

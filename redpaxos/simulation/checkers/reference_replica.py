@@ -116,9 +116,14 @@ class EphemeralKeys:
         self._writes = {key: write for key, write in self._writes.items() if write.session != session}
 
     def tick(self, revision: int, clock: int) -> None:
-        """Start the times of the writes up to this revision, and delete the keys whose time is over."""
+        """Start the times to live of the writes up to this revision, and delete the keys whose time is over.
+
+        A *tick* is an action in the log, by which the leader has all replicas do that at the same slot. It names the
+        revision that the leader has executed, so a time never starts before the leader has seen the write.
+        """
         for key, write in list(self._writes.items()):
             if write.started_at is None:
+                # A write without a time to live never starts, and a later write waits for a later tick.
                 write.started_at = clock if write.ttl and write.revision <= revision else None
             # The clock counts whole milliseconds, so one more makes sure that the whole time has passed.
             elif clock - write.started_at >= write.ttl * 1000 + 1:
