@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from itertools import islice
 from pathlib import Path
 from typing import IO
 
@@ -127,11 +128,13 @@ def test_after_a_failed_sync_nothing_is_acknowledged_any_more(
         "-o",
         str(path.with_name("trace")),
         "-e",
-        "trace=fdatasync",
+        # Some builds of SQLite use the one call, and some the other.
+        "trace=fsync,fdatasync",
         "-e",
-        "inject=fdatasync:error=EIO:when=20",
+        "inject=fsync,fdatasync:error=EIO:when=40",
     )
-    lines = output_of(start_writer("loop", under=failing)).read().splitlines()
+    lines = [line.rstrip("\n") for line in islice(output_of(start_writer("loop", under=failing)), 100)]
+    assert len(lines) < 100, "no sync has failed"
     assert re.search(
         r"failed with SQLITE_IOERR_FSYNC \(disk I/O error\): check the disk|cannot be .* \(Input/output error\)",
         lines[-2],
