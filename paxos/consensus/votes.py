@@ -31,6 +31,10 @@ class Votes:
         # Chosen slots whose vote an earlier cycle has written, so that the vote can be read from the store.
         self._stored_slots: set[int] = set()
 
+    def __getitem__(self, slot: int) -> Vote:
+        """Return the latest vote in a slot that is not known to be chosen."""
+        return self.latest[slot]
+
     def add(self, vote: Vote, chosen_through: int) -> None:
         """Keep a new vote. Its proposer has said that every slot below `chosen_through` is chosen."""
         slot = vote.slot

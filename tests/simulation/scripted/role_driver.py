@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
+from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, StartTimer
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
@@ -124,6 +125,9 @@ def freeze(thing: Any, hiding: object = None) -> Any:
     """
     if thing is hiding:
         return None
+    if isinstance(thing, NodeContext):
+        # Each node has a context of its own, which equals no other. Only these parts of it change.
+        return freeze([thing.time, thing.releases, thing.cluster_id])
     if isinstance(thing, dict):
         return frozenset((key, freeze(value, hiding)) for key, value in thing.items())
     if isinstance(thing, set | frozenset):
