@@ -56,7 +56,10 @@ class Program:
                 return
             thing = self.things[rows[0]]
             if thing.is_async and not is_in_task:
-                self.loop.run_until_complete(enter(rows, is_in_task=True))
+                task = self.loop.create_task(enter(rows, is_in_task=True))
+                # In a fork, asyncio of Python 3.14 swallows the SystemExit of a task, and would run the loop for ever.
+                task.add_done_callback(lambda _: self.loop.stop())
+                self.loop.run_until_complete(task)
                 return
 
             async def body(held):
