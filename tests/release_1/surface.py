@@ -6,6 +6,7 @@
 import importlib
 import inspect
 import json
+from enum import Enum
 from typing import Any
 
 import click
@@ -100,7 +101,9 @@ def _described(thing: Any) -> dict[str, Any]:
         member = getattr(thing, name, None)
         is_property = isinstance(inspect.getattr_static(thing, name, None), property)
         members[name] = _arguments(member) if callable(member) and not is_property else None
-    return {"class": members, "arguments": _arguments(thing)}
+    # From Python 3.12 on, inspect shows `*values` for an enum, and not what its metaclass really takes.
+    called = thing.__call__ if issubclass(thing, Enum) else thing
+    return {"class": members, "arguments": _arguments(called)}
 
 
 def _commands(command: click.Command, path: str, context: click.Context) -> Any:
