@@ -42,7 +42,7 @@ def failing_disk_round(seed: int, count: int, directory: Path, node_count: int =
 def _stop_by_fault(arena: Arena, victim: str, error: str, position: int) -> None:
     """Have it restart on the failing disk, and wait for its end, which it has to explain."""
     arena.kill(victim)
-    faults = ",".join(("pwrite64", "pwritev2", "fsync", "fdatasync"))
+    faults = ",".join(("pwrite64", "pwritev", "pwritev2", "fsync", "fdatasync"))
     # With -D the node is our own child, and strace is not.
     strace = ("strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", f"trace={','.join(CALLS)}")
     arena.under[victim] = (*strace, "-e", f"inject={faults}:error={error}:when={position}+")

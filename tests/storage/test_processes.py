@@ -170,7 +170,7 @@ def trace_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], list[s
     def trace_one(kind: str) -> list[str]:
         path = tmp_path_factory.mktemp("traced") / "acceptor.sqlite3"
         trace = path.with_name("trace")
-        calls = "trace=write,pwrite64,pwritev2,fsync,fdatasync,rename,renameat,renameat2"
+        calls = "trace=write,pwrite64,pwritev,pwritev2,fsync,fdatasync,rename,renameat,renameat2"
         with start(
             kind, path, "sequence", under=("strace", "-f", "-y", "-s", "300", "-o", str(trace), "-e", calls)
         ) as process:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from tests.storage.crashes.workload import RUNS
 
 _REPOSITORY = Path(__file__).parents[3]
-_CALLS = "openat,write,pwrite64,pwritev2,fsync,fdatasync,ftruncate,unlink,rename"
+_CALLS = "openat,write,pwrite64,pwritev,pwritev2,fsync,fdatasync,ftruncate,unlink,rename"
 # Complete values in hexadecimal.
 _STRACE = ("strace", "-f", "-y", "-xx", "-s", str(1 << 26), "-e", f"trace={_CALLS}")
 
@@ -144,6 +144,8 @@ def _change(
             positions[name] += len(strings[0])
         case "pwrite64":
             yield Write(name, int(arguments.rpartition(",")[2]), strings[0])
+        case "pwritev":  # What os.pwritev() calls in a Python that was built without pwritev2.
+            yield Write(name, int(arguments.rpartition(",")[2]), b"".join(strings))
         case "pwritev2":
             yield Write(name, int(arguments.rsplit(",", 2)[1]), b"".join(strings))
         case "fsync" | "fdatasync":
