@@ -43,10 +43,15 @@ def test_lines_that_nobody_reads_are_dropped_and_counted(full_pipe: tuple[int, i
     while not read.endswith(b"the last\n"):
         read += os.read(reading, 1 << 16)
     os.close(reading)
-    *lines, notice, _ = read.decode().lstrip(".").splitlines()
-    dropped = re.fullmatch(r"redpaxos: nobody read this output, and (\d+) lines were dropped here", notice)
-    assert dropped is not None
-    assert lines == [str(number) for number in range(12_000 - int(dropped[1]))]
+    *lines, _ = read.decode().lstrip(".").splitlines()
+    assert len(lines) < 10_010
+    # The file's thread makes room for one more line whenever it takes its first, so there may be two notices.
+    expected = 0
+    for line in lines:
+        dropped = re.fullmatch(r"redpaxos: nobody read this output, and (\d+) lines were dropped here", line)
+        assert dropped or line == str(expected)
+        expected += int(dropped[1]) if dropped else 1
+    assert expected == 12_000
 
 
 def test_a_file_whose_reader_has_ended_takes_lines_all_the_same(full_pipe: tuple[int, int]) -> None:

@@ -164,7 +164,7 @@ def test_a_second_value_at_the_same_ballot_and_slot_is_refused() -> None:
     acceptor = Acceptor(LOG, empty_store())
     acceptor.handle("p1", Accept(FIRST, 0, b"v", 0))
     assert acceptor.handle("p1", Accept(FIRST, 0, b"w", 0)) == sending("p1", Nack(FIRST, FIRST))
-    assert acceptor.votes.latest[0].value == b"v"
+    assert acceptor.votes[0].value == b"v"
 
 
 def test_a_vote_at_a_higher_ballot_replaces_the_earlier_one() -> None:
