@@ -157,7 +157,7 @@ class RedisServer:
 
     def __enter__(self) -> "RedisServer":
         try:
-            self.start()
+            self._start_on_free_port()
         except BaseException:
             self.close()
             raise
@@ -170,6 +170,16 @@ class RedisServer:
 
     def _client(self) -> redis.Redis:
         return redis.Redis.from_url(self.unix_url, retry=Retry(NoBackoff(), 0))
+
+    def _start_on_free_port(self) -> None:
+        """Start it for the first time. Another test's server may have taken the port since it was found free."""
+        try:
+            self.start()
+        except ServerError as error:
+            if "Address already in use" not in str(error):
+                raise
+            self.port = free_port()
+            self.start()
 
     def _program(self) -> list[str]:
         return [find_server()]
