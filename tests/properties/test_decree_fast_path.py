@@ -153,6 +153,8 @@ class Node:
 @example([PROPOSAL, TIMEOUT, CYCLE_END, TIMEOUT, *VOTES, TIMEOUT, CYCLE_END, TIMEOUT], 1024 * 1024)
 @example([PROPOSAL, CYCLE_END, ("a9", VOTES[0][1]), VOTES[1], VOTES[1], CYCLE_END], 1024 * 1024)
 @example([("c2", Submit((RED,), 7, 2)), CYCLE_END], 1024 * 1024)
+@example([PROPOSAL, CYCLE_END], 100)
+@example([("c2", Submit((TOO_LONG,), 9, 1)), CYCLE_END], 1024 * 1024)
 @example([("c2", Submit((RED, BLUE), 8, 1)), CYCLE_END], 1024 * 1024)
 def test_the_fast_path_does_what_all_roles_would_do(steps: list[Step], room_bytes: int) -> None:
     short, long = Node(room_bytes, has_all_roles=False), Node(room_bytes, has_all_roles=True)
