@@ -51,9 +51,11 @@ def test_a_client_connects_and_closes(cluster: Cluster) -> None:
         with pytest.raises(NotDoneError, match="closed"):
             await client.propose({"order": 2})
         before = set(threading.enumerate())
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(0):
-                await redpaxos.asyncio.connect(url, cluster="test")
+        with pytest.raises(TimeoutError):  # noqa: PT012 - a quick connect may end before its time-out can.
+            for _ in range(20):
+                async with asyncio.timeout(0):
+                    quick = await redpaxos.asyncio.connect(url, cluster="test")
+                await quick.close()
         while any("transport" in thread.name for thread in threading.enumerate() if thread not in before):
             await asyncio.sleep(0.01)
         other = await redpaxos.asyncio.connect(url, cluster="test")
