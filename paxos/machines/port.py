@@ -73,7 +73,7 @@ class Machine(Protocol):
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load the state from the parts of a snapshot, so that the digest is the same.
 
-        Called only while the state is the first one.
+        Called only on a new machine, so there is no state to clear.
 
         Before the log is truncated, each snapshot is tested like this: a new machine loads it, in a thread of its own.
         """

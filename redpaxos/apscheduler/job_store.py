@@ -160,6 +160,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         """Return what update_job() should store, or None if schedulers have reserved all runs of the job."""
         if stored.value and self._keeps_schedule(job, stored):
             kept = with_stored_schedule(job, stored.value)
+            # None means that this process cannot read the stored job. Then there is no schedule that it could keep.
             if kept is not None:
                 return kept
         return without_reserved_runs(job, stored, self._busy.since)

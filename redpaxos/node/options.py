@@ -192,6 +192,7 @@ def _imported(path: str) -> Any:
     module, _, attribute = path.partition(":")
     try:
         return getattr(import_module(module), attribute)
+    # A script calls sys.exit() while it is imported, for example if argparse does not know the node's options.
     except (Exception, SystemExit) as error:
         raise ConfigurationError(f"{path} cannot be imported: {error}") from error
 

@@ -192,7 +192,10 @@ class Nemesis:
         self.copy(fault)
 
     def _show_wrong_disk(self, fault: Fault) -> None:
-        """Restart each target on empty disks, and later on its own disks again."""
+        """Restart each target on empty disks, and later on its own disks again.
+
+        If the faults end first, the node stays on the empty disks, as a node does that has lost its own.
+        """
         for node in self._strike(fault):
             self._has_lost_disk = True
             node.crash()

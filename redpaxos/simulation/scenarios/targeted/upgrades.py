@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.simulation.scenarios.plan import Fault, Plan
 
+# The shares of clusters that have this release only, and a former one beside it. The others have release 1 only.
 _NEW_SHARE = 0.5
 _MIXED_SHARE = 0.3
 
@@ -17,7 +18,10 @@ def with_releases(plan: Plan) -> Plan:
     drawn = chance.random()
     if drawn < _NEW_SHARE:
         return upgraded(plan)
-    return upgrading(plan, chance) if drawn < _NEW_SHARE + _MIXED_SHARE else plan
+    if drawn < _NEW_SHARE + _MIXED_SHARE:
+        return upgrading(plan, chance)
+    # A node's release is 1 unless the plan says otherwise.
+    return plan
 
 
 def upgraded(plan: Plan) -> Plan:
