@@ -4,6 +4,7 @@ import os
 import resource
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -50,10 +51,10 @@ def test_an_unsynced_write_is_lost_with_all_later_ones_even_if_openings_are_inte
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "log.sqlite3"
-    store = JournalStorage.open(path, cluster="demo", node="n1")
-    for slot in range(4):
-        store.write((learned(slot, 1 + slot),), sync=slot == 0)
-    image = copy_as_left_by_a_kill(path, tmp_path / "image")
+    with closing(JournalStorage.open(path, cluster="demo", node="n1")) as store:
+        for slot in range(4):
+            store.write((learned(slot, 1 + slot),), sync=slot == 0)
+        image = copy_as_left_by_a_kill(path, tmp_path / "image")
     with journal_of(image).open("r+b") as file:
         # The writes of slots 2 and 3 have reached the disk, and that of slot 1 has not.
         file.seek(2 * SECTOR_BYTES)
@@ -63,9 +64,8 @@ def test_an_unsynced_write_is_lost_with_all_later_ones_even_if_openings_are_inte
         for _ in range(2):
             with pytest.raises(KeyboardInterrupt):
                 JournalStorage.open(image, cluster="demo", node="n1")
-    assert [
-        record.slot for record in JournalStorage.open(image, cluster="demo", node="n1").learned("log", 0, 1000)
-    ] == [0]
+    with closing(JournalStorage.open(image, cluster="demo", node="n1")) as store:
+        assert [record.slot for record in store.learned("log", 0, 1000)] == [0]
 
 
 def test_each_opening_counts_and_keeps_the_id(open_store: OpenStore) -> None:
