@@ -5,8 +5,10 @@ A cluster *turns* when all its nodes begin to run as a later release; paxos/repl
 """
 
 from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE
+from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.storage.cluster_id import ID_RELEASE
-from redpaxos.paxos.storage.releases import LANE_RELEASE
+from redpaxos.paxos.storage.releases import LANE_RELEASE, Releases
 from redpaxos.paxos.values import Action, Upgrade
 
 
@@ -25,8 +27,18 @@ def upgrade_for_next_batch(context: NodeContext) -> tuple[Action, ...]:
     is_log_behind = releases.executed < releases.cluster
     # To an earlier release the cluster turns only through the log, which then has its `Upgrade` already.
     if is_log_behind and releases.cluster >= ID_RELEASE:
-        return (Upgrade(releases.cluster),)
+        return (Upgrade(releases.cluster, first_quota_bytes(releases)),)
     return ()
+
+
+def first_quota_bytes(releases: Releases) -> int:
+    """Return the quota that the log's first batch sets if the cluster is new, and 0 otherwise.
+
+    Only a cluster with an empty log turns ahead of its log. A replica that merely lags has an earlier `Upgrade` to
+    execute, after which the one with this quota does nothing.
+    """
+    is_new = releases.executed == 1 and releases.cluster >= QUOTA_RELEASE
+    return DEFAULT_QUOTA_BYTES if is_new else 0
 
 
 def partners_listen(context: NodeContext) -> bool:

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 from itertools import chain, tee
-from typing import cast
+from typing import Protocol, cast
 
 from msgspec.msgpack import decode, encode
 
@@ -25,6 +25,7 @@ from redpaxos.paxos.machines.changes import (
     FIRST_VERSION,
     CallOutcome,
     Edit,
+    Table,
     Tables,
     decode_edits,
     decode_outcome,
@@ -48,7 +49,26 @@ _RECENT_BYTES = 4 * 1024 * 1024
 # About what a kept edit takes in memory, and an entry in a snapshot, besides its own bytes.
 _EDIT_BYTES = 128
 _ENTRY_BYTES = 16
+# What an entry counts against the quota besides its own bytes. Replicas must agree on it.
+_OVERHEAD_BYTES = 256
 _NOT_HERE = encode(NoResult("a replica does not run the methods of this class"))
+
+
+class SharedQuota(Protocol):
+    """What a class needs of the cluster's quota, which the key-value store keeps (kv/quota.py)."""
+
+    @property
+    def rejection(self) -> str:
+        """What the caller of a rejected write is told."""
+        ...
+
+    def has_room(self, growth_bytes: int) -> bool:
+        """Return whether the state may grow by so much."""
+        ...
+
+    def count_class_bytes(self, growth_bytes: int) -> None:
+        """Note that the tables have grown by so much, which may be negative."""
+        ...
 
 
 def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
@@ -57,6 +77,18 @@ def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
     if len(edits) > CHANGE_BYTES:
         raise FieldError("", f"its fields have {len(edits)} bytes, and one change may have {CHANGE_BYTES}")
     return encode(CallOutcome(FIRST_VERSION, edits, b""))
+
+
+def _counted_bytes(entries: Iterable[tuple[bytes, bytes]]) -> int:
+    """Return what entries of a table count against the quota."""
+    return sum(len(key) + len(value) + _OVERHEAD_BYTES for key, value in entries)
+
+
+def _lost_entries(edit: Edit, table: Table) -> Iterable[tuple[bytes, bytes]]:
+    """Return the entries of a table that an edit removes or overwrites."""
+    if edit.is_replaced:
+        return table.items()
+    return [(key, table[key]) for key in {*edit.removed, *edit.written} if key in table]
 
 
 class StoredClass:
@@ -84,6 +116,8 @@ class StoredClass:
         self._recent_bytes = 0
         # How many changes the log has had for this machine since the start, also those that did nothing.
         self.met_count = 0
+        # The tables count against this. An executor sets it while they are still empty.
+        self.quota: SharedQuota | None = None
 
     @property
     def takes_calls(self) -> bool:
@@ -100,18 +134,36 @@ class StoredClass:
         """The version of the tables. They are empty while there is an old state."""
         return self._version
 
-    def apply(self, content: bytes) -> bytes | Raised | None:
-        """Apply the content of a change, and return its result; None if the change is *stale*: of another version."""
+    def apply(self, content: bytes, *, is_conversion: bool = False) -> bytes | Raised | None:
+        """Apply the content of a change, and return its result; None if the change is *stale*: of another version.
+
+        A call that does not fit the quota changes nothing. A conversion always fits, since its state exists already.
+        """
         outcome = decode_outcome(content)
         if outcome.base != self.version:
             return None
-        if outcome.edits:
-            self._edit(outcome)
+        if not outcome.edits:
+            return outcome.result
+        edits = decode_edits(outcome.edits)
+        if self.quota and not is_conversion and not self.quota.has_room(self._growth_bytes(edits)):
+            return encode(NoResult(self.quota.rejection))
+        self._edit(outcome, edits)
         return outcome.result
 
-    def _edit(self, outcome: CallOutcome) -> None:
+    def _growth_bytes(self, edits: list[Edit]) -> int:
+        """Return how much more the tables would count against the quota after these edits."""
+        growth_bytes = 0
+        # A field may have two edits: its first values, and what the call has made of those. So later edits need these.
+        first_tables: Tables = {}
+        for edit in edits:
+            table = self._tables.get(edit.field) or first_tables.get(edit.field, {})
+            growth_bytes += _counted_bytes(edit.written.items()) - _counted_bytes(_lost_entries(edit, table))
+            first_tables[edit.field] = edit.written
+        return growth_bytes
+
+    def _edit(self, outcome: CallOutcome, edits: list[Edit]) -> None:
         """Apply a change's edits, keep them for runners that lag, and end the old state."""
-        for edit in decode_edits(outcome.edits):
+        for edit in edits:
             self._edit_table(edit)
         self._version = next_version(outcome.base, outcome.edits)
         # The conversion is not kept: after it a runner gets all tables.
@@ -124,15 +176,19 @@ class StoredClass:
         self._drop_old()
 
     def _edit_table(self, edit: Edit) -> None:
-        """Apply one edit, and keep the checksum up to date."""
+        """Apply one edit, and keep the checksum and the quota's count up to date."""
         table = self._tables.setdefault(edit.field, {})
-        lost = table.keys() if edit.is_replaced else {*edit.removed, *edit.written}
-        for key in lost:
-            if key in table:
-                self._checksum -= zlib.crc32(key + table[key])
+        lost = _lost_entries(edit, table)
+        self._count(_counted_bytes(edit.written.items()) - _counted_bytes(lost))
+        for key, value in lost:
+            self._checksum -= zlib.crc32(key + value)
         for key, value in edit.written.items():
             self._checksum += zlib.crc32(key + value)
         edit.apply_to(table)
+
+    def _count(self, growth_bytes: int) -> None:
+        if self.quota:
+            self.quota.count_class_bytes(growth_bytes)
 
     def _drop_old(self) -> None:
         self._old = None
@@ -230,3 +286,5 @@ class StoredClass:
             for field, key, value in decode(part, type=list[tuple[str, bytes, bytes]]):
                 self._tables.setdefault(field, {})[key] = value
                 self._checksum += zlib.crc32(key + value)
+        for table in self._tables.values():
+            self._count(_counted_bytes(table.items()))

@@ -176,6 +176,10 @@ class Executor:
         self.classes = {name: machine for name, machine in machines.items() if isinstance(machine, StoredClass)}
         store = machines.get(KEY_VALUE)
         self.key_value = store if isinstance(store, KeyValue) else None
+        # Keys and classes share one quota, which the key-value store keeps. Without that store there is none.
+        self.quota = (self.key_value or KeyValue()).quota
+        for stored in self.classes.values():
+            stored.quota = self.quota
         self._loader = Loader(machines, self.initial_digests, self.key_value)
         # The ticks that were executed since the start.
         self.tick_count = 0
@@ -245,7 +249,7 @@ class Executor:
                     self.change_count = self.change_count + 1
                     self.tick_count = self.tick_count + 1
                 case Upgrade(release) if release > self.release:
-                    self._turn_to(release)
+                    self._upgrade(action)
                 case _:
                     # The action is not for the executor, or its condition above does not hold.
                     continue
@@ -343,6 +347,12 @@ class Executor:
                 self.sessions.restore(session for piece in pieces for session in _sessions_decoder.decode(piece.body))
         _check_digests(head.digests, self.machines)
 
+    def _upgrade(self, upgrade: Upgrade) -> None:
+        """Turn to a later release. Only a new cluster gets a quota with it."""
+        self._turn_to(upgrade.release)
+        if upgrade.quota_bytes:
+            self.quota.set_limit(upgrade.quota_bytes)
+
     def _turn_to(self, release: int) -> None:
         self.release = _turn(self.machines, release)
         self._execute_some = {name: batch_executor(machine, release) for name, machine in self.machines.items()}
@@ -394,7 +404,9 @@ class Executor:
         """Apply a change and return its result, or return None if it is stale. Only the log decides that."""
         # The leader had executed the slots below `seen_end` when it made the change.
         has_missed_old_call = change.seen_end < self._old_state_ends.get(change.call.machine, 0)
-        return None if has_missed_old_call else machine.apply(change.content)
+        if has_missed_old_call:
+            return None
+        return machine.apply(change.content, is_conversion=not change.call.bodies)
 
     def _note_old_states(self, called: str) -> None:
         """Note which old states an operation for this machine may change. The loader of backups may change any."""

@@ -186,6 +186,8 @@ def _key_value_command(command: kv.KeyValueCommand) -> Any:
             return [*_key_value_command(write), {"ttl": int(ttl) if ttl.is_integer() else ttl}]
         case kv.Restore(backup, step, keys):
             return ["restore", {"backup": backup, "step": step, "keys": len(keys)}]
+        case kv.SetQuota(limit_bytes):
+            return ["quota", limit_bytes]
         case kv.Add(key, amount):
             return ["add", key, amount]
         case kv.ClaimFree(kv.Free(first, end, limit), holder):

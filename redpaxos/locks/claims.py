@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from redpaxos.errors import LockLostError, NotDoneError, OtherClusterError, RejectedError
 from redpaxos.kv import Condition, Found, Get, Item, KeyValueStore, Range, Subject, Transaction
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changed, Changes, ClaimFree
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, LOCK_MARK, Changed, Changes, ClaimFree
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
 from redpaxos.rpc.kv_messages import checked_key, decode_answer, encode_query, expect
@@ -23,7 +23,7 @@ from redpaxos.rpc.thread import ClientThread
 
 LOCKS = "lock/"
 """Begins the keys of all locks."""
-_SEPARATOR = "/#"
+_SEPARATOR = LOCK_MARK
 """Separates a lock's name from the revision of a claim."""
 NAME_LENGTH = 1000
 """With a longer name, the key of a claim would have too many characters."""

@@ -2,6 +2,8 @@
 
 store           executes commands and answers questions
 messages        its commands, questions and answers
+conditions      whether the conditions of a transaction hold
+quota           how large the state may grow, and which writes are rejected beyond that
 items           the item of each key, and the keys of each session; frees those of large removals in slices
 keys            all keys, in order
 lifetimes       which keys end when

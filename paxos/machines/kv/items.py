@@ -13,6 +13,9 @@ from collections.abc import Iterable, Mapping
 from redpaxos.paxos.machines.kv.keys import Runs, SortedKeys
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Found, Get, Item, Range
 
+KEY_OVERHEAD_BYTES = 256
+"""About the memory that a key takes besides its name and value. Replicas must agree on it."""
+
 _ITEM_BYTES = 32
 _AT_ONCE_COUNT = 16
 """A removal of at most this many keys has no leftovers."""
@@ -27,6 +30,8 @@ class Items:
         # The items in the order in which their keys were created, and the leftovers.
         self.by_key = {item.key: item for item in items}
         self.keys = SortedKeys(self.by_key)
+        # What all of `by_key` counts against the quota.
+        self.used_bytes = sum(counted_bytes(item.key, item.value) for item in self.by_key.values())
         # The keys of the leftovers, in lists that are not empty. Some of these keys may have been written again.
         self._leftovers: deque[list[str]] = deque()
         self.leftover_count = 0
@@ -60,7 +65,11 @@ class Items:
         if item.version == 1:
             self.keys.add(item.key)
             # Snapshots list keys in the order of their creation, so a new key must not take the place of its leftover.
-            self.by_key.pop(item.key, None)
+            if item.key in self.by_key:
+                self._free(item.key)
+            self.used_bytes += len(item.key) + len(item.value) + KEY_OVERHEAD_BYTES
+        else:
+            self.used_bytes += len(item.value) - len(self.by_key[item.key].value)
         self.by_key[item.key] = item
         if self._leftovers:
             self.free_leftovers(_PER_PUT_COUNT)
@@ -68,7 +77,10 @@ class Items:
     def remove(self, key: str) -> None:
         """Remove a key that exists."""
         self.keys.remove(key)
-        del self.by_key[key]
+        self._free(key)
+
+    def _free(self, key: str) -> None:
+        self.used_bytes -= counted_bytes(key, self.by_key.pop(key).value)
 
     def discard(self, removed: Runs) -> None:
         """Make leftovers of the items whose keys have left `keys`."""
@@ -83,8 +95,8 @@ class Items:
             self._freed_count += 1
             self.leftover_count -= 1
             # A key that was written again since its removal keeps its new item.
-            if key not in self.keys:
-                self.by_key.pop(key, None)
+            if key not in self.keys and key in self.by_key:
+                self._free(key)
             if self._freed_count == len(self._leftovers[0]):
                 self._leftovers.popleft()
                 self._freed_count = 0
@@ -93,6 +105,11 @@ class Items:
         """Return all items, in the order in which their keys were created. This frees all leftovers first."""
         self.free_leftovers(self.leftover_count)
         return list(self.by_key.values())
+
+
+def counted_bytes(key: str, value: bytes) -> int:
+    """Return what a key counts against the quota."""
+    return len(key) + len(value) + KEY_OVERHEAD_BYTES
 
 
 def item_bytes(item: Item) -> int:

@@ -30,6 +30,10 @@ They have tags of their own, because release 1 would ignore a further field.
 """
 CLAIM_RELEASE = 4
 """The release that brought Add, ClaimFree and Free."""
+QUOTA_RELEASE = 5
+"""The release that brought SetQuota."""
+LOCK_MARK = "/#"
+"""A claim to a lock is a key that ends with this text and a revision."""
 CLAIM_MARK = "/claim/"
 """A claim is a key that consists of the claimed key, this text and a revision."""
 CLAIMABLE_LENGTH = _KEY_LENGTH - _NUMBER_LENGTH - len(CLAIM_MARK)
@@ -263,6 +267,12 @@ class ClaimFree(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_fie
     attached: Key | None = None
 
 
+class SetQuota(Struct, frozen=True, array_like=True, tag=14, forbid_unknown_fields=True, gc=False):
+    """Give the cluster this quota, or none for 0. This takes no revision, and the result is a Found without items."""
+
+    limit_bytes: Slot
+
+
 class SavedKey(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
     """An item in a backup, with the time that it has left; 0 if it does not end."""
 
@@ -298,7 +308,7 @@ class Restoration(Struct, frozen=True, array_like=True, gc=False):
 
 
 KeyValueCommand = (
-    Put | Append | Delete | CompareAndSet | Get | Range | Transaction | Expiring | Restore | Add | ClaimFree
+    Put | Append | Delete | CompareAndSet | Get | Range | Transaction | Expiring | Restore | Add | ClaimFree | SetQuota
 )
 KeyValueQuestion = Get | Range | Changes | Free
 
@@ -396,7 +406,7 @@ class Claimed(Struct, frozen=True, array_like=True, tag=8, gc=False):
 
 
 class Malformed(Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """The command or question makes no sense and changed nothing."""
+    """The command or question makes no sense, or the store cannot take it now. It changed nothing."""
 
     reason: str
 

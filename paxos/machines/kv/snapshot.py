@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.items import Items
+from redpaxos.paxos.machines.kv.items import Items, counted_bytes
 from redpaxos.paxos.machines.kv.lifetimes import Lifetime, Lifetimes
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Change, Item, Restoration, SavedKey, encode
 from redpaxos.paxos.storage.snapshot import split_into_parts
@@ -33,6 +33,7 @@ class StoreState(Struct):
     write_count: int = 0
     # How far a backup was loaded into this store, if one was.
     restoration: Restoration | None = None
+    quota_bytes: int = 0
 
 
 class _Head(Struct, frozen=True, array_like=True):
@@ -43,6 +44,8 @@ class _Head(Struct, frozen=True, array_like=True):
     lifetime_count: int = 0
     write_count: int = 0
     restoration: Restoration | None = None
+    # This is left out while the cluster has no quota.
+    quota_bytes: int = 0
 
 
 _head_decoder = msgspec.msgpack.Decoder(_Head)
@@ -55,8 +58,11 @@ def to_parts(state: StoreState) -> Iterator[bytes]:
     """Return the snapshot in parts, each made when it is asked for."""
     head = (state.revision, state.history_start, len(state.items))
     more = (len(state.lifetimes), state.write_count, state.restoration)
-    # Without the later fields, the head is the one that nodes of release 1 can read.
-    yield encode(_Head(*head, *more) if any(more) else head)
+    if state.quota_bytes:
+        yield encode(_Head(*head, *more, state.quota_bytes))
+    else:
+        # Without the later fields, the head is the one that nodes of earlier releases write.
+        yield encode((*head, *more) if any(more) else head)
     yield from split_into_parts(state.items, (len(item.key) + len(item.value) + _ITEM_BYTES for item in state.items))
     yield from split_into_parts(state.lifetimes, (len(lifetime.key) + _ITEM_BYTES for lifetime in state.lifetimes))
     yield from split_into_parts(
@@ -81,7 +87,16 @@ def from_parts(parts: Iterable[bytes]) -> StoreState:
     while len(lifetimes) < head.lifetime_count:
         lifetimes += _lifetimes_decoder.decode(next(rest))
     changes = [change for part in rest for change in _changes_decoder.decode(part)]
-    return StoreState(head.revision, head.history_start, items, changes, lifetimes, head.write_count, head.restoration)
+    return StoreState(
+        head.revision,
+        head.history_start,
+        items,
+        changes,
+        lifetimes,
+        head.write_count,
+        head.restoration,
+        head.quota_bytes,
+    )
 
 
 class FrozenKeys(Struct, frozen=True):
@@ -122,8 +137,10 @@ def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> N
     for key in keys:
         if (item := items.by_key.get(key.key)) is not None:
             items.by_key[key.key] = replace(item, value=item.value + key.value)
+            items.used_bytes += len(key.value)
             continue
         items.keys.add(key.key)
+        items.used_bytes += counted_bytes(key.key, key.value)
         # A key that exists has at least version 1, since 0 stands for a missing key.
         items.by_key[key.key] = Item(key.key, key.value, key.revision, key.created, max(1, key.version))
         if key.ttl_milliseconds:

@@ -5,6 +5,7 @@
 - An ephemeral key is removed when the session ends that wrote it last, and a key with a time to live at a tick after
   that time.
 - A transaction checks its conditions, and then carries out one of two lists of operations as a whole.
+- A command that would grow the state beyond the quota is rejected as a whole (quota.py).
 - Results are bounded. A result that would be larger is cut, and says so.
 - A *claim* is an ephemeral key that holds another key for one session (claims.py).
 - A *tick* is an action in the log that starts and ends times to live (lifetimes.py).
@@ -14,24 +15,26 @@
 import operator
 import re
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
 from math import ceil
-from typing import Any, assert_never
+from typing import assert_never
 from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
 
 from redpaxos.paxos.machines.kv.claims import FreeKeys, FreeWatch, SparingWatches
+from redpaxos.paxos.machines.kv.conditions import NO_WRITE, all_hold, problem_of
 from redpaxos.paxos.machines.kv.history import CHANGE_BYTES, History, Watch, Watches, change_bytes
-from redpaxos.paxos.machines.kv.items import Items, SessionKeys, item_bytes
+from redpaxos.paxos.machines.kv.items import KEY_OVERHEAD_BYTES, Items, SessionKeys, item_bytes
 from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.lifetimes import Lifetime, Lifetimes
 from redpaxos.paxos.machines.kv.messages import (
     CLAIM_MARK,
     CLAIM_RELEASE,
+    QUOTA_RELEASE,
     TTL_RELEASE,
     Add,
     Append,
@@ -42,7 +45,6 @@ from redpaxos.paxos.machines.kv.messages import (
     ClaimedKey,
     ClaimFree,
     CompareAndSet,
-    Condition,
     Delete,
     Deleted,
     Expiring,
@@ -57,10 +59,9 @@ from redpaxos.paxos.machines.kv.messages import (
     Put,
     Range,
     Refused,
-    Relation,
     Restoration,
     Restore,
-    Subject,
+    SetQuota,
     Transaction,
     Written,
     appended_key,
@@ -68,6 +69,7 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
     question_decoder,
 )
+from redpaxos.paxos.machines.kv.quota import Quota
 from redpaxos.paxos.machines.kv.snapshot import FrozenKeys, StoreState, from_parts, load_keys, to_parts
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
 
@@ -86,18 +88,14 @@ _DECODING_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 _NO_COMMAND = "this is no command of the key-value store"
 _RESTORING = "a backup is being restored into this cluster: wait until redpaxos restore has finished, or run it again"
 _OTHER_DATA = "the cluster has other data than the earlier steps of this restore"
-_ONE_KEY = "two appends of one transaction, with one prefix, would write the same key"
-_NO_WRITE = (
-    "a time to live goes with a put or an append, or outside a transaction with a compare-and-set that has a value"
-)
 # Every Python converts 640 digits, however it is set up.
 _NUMBER = re.compile(rb"-?[0-9]{1,600}")
-_RELEASES: dict[type, int] = {Expiring: TTL_RELEASE, Restore: TTL_RELEASE, Add: CLAIM_RELEASE, ClaimFree: CLAIM_RELEASE}
-_RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {
-    "=": operator.eq,
-    "!=": operator.ne,
-    "<": operator.lt,
-    ">": operator.gt,
+_RELEASES: dict[type, int] = {
+    Expiring: TTL_RELEASE,
+    Restore: TTL_RELEASE,
+    Add: CLAIM_RELEASE,
+    ClaimFree: CLAIM_RELEASE,
+    SetQuota: QUOTA_RELEASE,
 }
 
 
@@ -109,6 +107,7 @@ class KeyValue:
 
     def __init__(self, history_count: int = _HISTORY_COUNT, history_bytes: int = _HISTORY_BYTES) -> None:
         self._items = Items()
+        self.quota = Quota(self._items)
         # The session whose commands are executed now.
         self._session = 0
         self._session_keys = SessionKeys()
@@ -244,7 +243,7 @@ class KeyValue:
         """Return a checksum of the latest changes and of the store's size, by which replicas compare their state.
 
         Earlier digests covered the earlier changes. Lifetimes count by their number and their next end, if there are
-        any.
+        any, and the quota if there is one.
         """
         latest = self._history.changes[-_DIGESTED_COUNT:]
         if self._history.kept_bytes > _DIGESTED_BYTES:
@@ -252,8 +251,9 @@ class KeyValue:
             sizes = list(accumulate(map(change_bytes, reversed(latest))))
             latest = latest[-max(1, bisect_right(sizes, _DIGESTED_BYTES)) :]
         ends = (len(self.lifetimes.by_key), self.lifetimes.due_at()) if self.lifetimes.by_key else ()
+        quota = (self.quota.limit_bytes,) if self.quota.limit_bytes else ()
         changes = list(map(_change_fields, latest))
-        return crc32(encode((self._revision, self._history.start, len(self._items.keys), changes, *ends)))
+        return crc32(encode((self._revision, self._history.start, len(self._items.keys), changes, *ends, *quota)))
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the whole store in parts.
@@ -268,6 +268,7 @@ class KeyValue:
             lifetimes=list(self.lifetimes.by_key.values()),
             write_count=self.lifetimes.write_count,
             restoration=self.restoration,
+            quota_bytes=self.quota.limit_bytes,
         )
         return to_parts(state)
 
@@ -278,6 +279,8 @@ class KeyValue:
         self._latest_revision = state.revision
         self._history.restore(state.history_start, state.changes)
         self._items = Items(state.items)
+        self.quota.items = self._items
+        self.quota.set_limit(state.quota_bytes)
         self._free_keys = FreeKeys(self._items, self._history)
         self.lifetimes = Lifetimes(state.lifetimes, state.write_count)
         self.restoration = state.restoration
@@ -290,11 +293,14 @@ class KeyValue:
 
         A command of a later release than the cluster's is refused like bytes that are none, as older replicas would do.
         """
-        kinds = map(type, command.then + command.otherwise) if type(command) is Transaction else (type(command),)
-        is_too_new = self._later_kinds and not self._later_kinds.isdisjoint(kinds)
+        is_too_new = self._later_kinds and not self._later_kinds.isdisjoint(_kinds_in(command))
         if command is None or is_too_new:
             # Not the decoder's own message, which may differ between replicas.
             return encode(Malformed(_NO_COMMAND))
+        may_not_fit = self._items.used_bytes > self.quota.safe_bytes and not self.is_restoring
+        if may_not_fit and not self.quota.admits(command, self._revision + 1):
+            # Clients of every release know this result, and show its reason.
+            return encode(Malformed(self.quota.rejection))
         result = encode(self._execute(command))
         if self._unnoted.count:
             self._note_removed()
@@ -302,24 +308,27 @@ class KeyValue:
         return result
 
     def _execute(self, command: KeyValueCommand) -> KeyValueResult:
-        """Carry out any command. While a backup is being restored, refuse all but the steps of that."""
+        """Carry out any command. While a backup is being restored, refuse all but the steps of that and its quota."""
         match command:
+            case Put() if not self.is_restoring:
+                return self._put(command)
             case Restore():
                 return self._load(command)
+            case SetQuota(limit_bytes):
+                self.quota.set_limit(limit_bytes)
+                return Found((), self._revision)
             case _ if self.is_restoring:
                 return Malformed(_RESTORING)
-            case Put():
-                return self._put(command)
-            case Append() | Delete() | Get() | Range():
+            case Put() | Append() | Delete() | Get() | Range():
                 return self._operate(command)
             case CompareAndSet():
                 return self._compare_and_set(command)
             case Transaction(_, then, otherwise):
-                problem = _problem_of(then) or _problem_of(otherwise)
+                problem = problem_of(then) or problem_of(otherwise)
                 return Malformed(problem) if problem else self._transact(command)
             case Expiring(write):
                 # A compare-and-set without a value deletes its key, so no key is left to get the time.
-                return Malformed(_NO_WRITE) if write.value is None else self._write_expiring(command)
+                return Malformed(NO_WRITE) if write.value is None else self._write_expiring(command)
             case Add():
                 return self._add(command)
             case ClaimFree():
@@ -362,6 +371,7 @@ class KeyValue:
         # The first step empties what removed keys left behind, and lets revisions go on from the backup's.
         if is_blank and command.step == 0:
             self._items = Items()
+            self.quota.items = self._items
             self.lifetimes = Lifetimes()
             self.restoration = Restoration(command.backup)
             self._latest_revision = max(self._revision, command.revision)
@@ -383,7 +393,7 @@ class KeyValue:
 
         Results of writes lose their `previous` item, which that limit does not count.
         """
-        succeeded = all(holds(condition, self._items.find(condition.key)) for condition in command.conditions)
+        succeeded = all_hold(command, self._items)
         budget = _BRANCH_BYTES
         results: list[Written | Deleted | Found] = []
         for operation in command.then if succeeded else command.otherwise:
@@ -436,8 +446,8 @@ class KeyValue:
 
         Every replica runs this for every put, so the loop calls as little as possible.
         """
-        # The loop below would take a leftover for an existing key, and would not refuse puts during a restore.
-        if self._items.leftover_count or self.is_restoring:
+        # The loop below would take a leftover for an existing key, and would refuse no put.
+        if self._items.leftover_count or self.is_restoring or self._items.used_bytes > self.quota.safe_bytes:
             return list(map(self._carry_out, puts))
         items = self._items.by_key
         keys = self._items.keys
@@ -446,6 +456,7 @@ class KeyValue:
         changes = history.changes
         kept_bytes = history.kept_bytes
         expiring = self.lifetimes.by_key
+        growth_bytes = 0
         for put in puts:
             revision += 1
             key = put.key
@@ -455,10 +466,12 @@ class KeyValue:
             previous = items.get(key)
             if previous is None:
                 keys.add(key)
+                growth_bytes += len(key) + len(value) + KEY_OVERHEAD_BYTES
                 item = Item(key, value, revision, revision, 1)
             else:
                 if previous.session:
                     self._session_keys.remove(previous)
+                growth_bytes += len(value) - len(previous.value)
                 item = Item(key, value, revision, previous.created, previous.version + 1)
             items[key] = item
             # These lines do what History.note() does, without the call.
@@ -468,6 +481,7 @@ class KeyValue:
                 history.kept_bytes = kept_bytes
                 history.forget_oldest()
                 kept_bytes = history.kept_bytes
+        self._items.used_bytes += growth_bytes
         first = self._revision + 1
         self._revision = revision
         self._latest_revision = revision
@@ -486,7 +500,8 @@ class KeyValue:
         created, version = (revision, 1) if previous is None else (previous.created, previous.version + 1)
         item = Item(command.key, command.value, revision, created, version, session)
         self._items.put(item)
-        self._session_keys.add(item)
+        if session:
+            self._session_keys.add(item)
         self._note(item)
         return Written(revision, previous if command.previous else None)
 
@@ -536,40 +551,14 @@ class KeyValue:
         self._unnoted = Runs()
 
 
+def _kinds_in(command: KeyValueCommand | None) -> Iterable[type]:
+    """Return the type of the command, or the types of a transaction's operations."""
+    return map(type, command.then + command.otherwise) if type(command) is Transaction else (type(command),)
+
+
 def _decoded(command: bytes) -> KeyValueCommand | None:
     """Return the command, or None if the bytes are not one."""
     try:
         return command_decoder.decode(command)
     except _DECODING_ERRORS:
         return None
-
-
-def _problem_of(operations: Sequence[Operation]) -> str:
-    """Return why a transaction cannot have these operations, or an empty string."""
-    prefixes: list[str] = []
-    for operation in operations:
-        write = operation.write if type(operation) is Expiring else operation
-        # The decoder admits a compare-and-set here only inside an Expiring, but a transaction may have none.
-        if type(write) is CompareAndSet:
-            return _NO_WRITE
-        if type(write) is Append:
-            prefixes.append(write.prefix)
-    return _ONE_KEY if len(prefixes) > len(set(prefixes)) else ""
-
-
-def holds(condition: Condition, item: Item | None) -> bool:
-    """Return whether the condition holds for its key's item, which is None for a missing key.
-
-    It never does if the types differ.
-    """
-    found: int | bytes
-    match condition.subject:
-        case Subject.VALUE:
-            found = item.value if item else b""
-        case Subject.REVISION:
-            found = item.revision if item else 0
-        case Subject.VERSION:
-            found = item.version if item else 0
-        case _:
-            assert_never(condition.subject)
-    return type(found) is type(condition.operand) and _RELATIONS[condition.relation](found, condition.operand)

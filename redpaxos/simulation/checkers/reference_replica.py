@@ -167,6 +167,12 @@ class ReferenceReplica:
         self.expiry_seconds: dict[int, float] = {}
         # The state machines after the last slot.
         self.machines: dict[str, Machine] = {name: make() for name, make in machines.items()}
+        store = self.machines.get(KEY_VALUE)
+        # The quota of the store, which the replicated classes share.
+        self._quota = (store if isinstance(store, KeyValue) else KeyValue()).quota
+        for machine in self.machines.values():
+            if isinstance(machine, StoredClass):
+                machine.quota = self._quota
         # Whether the last slot may have changed the machines.
         self.has_changed = False
         # The sessions that expired since LeaseChecker last read this.
@@ -218,8 +224,9 @@ class ReferenceReplica:
                     executed += self._execute_operation(slot, call, call.number, call.bodies[0], action)
                 case Tick(revision) if not is_late:
                     self._tick(revision)
-                case Upgrade(release) if release > self.release:
+                case Upgrade(release, quota_bytes) if release > self.release:
                     self.release = release
+                    self._quota.set_limit(quota_bytes or self._quota.limit_bytes)
                     for machine in self.machines.values():
                         if isinstance(machine, UpgradableMachine):
                             machine.turn_to(release)
@@ -311,8 +318,8 @@ class ReferenceReplica:
         if has_missed_call or outcome.base != machine.version:
             self.stale_count += 1
             return None
-        machine.apply(change.content)
-        return raised_body(outcome.result.type_name) if isinstance(outcome.result, Raised) else outcome.result
+        result = machine.apply(change.content, is_conversion=not change.call.bodies)
+        return raised_body(result.type_name) if isinstance(result, Raised) else result
 
     def _result(self, machine: Machine, command: bytes) -> bytes:
         """Execute a command. An exception at which nodes stop ends the run."""

@@ -1,0 +1,155 @@
+"""The cluster's quota, which rejects the writes that would grow the state beyond it.
+
+The state is the keys, and the stored fields of replicated classes. Each key counts with its name, its value and a fixed
+overhead. Every replica has to come to the same decision, so none of these rules and numbers may change in a release.
+
+*Leftovers* are the items of removed keys, which each replica frees at its own pace (items.py). They count until they
+are freed, so a replica frees them before it rejects a write. A *claim* is the key by which a caller holds or awaits a
+lock or an item of a queue. Claims count too, but are never rejected, so that a full store can be emptied under a lock.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+from itertools import chain
+
+from redpaxos.paxos.machines.kv.conditions import all_hold
+from redpaxos.paxos.machines.kv.items import Items, counted_bytes
+from redpaxos.paxos.machines.kv.messages import (
+    CLAIM_MARK,
+    LOCK_MARK,
+    Add,
+    Append,
+    CompareAndSet,
+    Delete,
+    Expiring,
+    KeyValueCommand,
+    Put,
+    Transaction,
+    appended_key,
+)
+
+DEFAULT_QUOTA_BYTES = 1024**3
+"""The quota of a new cluster. The log carries it, so a later release may have another one."""
+
+SLOT_GROWTH_BYTES = 32 * 1024 * 1024
+"""No command adds more, and no run of puts: they have come in one frame, and add little besides their own bytes."""
+
+_FREED_COUNT = 100
+
+
+class Quota:
+    """The quota as one replica knows it, and how much of it is used."""
+
+    def __init__(self, items: Items) -> None:
+        self.items = items
+        # 0 stands for no quota.
+        self.limit_bytes = 0
+        # While the items count no more than this, every command fits, so the store need not ask.
+        self.safe_bytes = math.inf
+        self._class_bytes = 0
+
+    @property
+    def used_bytes(self) -> int:
+        """The size of the state, with the leftovers."""
+        return self.items.used_bytes + self._class_bytes
+
+    @property
+    def rejection(self) -> str:
+        """What the caller of a rejected write is told."""
+        return (
+            f"the write would grow the state beyond the cluster's quota of {self.limit_bytes:,} bytes, "
+            "and was not done: delete what you no longer need, or raise the quota with `redpaxos quota set SIZE`"
+        )
+
+    def set_limit(self, limit_bytes: int) -> None:
+        """Change the quota; 0 removes it."""
+        self.limit_bytes = limit_bytes
+        self._update_safe_bytes()
+
+    def count_class_bytes(self, growth_bytes: int) -> None:
+        """Note that the fields of a replicated class have grown, or have shrunk if the number is negative."""
+        self._class_bytes += growth_bytes
+        self._update_safe_bytes()
+
+    def _update_safe_bytes(self) -> None:
+        self.safe_bytes = (self.limit_bytes or math.inf) - self._class_bytes - SLOT_GROWTH_BYTES
+
+    def has_room(self, growth_bytes: int) -> bool:
+        """Return whether the state may grow by so much. A state that is beyond the quota may stay, or shrink."""
+        if growth_bytes <= 0 or not self.limit_bytes:
+            return True
+        while self.used_bytes + growth_bytes > self.limit_bytes:
+            if not self.items.leftover_count:
+                return False
+            self.items.free_leftovers(_FREED_COUNT)
+        return True
+
+    def admits(self, command: KeyValueCommand, revision: int) -> bool:
+        """Return whether the store has room for a command, which would get this revision."""
+        written, prefixes = _changes(self._steps_of(command), revision)
+        growth_bytes = sum(counted_bytes(key, value) for key, value in written.items() if value is not None)
+        # A prefix may have millions of keys, so they are looked at only until they make up for the writes.
+        for freed_bytes in self._freed_sizes(list(written), prefixes):
+            if growth_bytes <= 0:
+                break
+            growth_bytes -= freed_bytes
+        return self.has_room(growth_bytes)
+
+    def _steps_of(self, command: KeyValueCommand) -> Sequence[KeyValueCommand]:
+        """Return what the command would do on the present keys, without the claims that it would write."""
+        match command:
+            case _ if _is_claim(command):
+                return ()
+            case Transaction(_, then, otherwise):
+                chosen = then if all_hold(command, self.items) else otherwise
+                return [step for operation in chosen for step in self._steps_of(operation)]
+            case Expiring(write):
+                return self._steps_of(write)
+            case CompareAndSet(key, revision, value):
+                current = self.items.find(key)
+                is_as_expected = (current.revision if current else 0) == revision
+                return (Put(key, value),) if is_as_expected and value is not None else ()
+            case Add(key, amount):
+                # A number that exists may always gain a digit, so a counter does not fail at 9, 99 and so on.
+                return () if self.items.find(key) else (Put(key, b"%d" % amount),)
+            case _:
+                return (command,)
+
+    def _freed_sizes(self, keys: list[str], prefixes: list[str]) -> Iterator[int]:
+        """Yield the size of each present item that has one of these keys or prefixes, once."""
+        seen: set[str] = set()
+        for key in chain(keys, *(self.items.keys.between(prefix, None) for prefix in prefixes)):
+            item = None if key in seen else self.items.find(key)
+            seen.add(key)
+            if item is not None:
+                yield counted_bytes(key, item.value)
+
+
+def _is_claim(command: KeyValueCommand) -> bool:
+    """Return whether the command appends a claim, which ends with its session or its time to live."""
+    match command:
+        case Append(prefix, ephemeral=True) | Expiring(Append(prefix)):
+            return prefix.endswith((LOCK_MARK, CLAIM_MARK))
+        case _:
+            return False
+
+
+def _changes(steps: Sequence[KeyValueCommand], revision: int) -> tuple[dict[str, bytes | None], list[str]]:
+    """Return the last value that the steps give each key, None for a removal, and the prefixes that they remove."""
+    written: dict[str, bytes | None] = {}
+    prefixes: list[str] = []
+    for step in steps:
+        match step:
+            case Put(key, value):
+                written[key] = value
+            case Append(prefix, value):
+                written[appended_key(prefix, revision)] = value
+            case Delete(key, prefix=False):
+                written[key] = None
+            case Delete(prefix):
+                prefixes.append(prefix)
+                written = {key: value for key, value in written.items() if not key.startswith(prefix)}
+            case _:
+                # Reads change nothing, a ClaimFree writes only claims, and a backup is restored whatever its size.
+                continue
+    return written, prefixes
