@@ -14,6 +14,6 @@ What they are made of
     worker          such a thread
     guard           lets one process at a time use a store, and finds lost writes
     snapshot_file   the snapshot of a replica
-    files           files and directories that survive a power failure
+    files           files and directories that survive a power failure, and keep their names
     error_messages  storage errors, in one line
 """

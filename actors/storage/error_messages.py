@@ -32,6 +32,23 @@ def incomplete(path: Path, found: str, expected: str) -> StoreDamagedError:
     return damaged(path, found, expected, advice)
 
 
+def stale_log(path: Path) -> StoreDamagedError:
+    """Return the error for a store that has all its writes, but a write-ahead log that is older than they are."""
+    return StoreDamagedError(
+        f"{path} has a {path.name}-wal that is older than the database, as a second copy over a first one leaves it: "
+        "copy the stopped node's directory again with rsync --delete, or into an empty directory; "
+        f"if this is no copy, {REPLACE_ADVICE}"
+    )
+
+
+def displaced(path: Path) -> StoreDamagedError:
+    """Return the error for a file that is open, and no longer has its name."""
+    return StoreDamagedError(
+        f"{path} was deleted, moved or replaced while the node ran: start the node on the files that it had; "
+        f"if they are gone, {REPLACE_ADVICE}"
+    )
+
+
 def store_in_use(path: Path) -> StoreInUseError:
     """Return the error for a store that another process, or another part of this one, has open."""
     return StoreInUseError(

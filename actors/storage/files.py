@@ -1,4 +1,4 @@
-"""Create, sync and rename files so that they survive a power failure, and measure how long syncs take."""
+"""Create, sync and rename files so that they survive a power failure, see that they stay, and time their syncs."""
 
 import contextlib
 import fcntl
@@ -6,8 +6,12 @@ import os
 import time
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Sequence
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
+
+from redpaxos.actors.storage.error_messages import displaced
 
 # On macOS fsync() leaves the data in the drive's cache, and only this command flushes it.
 # Other systems have no such command.
@@ -18,6 +22,58 @@ SYNC_BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
 # The median is that of the syncs of so many seconds, and of at most so many syncs.
 _RECENT_SECONDS = 60.0
 _RECENT_COUNT = 256
+# Two changes of a directory within so long may leave it the same time, because file systems read a coarse clock.
+_TICK_NANOSECONDS = 20_000_000
+# Some file systems have only whole or even seconds.
+_SECOND_NANOSECONDS = 1_000_000_000
+
+_GONE = (FileNotFoundError, NotADirectoryError)
+_identity = attrgetter("st_dev", "st_ino")
+# This changes when a name in a directory is made, removed or replaced, and when the path leads to another directory.
+_version = attrgetter("st_dev", "st_ino", "st_ctime_ns")
+
+
+class HeldFiles:
+    """Open files of one directory, which have to keep their names.
+
+    Writes and syncs go on working after a file was deleted, moved or replaced, but the next start does not find them.
+    """
+
+    def __init__(self, paths: Sequence[Path]) -> None:
+        # The paths are absolute, because an application may change its working directory.
+        self._identities = {path.absolute(): _identity(path.stat()) for path in paths}
+        self._directory = os.fsencode(paths[0].absolute().parent)
+        # A version of the directory in which all files had their names.
+        self._checked_version: tuple[int, ...] = ()
+
+    def check(self) -> None:
+        """Raise StoreDamagedError if a file has lost its name.
+
+        Every vote waits for this, so it looks only at the directory while that is unchanged.
+        """
+        try:
+            if _version(os.stat(self._directory)) == self._checked_version:
+                return
+        except _GONE:
+            pass  # check_each() raises the error.
+        self.check_each()
+
+    def check_each(self) -> None:
+        """Do the same by looking at each file."""
+        now = time.time_ns()
+        try:
+            # The directory comes first, so that a change during the loop leaves it with another version.
+            directory = os.stat(self._directory)
+            for path, identity in self._identities.items():
+                if _identity(path.stat()) != identity:
+                    raise displaced(path)
+        except _GONE as error:
+            raise displaced(Path(os.fsdecode(error.filename))) from error
+        # The version is remembered only once any later change is sure to give the directory another time.
+        has_fractions = directory.st_ctime_ns % _SECOND_NANOSECONDS
+        tick = _TICK_NANOSECONDS if has_fractions else 2 * _SECOND_NANOSECONDS
+        if abs(now - directory.st_ctime_ns) > tick:
+            self._checked_version = _version(directory)
 
 
 class SyncTimes:

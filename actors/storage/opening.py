@@ -15,16 +15,15 @@ import contextlib
 import secrets
 import sqlite3
 from pathlib import Path
-from typing import NoReturn
 
 import msgspec
 
 from redpaxos.actors.storage import schema
-from redpaxos.actors.storage.base import StorageError, StoreMismatchError
+from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreMismatchError
 from redpaxos.actors.storage.database import CheckResult, Database, Owner
-from redpaxos.actors.storage.error_messages import as_storage_error, damaged, incomplete
-from redpaxos.actors.storage.files import create_directory, move_durably, private, sync_entries
-from redpaxos.actors.storage.guard import Guard, GuardRecord
+from redpaxos.actors.storage.error_messages import as_storage_error, damaged, incomplete, stale_log
+from redpaxos.actors.storage.files import HeldFiles, create_directory, move_durably, private, sync_entries
+from redpaxos.actors.storage.guard import Guard
 from redpaxos.actors.storage.journal import create_journal, read_journal
 from redpaxos.paxos.storage.records import Record
 from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, release_of_store, store_format
@@ -37,6 +36,10 @@ JOURNALED_CHECKPOINT_BYTES = 2 * 1024 * 1024
 _LOG_BYTES = 16 * 1024 * 1024
 _CACHE_KIBIBYTES = 16 * 1024
 _HEADER_BYTES = 100
+# Two modes that only read. With `immutable`, SQLite ignores the write-ahead log. With `unix-none` it takes no lock,
+# which it could not get for a file that it only reads; the guard has locked the store.
+_WITHOUT_LOG = "ro&immutable=1"
+_WITH_LOG = "ro&vfs=unix-none"
 
 # SQLite's own lock excludes other processes too, and keeps the log's index out of shared memory.
 # Reads check each page's cells.
@@ -58,8 +61,8 @@ _decode = msgspec.msgpack.Decoder(list[Record]).decode
 
 def open_database(
     path: Path, cluster: str, node: str, *, journal_bytes: int, before: CheckResult | None = None
-) -> tuple[Database, Guard]:
-    """Return the database of this node's store, with all writes in it, and its guard.
+) -> tuple[Database, Guard, HeldFiles]:
+    """Return the database of this node's store, with all writes in it, its guard, and the files that it holds.
 
     Raise StorageError if the store cannot be used.
 
@@ -75,7 +78,7 @@ def open_database(
             page_bytes = schema.JOURNALED_PAGE_BYTES if journal_bytes else schema.PAGE_BYTES
             _create_if_missing(path, cluster, node, guard, page_bytes)
             _check_header(path)
-            checkpointed_count = _checkpointed_count(path)
+            _check_log(path, guard)
             connection = _connect_to_existing(path, JOURNALED_CHECKPOINT_BYTES if journal_bytes else CHECKPOINT_BYTES)
             undo.callback(connection.close)
             # SQLite does this for its log, but does not report a failure.
@@ -91,9 +94,6 @@ def open_database(
             # The opening is a write too, and gets a number above all frames of the journal. Frames after a gap were
             # ignored, and must not come to count as later writes if a crash keeps the journal as it is.
             write_count = max(last, owner.write_count) + 1
-            # The file alone has more writes than it shows with its write-ahead log, so that log has lost its end.
-            if checkpointed_count > owner.write_count:
-                _refuse_short_log(path, owner, guard, max(checkpointed_count, write_count))
             database.check(before)
             records = [record for frame in frames for record in _decode(frame.payload)]
             database.add_to_filters(records)
@@ -103,17 +103,24 @@ def open_database(
             # A file shrinks only at the first opening in a process, not at a restart within it.
             if before is None:
                 database.shrink()
-            guard.write(GuardRecord(owner.store_id, write_count))
+            guard.write(owner.store_id, write_count)
             guard.sync()
+            held = [path, _log_of(path), beside(path, "-guard")]
+            files = HeldFiles([*held, journal_of(path)] if journal_bytes else held)
         except (sqlite3.Error, OSError, UnicodeDecodeError) as error:
             raise as_storage_error(path, error) from error
         undo.pop_all()
-    return database, guard
+    return database, guard, files
 
 
 def journal_of(path: Path) -> Path:
     """Return the path of the store's journal. SQLite itself uses the name with "-journal"."""
     return beside(path, "-frames")
+
+
+def _log_of(path: Path) -> Path:
+    """Return the path of the write-ahead log. If the database is a link, SQLite puts the log beside its target."""
+    return beside(path.resolve() if path.is_symlink() else path, "-wal")
 
 
 def _convert(database: Database, journal_bytes: int) -> None:
@@ -160,29 +167,41 @@ def _create_if_missing(path: Path, cluster: str, node: str, guard: Guard, page_b
     move_durably(beside(path, "-new"), path)
 
 
-def _checkpointed_count(path: Path) -> int:
-    """Return how many writes the database file has without its write-ahead log; 0 if it cannot be read without it."""
-    try:
-        # With `immutable`, SQLite reads the file alone, and ignores its write-ahead log.
-        with contextlib.closing(_connect(path, "ro&immutable=1")) as connection:
-            return _read_owner(connection, path).write_count
-    except (sqlite3.DatabaseError, UnicodeDecodeError, StorageError):
-        # A checkpoint was interrupted, or the later checks will find the damage.
-        return 0
+def _check_log(path: Path, guard: Guard) -> None:
+    """Raise StoreDamagedError if the write-ahead log is older than the database, and leave both files as they are.
 
-
-def _refuse_short_log(path: Path, owner: Owner, guard: Guard, missing_write: int) -> NoReturn:
-    """Refuse a store whose write-ahead log lost its end after a checkpoint.
-
-    The log's older pages hide some of the database's newer ones.
-
-    Closing makes SQLite copy these pages and delete the log, after which the damage would no longer show. So the
-    guard is given `missing_write`, a count of writes that the store does not reach, and later openings fail too.
+    Such a log has lost its end, or is left from an earlier copy of the directory. Its pages hide newer ones of the
+    database. This comes before the real connection, because closing that would write them into the database for good.
     """
-    guard.write(GuardRecord(owner.store_id, missing_write))
-    guard.sync()
-    found = f"{path.name}-wal that ends at write {owner.write_count}"
-    raise damaged(path, found, "also the later writes that the database has from it")
+    if not _log_of(path).exists():
+        return
+    alone = _peek_at_owner(path, _WITHOUT_LOG)
+    if alone is None:
+        # A checkpoint was interrupted, or the later checks will find the damage.
+        return
+    logged = _peek_at_owner(path, _WITH_LOG)
+    if logged is not None and logged.store_id == alone.store_id and logged.write_count >= alone.write_count:
+        return
+    # A store that lacks writes without its log too is damaged or old, and no other copy of its log would mend it.
+    journal = journal_of(path)
+    frames, _ = read_journal(journal, alone.store_id, alone.write_count) if journal.exists() else ([], 0)
+    _check_guard(path, alone._replace(write_count=alone.write_count + len(frames)), guard)
+    raise stale_log(path)
+
+
+def _peek_at_owner(path: Path, mode: str) -> Owner | None:
+    """Return the store's owner through a connection that cannot change the database; None if that finds damage."""
+    try:
+        with contextlib.closing(_connect(path, mode)) as connection:
+            # This keeps the log's index in memory, and so leaves no file behind.
+            connection.execute("PRAGMA locking_mode = EXCLUSIVE")
+            return _read_owner(connection, path)
+    except StoreDamagedError:
+        return None
+    except (sqlite3.Error, UnicodeDecodeError) as error:
+        if isinstance(as_storage_error(path, error), StoreDamagedError):
+            return None
+        raise
 
 
 def _connect_to_existing(path: Path, checkpoint_bytes: int) -> sqlite3.Connection:
@@ -234,7 +253,7 @@ def _check_guard(path: Path, owner: Owner, guard: Guard) -> None:
     """
     record = guard.read()
     if record is None and owner.boot_count == 0:
-        guard.write(GuardRecord(owner.store_id, owner.write_count))
+        guard.write(owner.store_id, owner.write_count)
         guard.sync()
     elif record is None:
         raise incomplete(path, f"{path.name}-guard missing or empty", f"the mark of store {owner.store_id}")

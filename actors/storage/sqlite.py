@@ -12,6 +12,9 @@ not notice:
 - damage to the last synced writes in the seconds before a power failure, if the failure also took the last guard
   records.
 
+A synced write raises StoreDamagedError if a file of the store was deleted, moved or replaced before the sync's end.
+So nothing that relies on the write is sent.
+
 A row has the columns of its table in actors/storage/schema.py: first the group, and last a checksum.
 
 A *group* is the log, or one decree, which decides a single value. A *revision* numbers the commands of a log. A
@@ -32,8 +35,8 @@ from redpaxos.actors.storage import schema
 from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreIdentity, first_page
 from redpaxos.actors.storage.database import CheckResult, Database
 from redpaxos.actors.storage.error_messages import as_storage_error, damaged
-from redpaxos.actors.storage.files import SyncTimes
-from redpaxos.actors.storage.guard import Guard, GuardRecord
+from redpaxos.actors.storage.files import HeldFiles, SyncTimes
+from redpaxos.actors.storage.guard import Guard
 from redpaxos.actors.storage.opening import open_database
 from redpaxos.actors.storage.schema import Row
 from redpaxos.actors.storage.snapshot_file import DiskSnapshotFile
@@ -49,11 +52,12 @@ _NOTHING = AcceptorState(ZERO, 0, ())
 class SqliteStorage:
     """One open store, made by open(). Only one thread at a time may use it. After an error, only close() works."""
 
-    def __init__(self, database: Database, guard: Guard) -> None:
+    def __init__(self, database: Database, guard: Guard, files: HeldFiles) -> None:
         self._database = database
         self.path = database.path
         self.sync_times = SyncTimes()
         self._guard = guard
+        self._files = files
         # The first error, or that the store is closed. Once it is set, nothing is read or written.
         self._first_error: StorageError | None = None
         self._closed = False
@@ -87,6 +91,14 @@ class SqliteStorage:
                 self._upgrade_for(records)
             self._commit(in_order(records), self._database.owner.write_count + 1, sync=sync)
         except (sqlite3.Error, OSError, StoreDamagedError) as error:
+            self._fail(error)
+
+    def check_files(self) -> None:
+        """Raise StoreDamagedError if a file of the store was deleted, moved or replaced, as a synced write would."""
+        self._require_open()
+        try:
+            self._files.check_each()
+        except (OSError, StoreDamagedError) as error:
             self._fail(error)
 
     def close(self) -> None:
@@ -130,13 +142,14 @@ class SqliteStorage:
         began = time.monotonic()
         self._database.commit(records, owner, sync=sync)
         if sync:
-            self._guard.write(GuardRecord(owner.store_id, write_count))
+            self._guard.write(owner.store_id, write_count)
+            self._files.check()
             self.sync_times.note(began)
 
     def _checkpoint(self) -> None:
         """Move everything into the database and sync it, then the guard."""
         self._database.checkpoint()
-        self._guard.write(GuardRecord(self._database.owner.store_id, self._database.owner.write_count))
+        self._guard.write(self._database.owner.store_id, self._database.owner.write_count)
         self._guard.sync()
 
     # ---- reading -----------------------------------------------------------------------------------------------------

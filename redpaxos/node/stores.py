@@ -9,7 +9,7 @@ from itertools import count
 from pathlib import Path
 
 from redpaxos.actors.storage.base import Storage
-from redpaxos.actors.storage.files import create_directory, sync_entries
+from redpaxos.actors.storage.files import HeldFiles, create_directory, sync_entries
 from redpaxos.actors.storage.guard import lock, unlock
 from redpaxos.actors.storage.opening import beside
 from redpaxos.actors.storage.sqlite import SqliteStorage
@@ -36,15 +36,26 @@ class DiskStores:
         self._directory = directory
         self._config = config
         self._former: dict[str, SqliteStorage] = {}  # The store that was last opened under each name.
+        self._lock_file: HeldFiles | None = None  # Set while this process has locked the directory.
 
     def __call__(self, name: str) -> Storage:
         """Open a store. If this process has checked all its rows at an earlier opening, that is not repeated."""
+        self._check_directory()
         config = self._config
         checked_before = self._former[name].checked if name in self._former else None
         path = self._directory / f"{name}.sqlite3"
         store = STORAGES[config.storage].open(path, cluster=config.cluster, node=config.name, before=checked_before)
         self._former[name] = store
         return store
+
+    def _check_directory(self) -> None:
+        """Raise StoreDamagedError if the directory is no longer the one that this process has locked.
+
+        Otherwise a restart within the process would go on with new stores, or with those of another node.
+        """
+        if self._lock_file is not None:
+            with usable(self._directory):
+                self._lock_file.check_each()
 
     @property
     def has_set_aside(self) -> bool:
@@ -56,6 +67,7 @@ class DiskStores:
 
         A start after a crash completes the move.
         """
+        self._check_directory()
         self._former.clear()  # What was checked in these stores says nothing about the new ones.
         moving = self._directory / _MOVING
         with usable(self._directory):
@@ -87,6 +99,7 @@ class DiskStores:
         descriptor = lock(beside(store, "-lock"), store)
         try:
             with usable(self._directory):
+                self._lock_file = HeldFiles([beside(store, "-lock")])
                 _sync_path(self._directory)
                 _make_private(self._directory)
             # A crash has interrupted set_aside().
@@ -99,6 +112,7 @@ class DiskStores:
             )
             yield
         finally:
+            self._lock_file = None
             unlock(descriptor)
 
 

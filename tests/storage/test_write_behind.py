@@ -19,7 +19,7 @@ from tests.storage.samples import learned
 
 @pytest.fixture
 def database(tmp_path: Path) -> Iterator[Database]:
-    database, guard = open_database(tmp_path / "a.sqlite3", "demo", "n1", journal_bytes=16 * 1024)
+    database, guard, _ = open_database(tmp_path / "a.sqlite3", "demo", "n1", journal_bytes=16 * 1024)
     yield database
     database.close()
     guard.close()

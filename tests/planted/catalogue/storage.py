@@ -45,7 +45,7 @@ MISTAKES = (
     Mistake(
         "a mark of the guard is not checked",
         "Guard.read",
-        "content == _line(record)",
+        'zlib.crc32(found["text"]) == int(found["checksum"], 16)',
         "True",
         "what is damaged is refused",
         DAMAGE + "test_every_flip_in_the_guard_is_found",

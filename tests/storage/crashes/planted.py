@@ -10,7 +10,6 @@ from typing import Any
 from unittest.mock import patch
 
 from redpaxos.actors.storage import files, journal, opening
-from redpaxos.actors.storage.guard import GuardRecord
 from redpaxos.actors.storage.journal import Frame
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.write_behind import WriteBehind
@@ -25,13 +24,13 @@ def _do_not_sync(*_: Any) -> None:
 def _sync_then_append(store: Any, payload: bytes, *, sync: bool) -> bool:
     if sync:
         store._journal.sync()
-        store._guard.write(GuardRecord(store.identity.store_id, store._number))
+        store._guard.write(store.identity.store_id, store._number)
     return store._journal.append(store._number + 1, payload)
 
 
 def _mark_then_sync(store: Any, payload: bytes, *, sync: bool) -> bool:
     if (has_room := store._journal.append(store._number + 1, payload)) and sync:
-        store._guard.write(GuardRecord(store.identity.store_id, store._number + 1))
+        store._guard.write(store.identity.store_id, store._number + 1)
         store._journal.sync()
     return has_room
 
