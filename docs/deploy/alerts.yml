@@ -36,13 +36,18 @@ groups:
         expr: max by (job) (increase(redpaxos_leader_changes_total[15m])) > 5
         labels: {severity: warning}
         annotations: {summary: "The leader keeps changing. Look for a slow disk or a busy host."}
+      - alert: RedpaxosMemoryNearLimit
+        expr: redpaxos_memory_used_bytes / redpaxos_memory_limit_bytes >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} nears the memory that its cgroup allows. Raise the limit, or remove keys."}
       - alert: RedpaxosRedisUnreachable
         expr: redpaxos_redis_up == 0
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} does not reach {{ $labels.server }}."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning == 1
+        expr: redpaxos_warning{kind!="memory_low"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} warns of {{ $labels.kind }}. Its log says what to do."}

@@ -16,7 +16,7 @@ from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.storage.cluster_id import ID_RELEASE
 
-TROUBLE_KINDS = ("disk_low", "sync_slow", "clock_apart", "redis_lost", "class_impaired")
+TROUBLE_KINDS = ("disk_low", "memory_low", "sync_slow", "clock_apart", "redis_lost", "class_impaired")
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads see a part: wait for it, or run redpaxos restore again"
 )
@@ -375,6 +375,8 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
     if free is not None and free < min(_PLENTY_BYTES, wanted_bytes):
         advice = "make room, or trim the log"
         yield "disk_low", f"its disk has {free / 1e6:,.0f} MB left, and the node stops when it is full: {advice}"
+    if report.memory_limit_bytes:
+        yield "memory_low", _memory_warning(report.memory_used_bytes, report.memory_limit_bytes)
     if report.reconnected_lately:
         yield "redis_lost", f"it lost a connection to Redis lately: {report.loss or 'its log says why'}"
     if report.classes:
@@ -383,6 +385,14 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
     longest = max((syncs.longest_seconds for syncs in report.syncs.values()), default=0)
     if usual > _USUAL_SYNC_SECONDS or longest > _LONGEST_SYNC_SECONDS:
         yield "sync_slow", f"its disk is slow: a sync takes {usual * 1000:.0f} ms, up to {longest * 1000:.0f}"
+
+
+def _memory_warning(used_bytes: int, limit_bytes: int) -> str:
+    """Say how near a node is to the memory that its cgroup allows."""
+    return (
+        f"its cgroup uses {used_bytes / 1e6:,.0f} of {limit_bytes / 1e6:,.0f} MB of memory, "
+        "and the node is killed or stalled at that limit: raise the limit, or remove keys"
+    )
 
 
 def _why_not_founding(report: Report) -> str:

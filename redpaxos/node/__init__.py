@@ -7,6 +7,7 @@ stores       its directory and its stores
 seat         what it does before it may start as a member
 incarnation  makes the actors and timers of one start, and connects them
 vitals       what an actor's report says about its host: disk, memory, syncs, clock
+memory_limit  the memory that its cgroups allow, and how much of it is in use
 monitor      watches one node: logs its warnings, and knows whether it is ready
 metrics      reports as metrics for Prometheus
 server       serves metrics, probes and the page over HTTP

@@ -10,6 +10,7 @@ from prometheus_client.registry import Collector
 from redpaxos.actors.storage.files import SYNC_BUCKETS
 from redpaxos.admin.health import TROUBLE_KINDS, Health
 from redpaxos.admin.report import Report
+from redpaxos.node.memory_limit import nearest_limit
 from redpaxos.node.monitor import Monitor
 
 
@@ -25,6 +26,7 @@ class NodeMetrics(Collector):
         # A node that is starting has no report yet, and gets an empty one.
         report = health.nodes.get(self._monitor.name, Report(""))
         yield from PROCESS_COLLECTOR.collect()
+        yield from _memory_limit()
         yield _family("ready", "Whether /ready holds.", {"": not self._monitor.why_not_ready(health)})
         if health.reports:  # The defaults of the empty report would pass for measured values.
             yield from (
@@ -78,6 +80,15 @@ def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> M
     for key, value in sorted(values.items()):
         family.add_metric([key] if label else [], value)
     return family
+
+
+def _memory_limit() -> Iterator[Metric]:
+    """Yield the nearest memory limit of the process's cgroups, and its use. Without a limit they have no values."""
+    limit = nearest_limit()
+    allowed = {"": limit.limit_bytes} if limit else {}
+    used = {"": limit.used_bytes} if limit else {}
+    yield _family("memory_limit_bytes", "The memory that the node's cgroup allows.", allowed)
+    yield _family("memory_used_bytes", "What that cgroup uses, without its page cache.", used)
 
 
 def _syncs(report: Report) -> Metric:

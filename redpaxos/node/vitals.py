@@ -13,10 +13,13 @@ from msgspec import to_builtins
 
 from redpaxos.actors.storage.base import Storage
 from redpaxos.actors.storage.sqlite import SqliteStorage
+from redpaxos.node.memory_limit import nearest_limit
 from redpaxos.transport.base import TransportStats
 
 # For so long after a lost connection, reports mention it.
 _RECENT_SECONDS = 300.0
+# From this share of a cgroup's memory on, reports mention the limit.
+_NEAR_SHARE = 0.8
 
 
 class Vitals:
@@ -31,7 +34,10 @@ class Vitals:
         self._reconnected_at = -math.inf
 
     def __call__(self, stats: TransportStats | None) -> dict[str, Any]:
-        """Return the keys for a report. What the system does not tell is left out."""
+        """Return the keys for a report. What the system does not tell is left out.
+
+        Raises StorageError if the store's files were deleted, moved or replaced, which stops the node.
+        """
         if stats is not None and stats.reconnects > self._reconnect_count:
             self._reconnect_count = stats.reconnects
             self._reconnected_at = time.monotonic()
@@ -49,7 +55,10 @@ class Vitals:
         with contextlib.suppress(OSError):
             resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
             found["memory_bytes"] = resident_pages * mmap.PAGESIZE
+        found |= _near_memory_limit()
         if isinstance(self._storage, SqliteStorage):
+            # A store notices at each synced write that its files are gone. An idle one notices it here.
+            self._storage.check_files()
             found["syncs"] = self._storage.sync_times.report()
             path = self._storage.path
             with contextlib.suppress(OSError):
@@ -61,6 +70,14 @@ class Vitals:
                 sizes = {file.name.removeprefix(path.name): file.stat().st_size for file in files}
                 found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}
         return found
+
+
+def _near_memory_limit() -> dict[str, int]:
+    """Return the keys for a memory limit that is near. A healthy node sends none, since idle nodes exchange reports."""
+    limit = nearest_limit()
+    if limit is None or limit.used_share < _NEAR_SHARE:
+        return {}
+    return {"memory_limit_bytes": limit.limit_bytes, "memory_used_bytes": limit.used_bytes}
 
 
 def _machine_id() -> str:
