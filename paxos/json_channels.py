@@ -8,8 +8,8 @@ that was proposed.
 import json
 import re
 import reprlib
-from collections.abc import Sequence
-from itertools import accumulate
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, chain
 from typing import NoReturn
 
 import msgspec
@@ -26,6 +26,8 @@ from redpaxos.paxos.values import Command, Entry
 PROPOSE = "propose"
 CHOSEN = "chosen"
 REJECTED = "rejected"
+DEPTH_RELEASE = 5
+"""From this release on, the JSON channel counts arrays and objects together against the limit of depth."""
 
 _ID_CHARACTERS = 128
 _NAME_CHARACTERS = 128
@@ -35,9 +37,10 @@ _FOUND_CHARACTERS = 12
 _DEPTH = 100
 # Room for the rest of a proposal: an id or a name with every character escaped, and spaces.
 _AROUND_BYTES = 8192
-# For _depth(): a string, even an unfinished one; the signed byte that a bracket adds to the depth; all other
-# characters.
-_STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"?', re.DOTALL)
+# The standard library's parser gets no longer text, because its objects take up to 50 times as much memory.
+_EXPLAINED_BYTES = 2 * 1024 * 1024
+_PIECE_BYTES = 64 * 1024
+# For _depth(): the signed byte that a bracket adds to the depth, and all other characters.
 _STEPS = bytes.maketrans(b"[{]}", b"\1\1\xff\xff")
 _OTHERS = bytes(character for character in range(256) if character not in b"[]{}")
 # Matches every escape. The group is half of a surrogate pair that stands alone.
@@ -84,8 +87,11 @@ def check_size(payload: bytes, value_bytes: int) -> None:
         )
 
 
-def parse_proposal(payload: bytes) -> tuple[str, Command | None]:
-    """Return the group and command of a proposal. A question has no command. MalformedError says what is wrong."""
+def parse_proposal(payload: bytes, release: int = DEPTH_RELEASE) -> tuple[str, Command | None]:
+    """Return the group and command of a proposal. A question has no command. MalformedError says what is wrong.
+
+    `release` is the cluster's, because no node may reject a value that an older node keeps and proposes later.
+    """
     if not payload:
         raise MalformedError("not a proposal", "it is empty")
     try:
@@ -102,7 +108,8 @@ def parse_proposal(payload: bytes) -> tuple[str, Command | None]:
         if group == LOG:
             raise MalformedError("not a proposal", 'it needs a "value"')
         return group, None
-    return group, Command(command_id, check_json(bytes(proposal.value)))
+    check = check_json if release >= DEPTH_RELEASE else check_stored_json
+    return group, Command(command_id, check(bytes(proposal.value)))
 
 
 def check_decree(name: str) -> str:
@@ -137,13 +144,25 @@ def _check_text(kind: str, text: str) -> str:
 
 def check_json(text: bytes) -> bytes:
     """Return the text. Raise MalformedError if it is not one JSON value that every reader can take."""
+    return _check_json(text, text.count(b"[") + text.count(b"{"))
+
+
+def check_stored_json(text: bytes) -> bytes:
+    """Do as check_json(), but allow 100 arrays and 100 objects in any nesting.
+
+    Releases before DEPTH_RELEASE took such values, so backups have them.
+    """
+    return _check_json(text, max(text.count(b"["), text.count(b"{")))
+
+
+def _check_json(text: bytes, bracket_count: int) -> bytes:
     if not text.isascii():
         try:
             text.decode()
         except UnicodeDecodeError as error:
             raise MalformedError("value", f"not UTF-8 at byte {error.start + 1}") from error
     # Counting brackets is cheap, and spares most values the search for their depth.
-    if max(text.count(b"["), text.count(b"{")) > _DEPTH and _depth(text) > _DEPTH:
+    if bracket_count > _DEPTH and _depth(text) > _DEPTH:
         raise MalformedError("value", f"nested more than {_DEPTH} deep")
     try:
         msgspec.json.decode(text, type=Raw)
@@ -166,6 +185,8 @@ def why_not_json(content: bytes) -> str:
     # Only UTF-8 is allowed. Nodes of release 1 refuse other encodings, and all nodes have to refuse the same proposals.
     if (encoding := json.detect_encoding(content)) != "utf-8":
         return f"it is {encoding}, expected UTF-8 without a byte order mark"
+    if len(content) > _EXPLAINED_BYTES:
+        return _why_not_long_json(content)
     try:
         text = content.decode()
         # Integers stay text, because Python refuses to convert very long ones.
@@ -185,6 +206,17 @@ def why_not_json(content: bytes) -> str:
     return _half_a_character(half[1], _place(text, half.start(1))) if half else ""
 
 
+def _why_not_long_json(content: bytes) -> str:
+    """Return what is wrong with the syntax in msgspec's words, which take no memory to find; empty if nothing."""
+    try:
+        msgspec.json.decode(content, type=Raw)
+    except msgspec.MsgspecError as error:
+        return str(error)
+    except RecursionError:
+        return f"nested more than {_DEPTH} deep"
+    return ""
+
+
 def _refuse_constant(name: str) -> NoReturn:
     raise ValueError(f"JSON has no {name}")
 
@@ -201,8 +233,12 @@ def _half_a_character(escape: str, place: str) -> str:
 
 def _why_no_proposal(payload: bytes) -> str:
     """Return why JSON with a right syntax is no proposal."""
-    found = json.loads(payload, parse_int=str)
-    keys = found if isinstance(found, dict) else ()
+    try:
+        keys = msgspec.json.decode(payload.decode(), type=dict[str, Raw])
+    except UnicodeDecodeError as error:
+        return f"byte {error.start + 1} is not UTF-8"
+    except (msgspec.MsgspecError, RecursionError):
+        keys = {}
     unknown = [key for key in keys if key not in _Proposal.__struct_fields__]
     if unknown:
         return f"unknown key {reprlib.repr(unknown[0])}; the keys are value, id and decree"
@@ -233,7 +269,8 @@ def overload(payloads: Sequence[bytes], more_count: int = 0) -> tuple[Announceme
     announcements = []
     for payload in payloads:
         try:
-            group, command = parse_proposal(payload)
+            # What the first release takes, another node may have taken.
+            group, command = parse_proposal(payload, release=1)
         except MalformedError as error:
             announcements.append(malformed(payload, str(error)))
         else:
@@ -269,8 +306,21 @@ def chosen_text(group: str, entry: Entry, *, repeated: bool = False) -> bytes:
 def _depth(text: bytes) -> int:
     """Return the nesting depth of a JSON text. Brackets inside strings do not count."""
     # Each bracket becomes a byte of +1 or -1, so the running sum is the depth.
-    steps = _STRING.sub(b"", text).translate(_STEPS, _OTHERS)
-    return max(accumulate(memoryview(steps).cast("b")), default=0)
+    steps = (memoryview(piece.translate(_STEPS, _OTHERS)).cast("b") for piece in outside_strings(text))
+    return max(accumulate(chain.from_iterable(steps)), default=0)
+
+
+def outside_strings(text: bytes) -> Iterator[bytes]:
+    """Yield a JSON text without its strings, in pieces, so that a text of any size takes little memory."""
+    open_escape = b""  # The backslash that has ended the last piece.
+    quote_count = 0
+    for start in range(0, len(text), _PIECE_BYTES):
+        piece = (open_escape + text[start : start + _PIECE_BYTES]).replace(b"\\\\", b"")
+        open_escape = b"\\" if piece.endswith(b"\\") else b""
+        parts = piece.replace(b'\\"', b"").split(b'"')
+        # The parts are outside and inside a string by turns.
+        yield b"".join(parts[quote_count % 2 :: 2])
+        quote_count += len(parts) - 1
 
 
 class JsonAnnouncer:

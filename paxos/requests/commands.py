@@ -22,7 +22,7 @@ from redpaxos.paxos.batch import entry_at, trimmed_value
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.json_channels import check_id, check_json, rejection, repetition
+from redpaxos.paxos.json_channels import check_id, check_stored_json, rejection, repetition
 from redpaxos.paxos.messages.local import (
     Deposed,
     Elected,
@@ -387,7 +387,7 @@ def rejection_reason(command: Command, settings: Settings) -> str:
         return f"the value has {len(command.value)} bytes, at most {settings.value_bytes} are allowed"
     try:
         check_id(command.id)
-        check_json(command.value)
+        check_stored_json(command.value)  # A restore comes this way too.
     except MalformedError as error:
         return str(error)
     return ""

@@ -197,7 +197,7 @@ MISTAKES = (
     ),
     Mistake(
         "JSON of any depth is taken",
-        "check_json",
+        "_check_json",
         "_depth(text) > _DEPTH",
         "False",
         "a value comes back to every reader",

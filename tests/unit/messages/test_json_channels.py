@@ -4,9 +4,11 @@ the reason.
 
 import json
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import pytest
 
+from redpaxos.paxos import json_channels
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.errors import MalformedError
@@ -19,13 +21,17 @@ from redpaxos.paxos.json_channels import (
     check_json,
     check_machine,
     check_size,
+    check_stored_json,
     chosen,
     malformed,
+    outside_strings,
     overload,
     parse_proposal,
     rejection,
     repetition,
 )
+from redpaxos.paxos.requests.commands import rejection_reason
+from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE
 
@@ -204,3 +210,51 @@ def test_proposals_without_room_are_each_answered_and_the_rest_is_counted():
     assert answered[2]["proposal"] == "not json"
     assert rest["reason"] == "unknown: overloaded, try later; 7 more proposals found no room"
     assert len(overload(payloads[:1])) == 1
+
+
+def mixed(depth: int) -> bytes:
+    """Return arrays and objects that are nested by turns."""
+    return b'[{"a":' * (depth // 2) + (b"[]" if depth % 2 else b"0") + b"}]" * (depth // 2)
+
+
+@pytest.mark.parametrize("depth", [101, 200])
+def test_arrays_and_objects_count_together_against_the_depth(depth: int) -> None:
+    assert check_json(mixed(100)) == mixed(100)
+    with pytest.raises(MalformedError, match="nested more than 100 deep"):
+        check_json(mixed(depth))
+    with pytest.raises(MalformedError, match="nested more than 100 deep"):
+        parse_proposal(b'{"value":%b}' % mixed(depth))
+
+
+def test_what_release_4_took_is_taken_beside_its_nodes_and_from_its_backups() -> None:
+    proposal = b'{"value":%b}' % mixed(200)
+    assert parse_proposal(proposal, release=4) == (LOG, Command("", check_stored_json(mixed(200))))
+    assert b"unknown: " in overload([proposal])[0].payload
+    assert rejection_reason(Command("old", mixed(200)), Settings()) == ""
+    assert "nested more" in rejection_reason(Command("new", mixed(201)), Settings())
+
+
+@pytest.mark.parametrize("piece_bytes", range(1, 8))
+def test_strings_are_left_out_wherever_a_piece_ends(piece_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(json_channels, "_PIECE_BYTES", piece_bytes)
+    text = json.dumps(["\\", '"[', {"": '\\"]\\\\'}, "\n{", 1]).encode()
+    assert b"".join(outside_strings(text)) == b"[, , {: }, , 1]"
+
+
+@pytest.mark.parametrize(
+    ("payload", "reason"),
+    [
+        (b'{"value": [1,]}', "JSON is malformed"),
+        (b'{"value": ' + b"[" * 100_000, "nested more than 100 deep"),
+        (b'{"valeu": 1}', "unknown key 'valeu'"),
+        (b'{"value": "\xff"}', "byte 12 is not UTF-8"),
+    ],
+    ids=lambda given: ascii(given[:30]),
+)
+def test_a_long_proposal_gets_its_reason_without_the_parser_that_builds_objects(
+    payload: bytes, reason: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(json_channels, "_EXPLAINED_BYTES", 5)
+    monkeypatch.setattr(json_channels, "json", SimpleNamespace(detect_encoding=json.detect_encoding))
+    with pytest.raises(MalformedError, match=reason):
+        parse_proposal(payload)
