@@ -14,9 +14,11 @@ One file serves nodes and clients, which take only the keys that concern them. A
 usually misspelled.
 """
 
+import errno
 import logging
 import math
 import os
+import re
 import shlex
 import tomllib
 from pathlib import Path
@@ -33,12 +35,16 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.text import decode_text, has_byte_order_mark, read_file
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.open import Servers
+from redpaxos.transport.passwords import in_utf8, warn_of_spaces
 
 # The words for a flag in a variable, which are those of click.
 _FLAGS = {
     **dict.fromkeys(("1", "true", "t", "yes", "y", "on"), True),
     **dict.fromkeys(("0", "false", "f", "no", "n", "off"), False),
 }
+
+# A larger file is something else, and parsing it could fill the memory.
+_CONFIG_BYTES = 1024 * 1024
 
 LOGIN_OPTIONS = ("login_file", "login_command")
 
@@ -145,6 +151,7 @@ def _key_in(options: dict[str, Any], name: str) -> bytes:
         return read_secret(expand_home(options[file_option])) if file_option in options else b""
     if not isinstance(key, bytes):
         raise RejectedError(f"the {name.replace('_', ' ')} must be bytes, found {type(key).__name__}")
+    warn_of_spaces(f"the {name.replace('_', ' ')}", key.rstrip(b"\r\n"))
     return key
 
 
@@ -196,8 +203,11 @@ def read_config(path: Path) -> ConfigFile:
     Raises ConfigurationError, with a message of one line, if anything is wrong with it.
     """
     try:
+        content = read_file(path)
+        if len(content) > _CONFIG_BYTES:
+            raise OSError(errno.EFBIG, f"it has more than {_CONFIG_BYTES >> 20} MiB")
         # TOML knows no carriage return without a line feed, with which some editors end lines.
-        table = tomllib.loads(decode_text(read_file(path)).replace("\r\n", "\n").replace("\r", "\n"))
+        table = _parse_toml(decode_text(content).replace("\r\n", "\n").replace("\r", "\n"))
     except OSError as error:
         raise ConfigurationError(f"cannot read the configuration file {path}: {error.strerror}") from error
     except ValueError as error:
@@ -216,6 +226,20 @@ def read_config(path: Path) -> ConfigFile:
     except ConfigurationError as error:
         raise ConfigurationError(f"{path}: [settings] {error}") from error
     return msgspec.convert(table, ConfigFile)
+
+
+def _parse_toml(text: str) -> dict[str, Any]:
+    """Return the table. Raises ValueError, which names the character at fault if an editor may not show it."""
+    try:
+        return tomllib.loads(text)
+    except RecursionError:
+        raise ValueError("it is nested too deep") from None
+    except tomllib.TOMLDecodeError as error:
+        place = re.search(r"at line (\d+), column (\d+)", str(error))
+        found = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1] if place else ""
+        if found.isprintable():
+            raise
+        raise ValueError(f"{error}: there is the invisible character {found!a}") from error
 
 
 def expand_home(given: str | os.PathLike[str]) -> str:
@@ -238,9 +262,10 @@ def expand_home(given: str | os.PathLike[str]) -> str:
 def read_secret(file: str) -> bytes:
     """Return the key in the file, without the line end that editors add. A byte order mark stays, as in release 1."""
     try:
-        secret = read_file(file).rstrip(b"\r\n")
+        content = read_file(file)
     except OSError as error:
         raise ConfigurationError(f"cannot read the secret file {file}: {error.strerror}") from error
+    secret = content.rstrip(b"\r\n")
     if not secret:
         raise ConfigurationError(f"the secret file {file} is empty")
     if has_byte_order_mark(secret):
@@ -249,6 +274,9 @@ def read_secret(file: str) -> bytes:
             "every node and client needs the same file",
             file,
         )
+    elif in_utf8(content) != content:
+        _log.warning("%s is not UTF-8, and its bytes are the secret: every node and client needs the same file", file)
+    warn_of_spaces(f"the secret in {file}", secret)
     return secret
 
 

@@ -6,6 +6,7 @@ A transport knows nothing of Paxos. It may lose, duplicate, delay and reorder pa
     open           from URLs and clients of redis-py to a transport
     custom         a user's own transport: checks its three methods, and adds the rest
     credentials    a login that changes: from a file, a command or a provider
+    passwords      reads a password in UTF-16, and warns of spaces around one
     paths          which of several servers carry a payload
     relays         which servers pass on to each other
     folding        reaches subscribers that cannot use PSUBSCRIBE

@@ -11,7 +11,6 @@ hold a secret.
 """
 
 import atexit
-import codecs
 import logging
 import math
 import os
@@ -26,6 +25,7 @@ from functools import partial
 from typing import Any
 
 from redpaxos.transport.base import TransportDownError
+from redpaxos.transport.passwords import has_outer_space, in_utf8, warn_of_spaces
 from redpaxos.transport.threads import start_thread
 
 SERVER_VARIABLE = "REDPAXOS_LOGIN_SERVER"
@@ -142,6 +142,7 @@ class Login:
         try:
             answer = Credentials(tuple(self._ask() or ()))
             self._is_repeated = answer == self._answer
+            self._warn_of_spaces(answer)
         except Exception as raised:
             error = raised
             now = time.monotonic()
@@ -155,6 +156,13 @@ class Login:
             self._error = error
             self._is_asking = False
             self._changed.notify_all()
+
+    def _warn_of_spaces(self, answer: Credentials) -> None:
+        """Warn of spaces around the user or the password, unless the last answer had some too."""
+        if self._answer is not None and any(map(has_outer_space, self._answer.words)):
+            return
+        for part, word in zip(("password", "user"), reversed(answer.words), strict=False):
+            warn_of_spaces(f"the {part} from {self.name}", word)
 
 
 class WithLogin:
@@ -189,9 +197,14 @@ def _words(name: str, read: Callable[[], bytes], user: str | None) -> tuple[str 
         given = read()
     except OSError as error:
         raise TransportDownError(f"{name}: {error.strerror or error}") from None
-    lines = given.removeprefix(codecs.BOM_UTF8).rstrip(b"\r\n").splitlines()
     if len(given) > _LOGIN_BYTES:
         raise TransportDownError(f"{name} gives more than {_LOGIN_BYTES} bytes")
+    try:
+        lines = in_utf8(given).splitlines()
+    except ValueError as error:
+        raise TransportDownError(f"{name}: {error}") from None
+    while lines and not lines[-1].strip():  # Editors leave empty lines at the end, some with spaces.
+        lines.pop()
     if len(lines) not in (1, 2) or not all(lines):
         expected = "a password, or a user and a password on two lines"
         raise TransportDownError(f"{name} gives {_describe(lines)}; expected {expected}")

@@ -172,6 +172,17 @@ def test_a_configuration_file_in_another_encoding_is_refused_with_its_line(tmp_p
         read_config(file)
 
 
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [('\ncluster =\u00a0"c"', r"column 10\): there is the invisible character '.xa0'"), ("a=" + "[" * 5000, "nested")],
+    ids=["no-break space", "depth"],
+)
+def test_a_configuration_that_is_no_toml_is_refused_with_the_cause(tmp_path: Path, text: str, cause: str) -> None:
+    (tmp_path / "redpaxos.toml").write_bytes(text.encode())
+    with pytest.raises(ConfigurationError, match=cause):
+        read_config(tmp_path / "redpaxos.toml")
+
+
 def test_keys_may_have_the_dashes_of_the_command_line(tmp_path: Path) -> None:
     file = tmp_path / "redpaxos.toml"
     file.write_text('data-dir = "here"\nsecret-file = "key"\n[settings]\nheartbeat-seconds = 0.1\n')

@@ -14,6 +14,7 @@ from redis.connection import ConnectionPool
 
 from redpaxos.transport.base import TransportDownError, TransportUrlError
 from redpaxos.transport.credentials import Login, WithLogin
+from redpaxos.transport.passwords import warn_of_spaces
 from redpaxos.transport.redis.address import Address, addresses_of_client, make_address
 
 # Each scheme of Sentinel, with that of its connections.
@@ -59,6 +60,9 @@ def find_addresses(servers: object) -> list[Address]:
         raise TransportUrlError(
             "--login-file and --login-command are for servers without a password: take it out of the URL or the client"
         )
+    for address in addresses:
+        for each in (address, *address.sentinels):
+            warn_of_spaces(f"the password for {each.name}", each.settings.get("password"))
     return [_with_login(address, source) for address in addresses]
 
 
