@@ -100,9 +100,30 @@ def test_a_connection_that_expires_comes_back_with_the_new_login(kind, tokens, s
     tokens.expire(1)
     wait_until(lambda: transport.stats().reconnects, "it connects again", LONG_SECONDS)
     publish_until_received(transport, "x", inbox, LONG_SECONDS)
-    assert tokens.users() == {"u2"}
-    assert "the old one may have expired" in transport.stats().loss
+    wait_until(lambda: "the old one may have expired" in transport.stats().loss, "the cause is named", LONG_SECONDS)
     assert "buffer" not in transport.stats().loss
+    wait_until(lambda: tokens.users() == {"u2"}, "no connection has the old login", LONG_SECONDS)
+
+
+@pytest.mark.parametrize("fault", ["listener cut off", "both closed", "server away"])
+def test_a_new_login_is_not_blamed_for_another_fault(fault, tokens, start, monkeypatch):
+    checks = []
+    check = dialer.Dialer._check_expiry  # noqa: SLF001 - nothing public shows that a check has found nothing.
+    monkeypatch.setattr(dialer.Dialer, "_check_expiry", lambda *given: checks.append(check(*given)))
+    transport, _ = start(tokens.source("file"))
+    wait_until(lambda: checks, "the first contact is kept", LONG_SECONDS)
+    if fault == "server away":
+        tokens.server.kill()
+        wait_until(lambda: "cannot connect" in transport.stats().problem, "an attempt fails", LONG_SECONDS)
+        tokens.server.start()  # It has forgotten the old login.
+    tokens.issue()
+    if fault == "listener cut off":
+        tokens.server.cut_connections("TYPE", "pubsub")
+    elif fault == "both closed":
+        tokens.server.cut_connections("USER", "u1")
+    wait_until(lambda: len(checks) > 1, "the loss is judged", LONG_SECONDS)
+    assert "login" not in transport.stats().loss
+    assert "buffer" in transport.stats().loss or fault != "listener cut off"
 
 
 @pytest.mark.parametrize("kind", ["file", "command", "provider"])

@@ -24,9 +24,11 @@ import re
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from redpaxos.transport.base import TransportDownError
+from redpaxos.transport.credentials import Credentials
 from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.contact import MOVED, NEW_LOGIN, Contact
 from redpaxos.transport.redis.finders import make_finder
@@ -66,20 +68,14 @@ class ServerReport:
         self.mistake: BaseException | None = None
         self.ready_count = 0  # How many contacts became ready, without those that only changed to a new login.
         self.is_renewing = False  # Whether the last contact ended only to change to a new login.
-        self._credentials: object = None  # Of the last contact that was ready.
+        # The login of the contact that was lost last, as long as an expiry may explain that loss.
+        self.suspect: Credentials | None = None
 
     def note_ready(self, contact: Contact) -> None:
         """Note that the contact has begun to carry payloads."""
         self.problem = ""
         if not self.is_renewing:  # A change to a new login is no lost connection, of which `status` would warn.
             self.ready_count += 1
-            # The connection was lost, and the new one has another login. So an expired login is the likelier cause, and
-            # its advice replaces that about the server's buffer.
-            has_other_login = self._credentials not in (None, contact.link.credentials)
-            if has_other_login:
-                _, reason = self.loss
-                self.loss = time.monotonic(), reason.removesuffix(_CUT_OFF) + _EXPIRED
-        self._credentials = contact.link.credentials
         _log.info("%s: connected", self.name, extra={"event": "redis_connected"})
         if contact.link.is_replica:
             _user_log.warning(
@@ -92,6 +88,12 @@ class ServerReport:
         """Note why a contact that carried payloads over this link has ended."""
         advice = _CUT_OFF if _is_cut_off(link) else ""
         self.loss = time.monotonic(), reason + advice
+        self.suspect = None if reason == MOVED else link.credentials
+
+    def note_expiry(self) -> None:
+        """Note that the server no longer takes the login of the contact that was lost last."""
+        lost_at, reason = self.loss
+        self.loss = lost_at, reason + _EXPIRED
 
     def note_problem(self, reason: str, *, with_traceback: bool = False) -> None:
         """Log why there is no connection, unless the last reason was the same."""
@@ -189,6 +191,9 @@ class Dialer:
         if is_first_attempt:
             # A TransportDownError has a cause only if a mistake in the program lies behind it; else this is None.
             report.mistake = error.__cause__ if is_explained else error
+        login = self._address.login
+        if login is not None and login.name not in str(error):
+            report.suspect = None  # The server is away, which explains the loss better.
         if not self._is_closed:
             report.note_problem(str(error) if is_explained else repr(error), with_traceback=not is_explained)
 
@@ -241,6 +246,7 @@ class Dialer:
         is_refusal_logged = False
         successor = None
         self._may_be_full = True
+        self._check_expiry(address, contact)
         while not contact.ending and self._await_check():
             try:
                 if self._has_moved(address, contact):
@@ -262,6 +268,22 @@ class Dialer:
         self._wake()
         self._wait(self._is_contact_over, None)
         return successor
+
+    def _check_expiry(self, address: Address, contact: Contact) -> None:
+        """Report an expiry if the server refuses the login of the contact that was lost before this one.
+
+        A new login alone shows nothing, because some sources give another token at each question.
+        """
+        suspect = self.report.suspect
+        self.report.suspect = None
+        if suspect in (None, contact.link.credentials) or self._is_full(contact):
+            return
+        with suppress(TransportDownError):  # Then nothing is known.
+            connection = connect(address, suspect)
+            is_refused = connection.credential_provider != suspect  # connect() has gone on to the newer login.
+            close(connection)
+            if is_refused:
+                self.report.note_expiry()
 
     def _await_check(self) -> bool:
         """Wait until the next check is due. Return False if the contact is over instead."""
