@@ -179,8 +179,17 @@ class Health:
             return ""
         return f"--members may name only acceptors, but there is none on {names}: correct --members or --roles"
 
+    @property
+    def has_begun(self) -> bool:
+        """Whether any node shows that the cluster has run. Until then, all report the cluster's release as 1."""
+        has_promised = any(report.promised and report.promised[0] for report in self.reports)
+        has_first_release = any(report.release == 1 for report in self.reports)
+        return self.release > 1 or bool(self.end_slot or self.leader) or has_promised or has_first_release
+
     def release_line(self) -> str:
         """Say as which release the cluster runs, and why not as a later one that some node has."""
+        if not self.has_begun:
+            return "the cluster has not begun, as far as the nodes that answer know"
         line = f"the cluster runs as release {self.release}"
         if old := _names(report.node for report in self.reports if report.release < self.release):
             return f"{line}, and older nodes take no part: upgrade {old}"
@@ -190,6 +199,8 @@ class Health:
             return line
         if conditions := self._conditions_of_turn():
             return f"{line}, and turns to {later} when {conditions}"
+        if not (self.leader and self.quorum):
+            return f"{line}, and turns to {later} when it has a leader and a quorum"
         # A cluster with an empty log turns without a write only to get its id.
         gets_its_id = self.release < ID_RELEASE <= later
         soon = "in a moment" if self.end_slot or gets_its_id else "after its first write"

@@ -26,10 +26,13 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 _LAST_REVISION = 2**62 - 2
 # Longer time-outs are cut to this, so that every clock can add them.
 _LONGEST_SECONDS = 1e9
+# Without --timeout, a command waits at least this long for a connection that is under way.
+_CONNECT_SECONDS = 10.0
 _DEFAULT_REDIS = "redis://localhost:6379"
-# Keys of click's `Context.meta`: the settings of the configuration file, and its path.
+# Keys of click's `Context.meta`: the settings of the configuration file, its path, and connect_timeout_option's value.
 _SETTINGS = "redpaxos.settings"
 _FILE = "redpaxos.file"
+_CONNECT = "redpaxos.connect"
 # Keys of the file whose parameter has another name: `name` is the node's, and not the NAME that some commands take.
 _ARGUMENTS = {"name": "node_name", "cluster": "cluster_name", "output": "as_json"}
 # `--help` lists only the names on the right.
@@ -49,7 +52,7 @@ class Cluster(NamedTuple):
     second_secret_file: str = ""
     login_file: str = ""
     login_command: str = ""
-    wait_seconds: float = 0.0  # The command's --timeout, for which it waits for a connection that is under way.
+    wait_seconds: float = 0.0  # How long the command waits for a connection that is under way.
 
     @property
     def servers(self) -> "Servers":
@@ -59,10 +62,16 @@ class Cluster(NamedTuple):
         return servers_in(self._asdict(), self.redis)
 
     def open_transport(self) -> "ServerTransport":
-        """Return a transport to the cluster, even while Redis is unreachable."""
+        """Return a transport that is connected. Raises NotDoneError if Redis is unreachable."""
         from redpaxos.transport.open import open_transport
 
-        return open_transport(self.servers, wait_seconds=self.wait_seconds)
+        quieten_transport()
+        transport = open_transport(self.servers, wait_seconds=self.wait_seconds)
+        stats = transport.stats()
+        if not stats.connected:
+            transport.close()
+            raise NotDoneError(self._with_advice(stats.problem))
+        return transport
 
     def connect(self) -> "Client":
         """Return a client of the cluster.
@@ -76,34 +85,29 @@ class Cluster(NamedTuple):
 
         check_name("cluster", self.name)
         secret = secret_in({"secret": self.secret, "second_secret": self.second_secret})
-        quieten_transport()
         transport = self.open_transport()
         try:
-            stats = transport.stats()
-            if not stats.connected:
-                raise TransportDownError(stats.problem)
             return Client(transport, self.name, secret=secret, cluster_id=self.id)
         except TransportError as error:
             transport.close()
-            raise NotDoneError(self._with_advice(error)) from error
+            is_unreachable = isinstance(error, TransportDownError)
+            raise NotDoneError(self._with_advice(str(error)) if is_unreachable else str(error)) from error
         except BaseException:
             # No client owns the transport yet, so it has to be closed here, also after Ctrl-C.
             transport.close()
             raise
 
-    def _with_advice(self, error: Exception) -> str:
-        """Return the message of a transport's error, with advice if Redis is unreachable and the message has none."""
-        from redpaxos.transport.base import TransportDownError
-
-        message = str(error)
-        is_answer_of_redis = not isinstance(error, TransportDownError)
+    def _with_advice(self, problem: str) -> str:
+        """Return why Redis is unreachable, with advice if the problem has none."""
         # Advice comes after a semicolon, and a failed login explains itself.
-        has_advice = "; " in message or ": the login " in message
-        if is_answer_of_redis or has_advice:
-            return message
-        if self.login_command and message.endswith("not connected yet"):
-            return f"{message}; Redis or the --login-command may be slow, so allow a longer --timeout"
-        return f"{message}; check that Redis is running at that address (--redis)"
+        if "; " in problem or ": the login " in problem:
+            return problem
+        advice = "check that Redis is running at that address (--redis)"
+        if not problem.endswith("not connected yet"):
+            return f"{problem}; {advice}"
+        if self.login_command:
+            return f"{problem}; Redis or the --login-command may be slow, so allow a longer --timeout"
+        return f"{problem}; {advice}, and allow a longer --timeout if it is far away"
 
 
 class Text(click.types.StringParamType):
@@ -262,11 +266,20 @@ def with_cluster(command: Command) -> Command:
             second_secret=_read_secret(second_secret_file, "--second-secret-file"),
             second_secret_file=second_secret_file or "",
             config_file=click.get_current_context().meta.get(_FILE, ""),
-            wait_seconds=options.get("timeout") or 0.0,
+            wait_seconds=_wait_seconds(options.get("timeout")),
         )
         return command(*args, cluster=cluster, **options)
 
     return wrapped  # type: ignore[return-value]
+
+
+def _wait_seconds(timeout: float | None) -> float:
+    """Return how long to wait for a connection that is under way, which may include a slow login command."""
+    context = click.get_current_context()
+    seconds: float = timeout or context.meta.get(_CONNECT, 0.0)
+    # A short default, as that of `status`, is meant for the answers of nodes.
+    is_default = context.get_parameter_source("timeout") is ParameterSource.DEFAULT
+    return max(seconds, _CONNECT_SECONDS) if is_default else seconds
 
 
 def login_options(command: Command) -> Command:
@@ -308,6 +321,18 @@ def output_option(command: Command) -> Command:
 def timeout_option(default_seconds: float) -> Callable[[Command], Command]:
     """Add --timeout, in seconds."""
     return env_option("--timeout", type=Seconds(), default=default_seconds, help="How long to wait for an answer.")
+
+
+def connect_timeout_option(command: Command) -> Command:
+    """Add --timeout to a command that runs until Ctrl-C. It is a part of the argument `cluster`."""
+    return env_option(
+        "--timeout",
+        type=Seconds(),
+        default=_CONNECT_SECONDS,
+        expose_value=False,
+        callback=lambda context, parameter, value: context.meta.update({_CONNECT: value}),
+        help="How long to wait for the first connection to Redis.",
+    )(command)
 
 
 def settings_of(context: click.Context) -> Any:

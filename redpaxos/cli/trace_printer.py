@@ -12,11 +12,10 @@ from typing import Literal, NamedTuple
 
 from redpaxos.channels.names import Channels, check_name
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster, quieten_transport
+from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.slot_printer import describe_operation
 from redpaxos.config import secret_in
-from redpaxos.errors import NotDoneError
 from redpaxos.paxos.effects import BROADCAST_TARGETS, EVERYONE
 from redpaxos.paxos.groups import decree_group
 from redpaxos.tracing.decoder import EventDecoder
@@ -62,11 +61,7 @@ def print_trace(
     if selection.node is not None:
         check_name("node", selection.node)
     secret = secret_in({"secret": cluster.secret, "second_secret": cluster.second_secret})
-    quieten_transport()
     with closing(cluster.open_transport()) as transport:
-        stats = transport.stats()
-        if not stats.connected:
-            raise NotDoneError(f"{stats.problem}; check that Redis is running at that address (--redis)")
         listener = Listener(transport, channels, EventDecoder(cluster.name, secret, cluster.id, describe_operation))
         say(f"tracing cluster {cluster.name}")
         events = _selected(listener, _Notices(cluster.name, transport, listener), selection, count)

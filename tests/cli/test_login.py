@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,6 +10,7 @@ from redpaxos import AddressError, connect, serve
 from redpaxos.asyncio import connect as connect_for_tasks
 from redpaxos.cli.child_process import Supervised
 from redpaxos.config import servers_in
+from redpaxos.transport.base import ServerStats, TransportStats
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis import threaded
 from tests.cli.conftest import said
@@ -123,3 +125,29 @@ def test_a_lock_is_not_held_for_an_agent_that_the_login_command_leaves(tmp_path)
             assert supervised.wait(20) == 0
         finally:
             pipe.write_text("end\n")
+
+
+@pytest.mark.parametrize(
+    ("command", "variables", "seconds"),
+    [
+        ("trace", {}, 10),
+        ("trace", {"REDPAXOS_TIMEOUT": "20"}, 20),
+        ("kv watch --timeout 30", {}, 30),
+        ("status", {}, 10),
+        ("member list", {}, 10),
+        ("status --timeout 3", {}, 3),
+        ("status --check --node n1", {}, 1),
+    ],
+)
+def test_each_command_waits_for_a_login_that_is_under_way(command, variables, seconds, redpaxos, monkeypatch):
+    waits = []
+
+    def open_in_vain(servers, wait_seconds):
+        waits.append(wait_seconds)
+        stats = TransportStats((ServerStats("here:1", "not connected yet", 0),), 0, 0, 0)
+        return SimpleNamespace(stats=lambda: stats, close=lambda: None)
+
+    monkeypatch.setattr("redpaxos.transport.open.open_transport", open_in_vain)
+    done = redpaxos(*command.split(), "--cluster", "c", "--login-command", "slow", env=variables)
+    assert (waits, done.exit_code) == ([seconds], 4)
+    assert "the --login-command may be slow" in said(done)

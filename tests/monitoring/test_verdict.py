@@ -103,3 +103,25 @@ def test_a_first_start_names_the_member_that_is_no_acceptor():
     health = Health([*waiting, answer("n3", "proposer")])
     for line in (health.line, health.why_unhealthy("n1")):
         assert "for n3; --members may name only acceptors, but there is none on n3" in line
+
+
+NEW = {"release": 5, "highest_release": 5, "slots": 0, "promised": [0, ""]}
+
+
+@pytest.mark.parametrize(
+    "reports",
+    [
+        [answer(node, **NEW, admitted=False) for node in ("n1", "n2")],
+        [*(answer(node, **NEW, admitted=False) for node in ("n1", "n2")), answer("n3", "learner", **NEW)],
+        [answer(node, **NEW, admitted=True) for node in ("n1", "n2", "n3")],
+    ],
+    ids=["a member is missing", "a member is no acceptor", "nobody proposes"],
+)
+def test_a_cluster_that_has_not_begun_names_no_release(reports):
+    assert Health(reports).release_line() == "the cluster has not begun, as far as the nodes that answer know"
+
+
+@pytest.mark.parametrize("past", [{"slots": 3}, {"promised": [1, "n1"]}])
+def test_an_upgraded_cluster_without_a_leader_promises_no_turn_in_a_moment(past):
+    health = Health(answer(node, **NEW | past, admitted=True) for node in ("n1", "n2", "n3"))
+    assert health.release_line() == "the cluster runs as release 1, and turns to 5 when it has a leader and a quorum"

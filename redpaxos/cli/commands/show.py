@@ -2,7 +2,7 @@
 
 import click
 
-from redpaxos.cli.options import Cluster, Position, Text, output_option, with_cluster
+from redpaxos.cli.options import Cluster, Position, Text, connect_timeout_option, output_option, with_cluster
 
 
 @click.command()
@@ -37,6 +37,7 @@ def demo(in_process: bool, keep: bool) -> int:
 @click.option("--ladder", is_flag=True, help="Draw a column for each node and an arrow for each message.")
 @click.option("--count", type=click.IntRange(min=1), metavar="N", help="End after N messages.  [default: at Ctrl-C]")
 @with_cluster
+@connect_timeout_option
 @output_option
 def trace(
     *,

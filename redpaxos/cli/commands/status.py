@@ -56,7 +56,8 @@ def status(
         checked = node or node_name
         if not checked:
             raise click.UsageError("--check needs the node's name: add --node NAME or set REDPAXOS_NAME")
-        return _check(cluster, checked, as_json=as_json)
+        # A probe has a time limit of its own, so it waits for a connection only as long as --timeout says.
+        return _check(cluster._replace(wait_seconds=timeout), checked, as_json=as_json)
     if node:
         return _show_node(cluster, node, timeout, as_json=as_json)
     return _show_cluster(cluster, timeout, as_json=as_json)
@@ -89,7 +90,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
                 "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
                 "warnings": [trouble._asdict() for trouble in health.troubles()],
                 "advice": advice,
-                "release": health.release if health.reports else None,
+                "release": health.release if health.has_begun else None,
                 "nodes": [report.as_json() for report in health.reports],
             }
         )
