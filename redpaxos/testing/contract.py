@@ -7,6 +7,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from redpaxos.channels.names import Channels
 from redpaxos.testing.inbox import DEADLINE_SECONDS, Inbox
 from redpaxos.transport.base import Transport, TransportClosedError
 from redpaxos.transport.custom import OwnTransport, open_own
@@ -25,7 +26,8 @@ class TransportContract:
             def open_transport(self):
                 return lambda: MyTransport("localhost")
 
-    The tests use the transport as nodes do, with what redpaxos adds to its three methods.
+    The tests use the transport as nodes do, with what redpaxos adds to its three methods. Their channels have only
+    such names as a cluster's: of letters, digits and `. _ - : / { }`, and with a `*` only after a final colon.
     """
 
     @pytest.fixture
@@ -48,8 +50,8 @@ class TransportContract:
         sender = make()
         for number in range(20):
             inbox = Inbox()
-            receiver.subscribe(f"late {number}", inbox.deliver)
-            sender.publish(f"late {number}", b"x")
+            receiver.subscribe(f"late-{number}", inbox.deliver)
+            sender.publish(f"late-{number}", b"x")
             inbox.wait_for(1)
 
     def test_payloads_published_together_arrive_in_order_each_on_its_channel(self, make: MakeTransport) -> None:
@@ -83,7 +85,7 @@ class TransportContract:
         transport = make()
         transport.subscribe("mine", inbox.deliver)
         # A publisher is heard in order, so a wrong delivery would come before the right one.
-        for channel in ("min", "mine2", "Mine", "", "other"):
+        for channel in ("min", "mine2", "Mine", "mine:2", "other"):
             transport.publish(channel, b"not for me")
         transport.publish("mine", b"for me")
         assert inbox.wait_for(1) == [("mine", b"for me")]
@@ -93,9 +95,9 @@ class TransportContract:
         receiver = make()
         sender = make()
         receiver.subscribe("node:*", inbox.deliver)
-        for channel in ("node:1", "other", "node:", "nod", "node:1:2", "node:*"):
+        for channel in ("node:1", "other", "node", "nodes:1", "node:1:2", "node:n/2"):
             sender.publish(channel, b"x")
-        assert [channel for channel, _ in inbox.wait_for(4)] == ["node:1", "node:", "node:1:2", "node:*"]
+        assert [channel for channel, _ in inbox.wait_for(3)] == ["node:1", "node:1:2", "node:n/2"]
 
     def test_a_payload_that_fits_a_name_and_a_prefix_is_delivered_once_for_each(self, make: MakeTransport) -> None:
         exact = Inbox()
@@ -109,29 +111,32 @@ class TransportContract:
         assert exact.wait_for(1) == [("both:1", b"x")]
 
     def test_a_star_alone_hears_everything_that_users_publish(self, make: MakeTransport) -> None:
+        """The star stands alone after the name of a cluster, as for a trace."""
         inbox = Inbox()
         receiver = make()
         sender = make()
-        receiver.subscribe("*", inbox.deliver)
-        sender.publish("anything", b"1")
-        sender.publish("at all", b"2")
-        assert inbox.wait_for(2) == [("anything", b"1"), ("at all", b"2")]
+        channels = Channels("demo")
+        receiver.subscribe(channels.everything(), inbox.deliver)
+        frames = [(channels.outgoing("everyone", "n1"), b"1"), (channels.outgoing("n2/desk", "client-7"), b"2")]
+        for channel, payload in frames:
+            sender.publish(channel, payload)
+        assert inbox.wait_for(2) == frames
 
-    @pytest.mark.parametrize(
-        "name", ["Grüße 東京 🚀", "a b\tc\r\nd", "{tag}:x", "[ab]?\\*c", "a*b", "\x00", "back\\slash"]
-    )
+    @pytest.mark.parametrize("name", ["a.b", "a_b", "a-b", "a/b", "a:b", "{a.0}:b", "Ab"])
     def test_names_mean_themselves(self, make: MakeTransport, name: str) -> None:
         exact = Inbox()
         prefix = Inbox()
         transport = make()
         transport.subscribe(name, exact.deliver)
-        transport.subscribe(name + "*", prefix.deliver)
-        for near_miss in ("a", "aXb", "axc", "b?", "[ab]X\\zc", "backslash"):
+        transport.subscribe(f"{name}:*", prefix.deliver)
+        # A transport that replaces characters for its broker must still tell these apart.
+        for near_miss in sorted({"a", "ab", "aXb", "a.b", "a_b", "a-b", "a/b", "a:b", "a.0:b"} - {name}):
             transport.publish(near_miss, b"near miss")
+            transport.publish(f"{near_miss}:more", b"near miss")
         transport.publish(name, b"exact")
-        transport.publish(name + "more", b"longer")
-        assert prefix.wait_for(2) == [(name, b"exact"), (name + "more", b"longer")]
-        assert exact.deliveries == [(name, b"exact")]
+        transport.publish(f"{name}:more", b"longer")
+        assert prefix.wait_for(1) == [(f"{name}:more", b"longer")]
+        assert exact.wait_for(1) == [(name, b"exact")]
 
     def test_one_publisher_is_heard_in_order(self, make: MakeTransport) -> None:
         inbox = Inbox()
@@ -164,11 +169,11 @@ class TransportContract:
     def test_many_threads_may_subscribe(self, make: MakeTransport) -> None:
         receiver = make()
         sender = make()
-        inboxes = {f"topic {number}{star}": Inbox() for number in range(30) for star in ("", "*")}
+        inboxes = {f"topic:{number}:{end}": Inbox() for number in range(30) for end in ("n1", "*")}
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda name: receiver.subscribe(name, inboxes[name].deliver), inboxes))
         for name in inboxes:
-            sender.publish(name.removesuffix("*"), b"x")
+            sender.publish(name.replace("*", "n1"), b"x")
         # Each topic is published twice: for its own name, and for its name with the star.
         for inbox in inboxes.values():
             inbox.wait_for(2)
@@ -190,10 +195,10 @@ class TransportContract:
 
         def publish_often(sender: Transport) -> None:
             for _ in range(100):
-                sender.publish("single", b"x")
+                sender.publish("single:1", b"x")
 
-        receiver.subscribe("single", deliver)
-        receiver.subscribe("single*", deliver)
+        receiver.subscribe("single:1", deliver)
+        receiver.subscribe("single:*", deliver)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(publish_often, senders))
         done.wait_for(800)  # Four senders, 100 payloads each, and two subscriptions.

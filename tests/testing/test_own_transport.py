@@ -1,14 +1,17 @@
 """A transport with only three methods: what redpaxos adds to it, and how it is checked."""
 
 import os
+import re
 import subprocess
 import sys
 import threading
+from functools import partial
 
 import pytest
 
 import redpaxos
 from redpaxos import AddressError
+from redpaxos.testing import LocalCluster
 from redpaxos.testing.contract import TransportContract
 from redpaxos.textbook import Acceptor, Network, Proposer
 from redpaxos.transport.base import TransportError
@@ -41,8 +44,29 @@ def open_transport():
     return lambda: Bus(subscribers)
 
 
+class Picky(Bus):
+    """Takes only the names that the manual asks for."""
+
+    NAME = re.compile(r"[\w.:/{}-]*[\w.}-]", re.ASCII)
+
+    def subscribe(self, channel, deliver):
+        assert self.NAME.fullmatch(channel.removesuffix(":*")), channel
+        super().subscribe(channel, deliver)
+
+    def publish(self, channel, payload):
+        assert self.NAME.fullmatch(channel), channel
+        super().publish(channel, payload)
+
+
 class TestThreeMethods(TransportContract):
-    pass
+    @pytest.fixture
+    def open_transport(self):
+        return partial(Picky, [])
+
+
+def test_a_cluster_needs_no_other_names_than_the_contract(caplog):
+    with LocalCluster(partial(Picky, [])) as nodes, nodes.connect().lock("größe *"):
+        assert "raised AssertionError" not in caplog.text
 
 
 def test_the_contract_takes_a_transport_whose_close_does_not_wait_for_its_thread():
