@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Struct, UnsetType
 
 from redpaxos.paxos.json_channels import why_not_json
+from redpaxos.text import shortened_utf8
 
 S = TypeVar("S", bound=Struct)
 
@@ -71,7 +72,8 @@ def _why_no_struct(content: bytes, kind: type[Struct], dec_hook: Callable[[type,
             try:
                 msgspec.json.decode(found[name], type=field.type, dec_hook=dec_hook)
             except msgspec.ValidationError:
-                quoted = reprlib.repr(bytes(found[name]).decode())  # Short, and with control characters escaped.
+                # Short, and with control characters escaped.
+                quoted = reprlib.repr(shortened_utf8(memoryview(found[name])))
                 return f"{name} cannot be {quoted[1:-1]}"  # Without the quotes that repr() adds.
         elif field.required:
             return f"{name} is missing"

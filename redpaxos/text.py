@@ -3,7 +3,9 @@
 It may have a byte order mark, be in UTF-16, or have the line ends of Windows.
 """
 
+import codecs
 import errno
+import io
 import json
 from pathlib import Path
 from typing import BinaryIO
@@ -11,6 +13,7 @@ from typing import BinaryIO
 _BYTE_ORDER_MARK = "\ufeff"
 # The largest value that any cluster takes fits, even in UTF-32 or with every character escaped.
 _INPUT_BYTES = 64 * 1024 * 1024
+_PIECE_BYTES = 1024 * 1024
 
 
 def read_all(stream: BinaryIO) -> bytes:
@@ -19,9 +22,13 @@ def read_all(stream: BinaryIO) -> bytes:
     Raise OSError with EFBIG once it is too long for any use, before it fills the memory.
     """
     content = stream.read(_INPUT_BYTES + 1)
-    if len(content) > _INPUT_BYTES:
-        raise OSError(errno.EFBIG, f"it has more than {_INPUT_BYTES >> 20} MiB")
+    _check_size(len(content))
     return content
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > _INPUT_BYTES:
+        raise OSError(errno.EFBIG, f"it has more than {_INPUT_BYTES >> 20} MiB")
 
 
 def read_file(path: str | Path) -> bytes:
@@ -36,19 +43,32 @@ def has_byte_order_mark(content: bytes) -> bool:
     return json.detect_encoding(content) in ("utf-8-sig", "utf-16", "utf-32")
 
 
-def decode_text(content: bytes) -> str:
-    """Return the text in the encoding that its byte order mark names, or else in UTF-8.
+def to_utf8(content: bytes) -> bytes:
+    """Return in UTF-8 the text whose byte order mark names its encoding, or which else is UTF-8 already.
 
-    Raise ValueError with the cause if that fails.
+    It is converted in pieces, because one emoji makes Python keep four bytes for each character of a text.
+    Raise ValueError with the cause if it is no such text, and OSError as read_all() does.
     """
     if b"\0" in content and not has_byte_order_mark(content):
         raise ValueError("it has zero bytes, like UTF-16 without a byte order mark: save it as UTF-8")
     encoding = json.detect_encoding(content)
-    try:
-        return content.decode(encoding)
-    except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        raise ValueError(f"line {line} is not {encoding.removesuffix('-sig').upper()}: save it as UTF-8") from error
+    decoder = codecs.getincrementaldecoder(encoding)()
+    converted = io.BytesIO()
+    for start in range(0, len(content), _PIECE_BYTES):
+        end = min(start + _PIECE_BYTES, len(content))
+        try:
+            converted.write(decoder.decode(content[start:end], final=end == len(content)).encode())
+        except UnicodeDecodeError as error:
+            place = end - len(error.object) + error.start  # The error has the bytes up to the piece's end.
+            line = content.count(b"\n", 0, place) + 1
+            raise ValueError(f"line {line} is not {encoding.removesuffix('-sig').upper()}: save it as UTF-8") from error
+        _check_size(converted.tell())
+    return converted.getvalue()
+
+
+def decode_text(content: bytes) -> str:
+    """Return the text of a small file. Raises the errors of to_utf8()."""
+    return to_utf8(content).decode()
 
 
 def trimmed(text: str) -> str:
@@ -62,6 +82,13 @@ def shortened(text: str, count: int = 60) -> str:
     So a message echoes little of a large input.
     """
     return text if len(text) <= count else f"{text[: count // 2]}…{text[-(count // 2) :]}"
+
+
+def shortened_utf8(content: bytes | memoryview, count: int = 60) -> str:
+    """Do as shortened() with text in UTF-8, of which only the ends are decoded."""
+    end_bytes = 4 * count + 4  # More than `count` characters, even if a cut falls into one.
+    ends = bytes(content[:end_bytes]) + bytes(content[max(end_bytes, len(content) - end_bytes) :])
+    return shortened(ends.decode(errors="ignore"), count)
 
 
 def printable(text: str, *, keep: str = "") -> str:

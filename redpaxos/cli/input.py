@@ -1,54 +1,76 @@
-"""Read a value from an argument or from standard input: as bytes, as text, or as JSON."""
+"""Read a value from an argument or from standard input: as bytes, as text, or as JSON.
 
+Text stays in UTF-8 until its size is checked, because Python's own text takes up to four times as much memory.
+"""
+
+import codecs
 import errno
 import json
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, BinaryIO
 
 import click
 
 from redpaxos.errors import RejectedError
-from redpaxos.text import decode_text, read_all, shortened, trimmed
+from redpaxos.text import read_all, shortened, shortened_utf8, to_utf8, trimmed
 
 # Text is meant as JSON if it begins like JSON, even behind invisible characters or a quote that cmd.exe has left.
 _LIKE_JSON = re.compile(r"""[\s\u200b\ufeff']*[{\["]""")
 # What editors, exports and chats put around JSON: spaces, comments, and the fences of Markdown.
-# Atomic groups, because possessive quantifiers on groups match wrongly before Python 3.11.5.
-_AROUND = (
-    r"(?>(?:[\s\u200b\ufeff]|(?://|#)[^\r\n]*|/\*.*?\*/|<!--.*?-->|(?:```+|~~~+) ?(?i:json[c5]?|[a-z]+(?=\s))?|`)*)"
-)
+_ONE_AROUND = r"[\s\u200b\ufeff]|(?://|#)[^\r\n]*|/\*.*?\*/|<!--.*?-->|(?:```+|~~~+) ?(?i:json[c5]?|[a-z]+(?=\s))?|`"
+# Atomic groups, because possessive quantifiers on groups match wrongly before Python 3.11.5. Each repetition takes
+# memory until its atomic group ends, so the inner group ends after a thousand.
+_AROUND = rf"(?>(?>(?:{_ONE_AROUND}){{1,1000}})*)"
 _WRAPPING = re.compile(_AROUND, re.DOTALL)
-_FIRST_KEY = re.compile(rf'(?>(?:\[{_AROUND})*)\{{{_AROUND}"', re.DOTALL)
+_FIRST_KEY = re.compile(rf'(?>(?:\[{_AROUND}){{0,1000}})\{{{_AROUND}"', re.DOTALL)
+# So much of an input tells whether it is meant as JSON. A longer one is too large for a string anyway.
+_JUDGED_BYTES = 8 * 1024 * 1024
+# So much of a value is parsed to tell that it is JSON, because the parser's objects take up to 50 times as much memory.
+_PARSED_CHARACTERS = 1024 * 1024
+# If a cut falls into a word of JSON, such as `false` or an escape, the parser fails at most this far before the cut.
+_WORD_CHARACTERS = 12
 
 
 def bytes_of(argument: str, standard_input: BinaryIO, *, name: str) -> bytes:
     """Return the bytes of the argument `name`, or those of standard input if the argument is `-`."""
+    with _reading(name):
+        return read_all(standard_input) if argument == "-" else argument.encode(errors="surrogateescape")
+
+
+def utf8_of(argument: str, standard_input: BinaryIO, *, name: str) -> bytes:
+    """Return in UTF-8 the text of the argument `name`, or that of standard input if the argument is `-`.
+
+    Both lose their last line end.
+    """
+    if argument != "-":
+        try:
+            return trimmed(argument).encode()
+        except UnicodeEncodeError as error:
+            raise click.BadParameter(f"{shortened(argument)!a} is not UTF-8", param_hint=name) from error
+    with _reading(name):
+        content = to_utf8(read_all(standard_input))
+    start = 0
+    while content.startswith(codecs.BOM_UTF8, start):
+        start += len(codecs.BOM_UTF8)
+    line_end = next(end for end in (b"\r\n", b"\n", b"\r", b"") if content.endswith(end))
+    return content[start : len(content) - len(line_end)]
+
+
+@contextmanager
+def _reading(name: str) -> Iterator[None]:
+    """Report a failure to read the argument `name` from standard input."""
     from redpaxos.rpc.arguments import SIZE_LIMIT
 
     try:
-        return read_all(standard_input) if argument == "-" else argument.encode(errors="surrogateescape")
+        yield
     except OSError as error:
         if error.errno == errno.EFBIG:
             raise RejectedError(f"standard input is too large: {SIZE_LIMIT}") from error
         raise click.BadParameter(f"cannot read standard input: {error.strerror}", param_hint=name) from error
-
-
-def text_of(argument: str, standard_input: BinaryIO, *, name: str) -> str:
-    """Return the text of the argument `name`, or that of standard input if the argument is `-`.
-
-    Both lose their last line end.
-    """
-    text = argument
-    if argument == "-":
-        try:
-            text = decode_text(bytes_of(argument, standard_input, name=name)).removesuffix("\n")
-        except ValueError as error:
-            raise click.BadParameter(f"cannot read standard input: {error}", param_hint=name) from error
-    try:
-        text.encode()
-    except UnicodeEncodeError as error:
-        raise click.BadParameter(f"{shortened(text)!a} is not UTF-8", param_hint=name) from error
-    return trimmed(text)
+    except ValueError as error:
+        raise click.BadParameter(f"cannot read standard input: {error}", param_hint=name) from error
 
 
 def value_of(argument: str, standard_input: BinaryIO, *, as_string: bool = False) -> Any:
@@ -57,37 +79,45 @@ def value_of(argument: str, standard_input: BinaryIO, *, as_string: bool = False
     Empty text, and text that only looks like JSON, is refused: most often a file is missing, or the shell has removed a
     quote, and the log keeps mistakes for ever.
     """
+    from redpaxos.rpc.arguments import check_size
+
+    content = utf8_of(argument, standard_input, name="VALUE")
+    found = None if as_string else _json_in(content)
+    check_size("value", content if found is None else found)
+    return content.decode() if found is None else found
+
+
+def _json_in(content: bytes) -> Any:
+    """Return the JSON as a msgspec.Raw, or None for other text. Refuse what is empty, or only looks like JSON."""
     import msgspec
 
     from redpaxos.paxos.json_channels import why_not_json
 
-    text = text_of(argument, standard_input, name="VALUE")
-    if as_string:
-        return text
-    if not text.strip():
-        reason = "it is empty: check the file or variable that it comes from, or use --string to send an empty string"
-        raise click.BadParameter(reason, param_hint="VALUE")
     try:
-        return msgspec.json.decode(text, type=msgspec.Raw)
+        return msgspec.json.decode(content, type=msgspec.Raw)
     except RecursionError:
         # The client refuses it with the message for JSON that is nested too deep.
-        return msgspec.Raw(text.encode())
+        return msgspec.Raw(content)
     except msgspec.MsgspecError as error:
+        text = content[:_JUDGED_BYTES].decode(errors="ignore")  # The cut may fall into a character.
+        if not text or text.isspace():
+            advice = "check the file or variable that it comes from, or use --string to send an empty string"
+            raise click.BadParameter(f"it is empty: {advice}", param_hint="VALUE") from error
         if _LIKE_JSON.match(text):
-            cause = why_not_json(text.encode())
+            cause = why_not_json(content)
         elif _is_wrapped_json(text):
             cause = "JSON has no comments and no code fences"
         else:
-            return text
-        reason = f"{shortened(text)} looks like JSON, but is not valid ({cause}); use --string to send it as a string"
-        raise click.BadParameter(reason, param_hint="VALUE") from error
+            return None
+        problem = f"{shortened_utf8(content)} looks like JSON, but is not valid ({cause})"
+        raise click.BadParameter(f"{problem}; use --string to send it as a string", param_hint="VALUE") from error
 
 
 def _is_wrapped_json(text: str) -> bool:
     """Return whether JSON follows a comment or a code fence.
 
     A bracket is not enough, because Markdown and TOML have one there too. So the text has to go on with the first key
-    of an object, or with a whole JSON value that only more wrapping follows.
+    of an object, with a whole JSON value that only more wrapping follows, or with a million characters of a value.
     """
     wrapping = _WRAPPING.match(text)
     start = wrapping.end() if wrapping else 0
@@ -95,8 +125,13 @@ def _is_wrapped_json(text: str) -> bool:
         return False  # No comment or fence comes first.
     if _FIRST_KEY.match(text, start):
         return True
+    parsed = text[start : start + _PARSED_CHARACTERS]
     try:
-        _, end = json.JSONDecoder().raw_decode(text, start)
+        _, length = json.JSONDecoder().raw_decode(parsed)
+    except json.JSONDecodeError as error:
+        is_cut = len(parsed) == _PARSED_CHARACTERS
+        fails_at_end = error.pos >= len(parsed) - _WORD_CHARACTERS or error.msg.startswith("Unterminated")
+        return is_cut and fails_at_end
     except (ValueError, RecursionError):
         return False
-    return _WRAPPING.fullmatch(text, end) is not None
+    return _WRAPPING.fullmatch(text, start + length) is not None

@@ -36,6 +36,8 @@ def check_type(name: str, value: object, kind: Any) -> None:
 
 def to_json(value: Any) -> bytes:
     """Return a value as JSON text; a msgspec.Raw is such a text already. Raises RejectedError if that is impossible."""
+    if isinstance(value, str) and len(value) > _SENT_BYTES:  # Encoding would copy it twice.
+        raise RejectedError(f"the value has more than {len(value)} bytes; {SIZE_LIMIT}")
     try:
         if isinstance(value, Raw):
             text = bytes(value)

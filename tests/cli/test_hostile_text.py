@@ -4,13 +4,16 @@ import io
 import json
 import logging
 import sys
+import tracemalloc
 
 import pytest
 
 from redpaxos.admin.backup.file import BackupFile
+from redpaxos.cli.commands.kv import _parse
 from redpaxos.cli.logs import FoldingHandler
 from redpaxos.cli.output import print_json, print_line, print_raw
 from redpaxos.errors import RejectedError
+from redpaxos.kv import Put
 from redpaxos.rpc.arguments import checked_id, to_json
 from redpaxos.rpc.kv_messages import checked_value
 from tests.cli.conftest import lines_of, said
@@ -48,6 +51,55 @@ def test_an_endless_file_is_refused_while_it_is_read(redpaxos, command):
     result = redpaxos(*command.split(), "/dev/zero")
     assert result.exit_code == 2
     assert "/dev/zero: it has more than 64 MiB" in said(result)
+
+
+EMOJI = "😀".encode()  # One of them makes Python keep four bytes for each character.
+LARGE = {
+    "JSON behind a comment": ("propose -", b"// export\n[", b"[],", b"[]]", 2, "JSON has no comments"),
+    "a string behind a comment": ("decide d -", b'# export\n"', b"xyz", b'"', 2, "JSON has no comments"),
+    "broken JSON": ("propose -", b"[", b"[],", b"]", 2, "looks like JSON"),
+    "JSON": ("propose -", b"[", b"[],", b"[]]", 3, "a value has at most"),
+    "a string": ("propose --string -", EMOJI, b"xyz", b"", 3, "a value has at most"),
+    "many operations": ("kv txn -", b'{"then":[', b"[],", b"[]]}", 2, "at most 128 entries"),
+    "operations behind a comment": ("kv txn -", b'// export\n{"then":[', b"[],", b"[]]}", 2, "not JSON"),
+    "a long operation": ("kv txn -", b'{"then":[["put","k","' + EMOJI, b"xyz", b'"]]}', 3, "a value has at most"),
+    "a plan": ("sim replay --plan FILE", b"[", b"[],", b"]", 2, "is not a plan"),
+    "a configuration": ("status --config FILE", b"a = [", b"[],", b"]", 2, "more than 1 MiB"),
+    "a backup": ("restore FILE", b'["' + EMOJI, b"xyz", b'"]', 3, "is not a backup"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", LARGE)
+def test_a_large_input_is_refused_in_a_few_times_its_size(redpaxos, tmp_path, kind):
+    command, first, repeated, last, code, words = LARGE[kind]
+    content = first + repeated * (10 * MIB) + last + b"\n"
+    (file := tmp_path / "large").write_bytes(content)
+    arguments = [word.replace("FILE", str(file)) for word in command.split()]
+    options = {"input": content, "env": {"REDPAXOS_CLUSTER": "c", "REDPAXOS_REDIS": f"unix://{tmp_path}/none"}}
+    tracemalloc.start()
+    try:
+        result = redpaxos(*arguments, **options)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert (result.exit_code, words in said(result)) == (code, True), said(result)
+    assert peak_bytes < 4 * len(content)
+
+
+def test_a_transaction_with_too_many_words_is_refused_by_their_count(redpaxos):
+    result = redpaxos("kv", "txn", "-", "--cluster", "c", input='{"then":[' + "[]," * 100_001 + "[]]}")
+    assert "over 100000 words, but a list may have at most 128 entries" in said(result)
+
+
+def test_a_string_that_no_cluster_takes_is_refused_before_it_is_encoded():
+    with pytest.raises(RejectedError, match="the value has more than 9437184 bytes"):
+        to_json("x" * 9 * MIB)
+
+
+def test_commas_in_a_value_are_no_words_of_its_transaction():
+    value = '",' * 200_000
+    assert _parse(json.dumps({"then": [["put", "k", value]]}).encode()) == ([], [Put("k", value.encode())], [])
 
 
 def test_a_pipe_without_a_backup_is_refused_by_its_beginning():

@@ -198,3 +198,16 @@ def test_a_value_of_exactly_one_mib_is_accepted(cluster):
     assert "the value has 1048577 bytes, at most 1048576 are allowed" in said(
         cluster("kv", "put", "k", "-", input=b"x" * (2**20 + 1))
     )
+
+
+def test_a_transaction_names_the_reads_that_it_has_left_out(cluster):
+    for number in range(3):
+        cluster("kv", "put", f"wide/{number}", "-", input="x" * 800_000)
+    reads = [["get", "wide/none"], *(["get", f"wide/{number}"] for number in range(3)), ["ls", "wide/"]]
+    lines = cluster("kv", "txn", json.dumps({"then": reads})).stdout.splitlines()
+    cluster("kv", "del", "--prefix", "wide/")
+    assert [line for line in lines[1:] if "xxx" not in line] == [
+        "there is no key wide/none",
+        "left out, because a transaction reads at most 2 MiB: wide/2; read it with kv get",
+        "left out, because a transaction reads at most 2 MiB: the keys that begin with wide/; read them with kv ls",
+    ]

@@ -4,16 +4,25 @@ import base64
 import re
 import sys
 from contextlib import suppress
+from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from redpaxos.cli.commands import client_options, node_option
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.input import bytes_of, text_of
-from redpaxos.cli.options import Cluster, Position, SynonymGroup, Text, output_option, with_cluster
+from redpaxos.cli.input import bytes_of, utf8_of
+from redpaxos.cli.options import (
+    Cluster,
+    Position,
+    SynonymGroup,
+    Text,
+    connect_timeout_option,
+    output_option,
+    with_cluster,
+)
 from redpaxos.cli.output import numbered, print_json, print_line, print_raw, print_result, print_value
-from redpaxos.errors import NotDoneError
+from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.text import has_byte_order_mark, shortened
 
 if TYPE_CHECKING:
@@ -24,8 +33,13 @@ if TYPE_CHECKING:
 _WARNING_SECONDS = 1.0
 # The most entries that each of a transaction's three lists may have.
 _TXN_COUNT = 128
+# A transaction with more words is refused before it is decoded. Three full lists have about 2,000.
+_TXN_WORD_COUNT = 100_000
+# A larger value or transaction is not decoded either. It is twice as much as any cluster takes.
+_INPUT_BYTES = 16 * 1024 * 1024
 # A condition's number is below this in size, so that it fits the 64 bits that a message has for it.
 _NUMBER_LIMIT = 2**62
+_BEYOND_LIMIT = "because a transaction reads at most 2 MiB"
 _TXN_HELP = """Execute one list of operations if all conditions hold, and another list if not, in one atomic step.
 
 TRANSACTION is JSON. Use - to read it from standard input:
@@ -40,7 +54,8 @@ A condition compares a key's value (text), revision or version (the number of wr
 
 The operations are put KEY VALUE, append PREFIX VALUE (which writes to a new key made of PREFIX and the revision), get
 KEY, delete KEY, delete-prefix PREFIX and ls PREFIX. A put or append may end with a time to live in seconds: ["put",
-"cart/7", "42", {"ttl": 60}]. Each list has at most 128 entries. Exits with 3 if a condition did not hold.
+"cart/7", "42", {"ttl": 60}]. Each list has at most 128 entries. A transaction reads at most 2 MiB, and names the
+reads that it has left out. Exits with 3 if a condition did not hold.
 """
 
 _node_option = click.option(
@@ -206,7 +221,7 @@ def delete(*, key: str, prefix: bool, previous: bool, cluster: Cluster, timeout:
 @client_options()
 def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) -> int:
     """Run `kv txn`. Its help text is _TXN_HELP."""
-    conditions, then, otherwise = _parse(text_of(transaction, sys.stdin.buffer, name="TRANSACTION"))
+    conditions, then, otherwise = _parse(utf8_of(transaction, sys.stdin.buffer, name="TRANSACTION"))
     with cluster.connect() as client:
         branch = client.kv.txn(conditions, then, otherwise, timeout=timeout)
     _print_branch(branch, then if branch.succeeded else otherwise, as_json=as_json)
@@ -227,6 +242,7 @@ def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) ->
 )
 @node_option
 @with_cluster
+@connect_timeout_option
 @output_option
 def watch(*, prefix: str, from_revision: int | None, node: str, cluster: Cluster, as_json: bool) -> None:
     """Print every change to keys that begin with PREFIX, in order and exactly once.
@@ -265,6 +281,8 @@ def _bytes_of(value: str) -> bytes:
         )
     if value != "-":
         return content.removesuffix(b"\r")  # The shell's "$(cat FILE)" removes only a part of a Windows line end.
+    if len(content) > _INPUT_BYTES:  # It is refused anyway, and decoding would take four times as much memory.
+        return content
     return re.sub(rb"\r?\n\Z", b"", content) if _is_text(content) else content
 
 
@@ -276,15 +294,16 @@ def _is_text(value: bytes) -> bool:
     return True
 
 
-def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation]]":
+def _parse(text: bytes) -> "tuple[list[Condition], list[Operation], list[Operation]]":
     """Return a transaction's conditions, its operations if they hold, and its operations if not."""
     import msgspec
 
     from redpaxos.paxos.json_channels import why_not_json
 
     try:
-        if not text.strip():
+        if not text or text.isspace():
             raise ValueError("it is empty: check the file or variable that it comes from")
+        _check_extent(text)
         found = msgspec.json.decode(text, type=dict[str, list[list[str | int | dict[str, float]]]])
         if unknown := set(found) - {"if", "then", "else"}:
             raise ValueError(f"unknown key {shortened(', '.join(sorted(unknown)))}: the keys are if, then and else")
@@ -298,10 +317,27 @@ def _parse(text: str) -> "tuple[list[Condition], list[Operation], list[Operation
     except (msgspec.MsgspecError, RecursionError) as error:
         shape = "expected a JSON object whose if, then and else are lists of lists of words"
         # This is empty for valid JSON, whose shape must then be the fault.
-        syntax = why_not_json(text.encode())
+        syntax = why_not_json(text)
         raise click.BadParameter(f"not JSON: {syntax}" if syntax else shape, param_hint="TRANSACTION") from error
     except (ValueError, TypeError) as error:
         raise click.BadParameter(str(error), param_hint="TRANSACTION") from error
+
+
+def _check_extent(text: bytes) -> None:
+    """Refuse a transaction that would fill the memory if it were decoded."""
+    import msgspec
+
+    from redpaxos.paxos.json_channels import outside_strings
+    from redpaxos.rpc.arguments import SIZE_LIMIT
+
+    msgspec.json.decode(text, type=msgspec.Raw)  # This checks the syntax, and builds nothing.
+    comma_counts = accumulate(piece.count(b",") for piece in outside_strings(text))
+    if any(count > _TXN_WORD_COUNT for count in comma_counts):
+        raise ValueError(f"it has over {_TXN_WORD_COUNT} words, but a list may have at most {_TXN_COUNT} entries")
+    # An escape of six bytes may stand for one.
+    escape_count = text.count(rb"\u") - text.count(rb"\\u")
+    if len(text) - 5 * escape_count > _INPUT_BYTES:
+        raise RejectedError(f"the transaction has {len(text)} bytes; {SIZE_LIMIT}")
 
 
 def _condition(*words: Any) -> "Condition":
@@ -403,6 +439,10 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
         case _:
             key = plain.key
     match operation, result:
+        case Range(), Found(items=(), more=True):
+            print_line(f"left out, {_BEYOND_LIMIT}: the keys that begin with {key}; read them with kv ls")
+        case _, Found(items=(), more=True):
+            print_line(f"left out, {_BEYOND_LIMIT}: {key}; read it with kv get")
         case Range(), Found(items=()):
             print_line(f"no key begins with {key}")
         case _, Found(items=()):
