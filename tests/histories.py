@@ -291,16 +291,14 @@ class _RecordedClient(Client):
             self._saw(f"{DECREE}/{name}", ("query",), label_of(decision.id, decision.json), invoked)
         return decision
 
-    def entries(
-        self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = 10.0
-    ) -> Iterator[Entry]:
+    def entries(self, from_revision: int = 1, *, timeout: float = 10.0, **options: Any) -> Iterator[Entry]:
         invoked, seen = time.monotonic_ns(), []
         try:
-            for entry in super().entries(from_revision, follow=follow, node=node, timeout=timeout):
+            for entry in super().entries(from_revision, timeout=timeout, **options):
                 seen.append(label_of(entry.id, entry.value))
                 yield entry
         finally:
-            # A node may be behind: that there was no more says nothing.
+            # Without a quorum a node may be behind: that there was no more says nothing.
             if seen:
                 self._saw(LOG, ("read", from_revision, len(seen)), tuple(seen), invoked)
 

@@ -257,42 +257,66 @@ class Client:
         return self.carry_out(checked(check_decree, name), secrets.token_hex(16), command=None, timeout=timeout)
 
     def log(
-        self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT
+        self,
+        from_revision: int = 1,
+        *,
+        follow: bool = False,
+        node: str = "",
+        needs_quorum: bool = False,
+        timeout: float = CLIENT_TIMEOUT,
     ) -> Iterator[Decision]:
         """Yield the log from a revision on, in order, with nothing missing and nothing twice.
 
+        - It yields every value that was chosen before the reading began, because a quorum confirms the end.
+        - If no quorum does so within `timeout` seconds (at most 10), it yields what one node has, and logs a warning.
+          With `needs_quorum` it raises NotDoneError instead of the warning.
         - With `follow`, it waits for further entries, for ever.
-        - With `node`, it reads from this node, which may lag behind. Otherwise it reads from any node that has every
-          revision which this client knows of.
+        - With `node`, it reads from this node, which may lag behind. Only `needs_quorum` then asks a quorum.
 
         Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for
-        `timeout` seconds no node answers, or the one that answers lags behind.
+        `timeout` seconds no node answers, or the one that answers lacks a revision which this client knows of.
         """
-        for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout):
+        for entry in self.entries(from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=timeout):
             yield to_decision(entry, mine=False)
 
     def entries(
-        self, from_revision: int = 1, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT
+        self,
+        from_revision: int = 1,
+        *,
+        follow: bool = False,
+        node: str = "",
+        needs_quorum: bool = False,
+        timeout: float = CLIENT_TIMEOUT,
     ) -> Iterator[Entry]:
         """Yield the log as log() does, but each value as the JSON text that was proposed."""
         # A generator of its own keeps a reference to the client, which would otherwise be closed during the reading.
         seconds = self._thread.seconds(timeout)
-        yield from self._log_reader.entries(from_revision, follow=follow, node=node, timeout=seconds)
+        yield from self._log_reader.entries(
+            from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds
+        )
 
     def slots(
-        self, from_slot: int = 0, *, follow: bool = False, node: str = "", timeout: float = CLIENT_TIMEOUT
+        self,
+        from_slot: int = 0,
+        *,
+        follow: bool = False,
+        node: str = "",
+        needs_quorum: bool = False,
+        timeout: float = CLIENT_TIMEOUT,
     ) -> Iterator[LoggedSlot]:
         """Yield every slot that is still kept, from a slot on.
 
-        The slots have the log, and recent operations on the key-value store and other machines. With `node` it reads
-        from this node, otherwise from any. With `follow` it waits for further slots, for ever. Raises RejectedError if
-        the slot is below 0, and NotDoneError if no node answers for `timeout` seconds.
+        The slots have the log, and recent operations on the key-value store and other machines. The other arguments
+        and the end are as in log(). Raises RejectedError if the slot is below 0, and NotDoneError as log() does.
         """
-        yield from self._log_reader.slots(from_slot, follow=follow, node=node, timeout=self._thread.seconds(timeout))
+        seconds = self._thread.seconds(timeout)
+        yield from self._log_reader.slots(
+            from_slot, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds
+        )
 
-    def end_slot(self, *, node: str = "", timeout: float = CLIENT_TIMEOUT) -> int:
-        """Return the first slot that `node`, or any node, has not executed yet. Raises NotDoneError as slots() does."""
-        return self._log_reader.end_slot(node=node, timeout=self._thread.seconds(timeout))
+    def end_slot(self, *, node: str = "", needs_quorum: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
+        """Return the first slot that the cluster, or `node`, has not executed yet. Warns and raises as log() does."""
+        return self._log_reader.end_slot(node=node, needs_quorum=needs_quorum, timeout=self._thread.seconds(timeout))
 
     def learned(self, name: str, *, timeout: float = 0.0) -> Decision | None:
         """Return the value of a decree as one learner knows it, or None if it learns none within `timeout` seconds.
@@ -302,12 +326,14 @@ class Client:
         entry = self._log_reader.learned(checked(check_decree, name), timeout)
         return to_decision(entry, mine=False) if entry is not None else None
 
-    def end_revision(self, *, node: str = "", timeout: float = CLIENT_TIMEOUT) -> int:
-        """Return the revision of the next entry to come, as `node`, or any node, knows it.
+    def end_revision(self, *, node: str = "", needs_quorum: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
+        """Return the revision of the next entry to come, as a quorum confirms it, or as `node` knows it.
 
-        Raises NotDoneError as log() does.
+        Warns and raises as log() does.
         """
-        return self._log_reader.end_revision(node=node, timeout=self._thread.seconds(timeout))
+        return self._log_reader.end_revision(
+            node=node, needs_quorum=needs_quorum, timeout=self._thread.seconds(timeout)
+        )
 
     def transfer_lead(self, node: str, *, timeout: float = CLIENT_TIMEOUT) -> None:
         """Make a node the leader of the log, and return once it leads.
@@ -341,9 +367,11 @@ class Client:
 
     # ---- letting go --------------------------------------------------------------------------------------------------
 
-    def first_revision(self, *, node: str = "", timeout: float = CLIENT_TIMEOUT) -> int:
-        """Return the revision at which the log begins: 1 unless it is trimmed. Raises NotDoneError as log() does."""
-        return self._log_reader.first_revision(node=node, timeout=self._thread.seconds(timeout))
+    def first_revision(self, *, node: str = "", needs_quorum: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
+        """Return the revision at which the log begins: 1 unless it is trimmed. Warns and raises as log() does."""
+        return self._log_reader.first_revision(
+            node=node, needs_quorum=needs_quorum, timeout=self._thread.seconds(timeout)
+        )
 
     def trim(self, before: int, *, timeout: float = CLIENT_TIMEOUT) -> int:
         """Forget the values of the entries below a revision, on every node and for good. Return where the log begins.

@@ -93,6 +93,7 @@ class Connection:
         self.cluster_id = ""  # The only cluster that the client trusts, once it was given or has heard an id.
         self.other_cluster: ForeignCluster | None = None  # None as soon as the client's own cluster answers.
         self.seen_slot = 0  # Every answer that this client got, in any session, reflects slots below this one only.
+        self.heard_incarnation = ("", 0)  # The store and the incarnation that sent the frame which listeners now get.
         self.refused: Counter[str] = Counter()  # The number of refused frames, by kind.
         self.last_error = ""  # Why the last frame could not be sent; empty if it was sent.
         self._transport = transport
@@ -242,6 +243,7 @@ class Connection:
             first_heard_at = self.loop.now if self.other_cluster is None else self.other_cluster.first_heard_at
             self.other_cluster = ForeignCluster(first_heard_at, printable(envelope.cluster_id))
             return
+        self.heard_incarnation = (envelope.store_id, envelope.incarnation)
         for letter in envelope.letters:
             topic = topic_of(letter.group, letter.message)
             for listener in tuple(self._listeners.get(topic, ())):  # A copy, because a listener may stop listening.

@@ -1,11 +1,18 @@
-"""Read the log page by page, from any node that has everything that this client was told of.
+"""Read the log page by page, up to an end that a quorum confirms.
+
+Any node gives the pages, and it may be behind. So a reader that has reached that node's end asks for the *confirmed
+end*: where the log ends at a node that has just answered a linearizable read. The reader goes on until it is there. If
+no quorum confirms an end, the reader logs a warning and stops at the node's end, so that a lone survivor can be read.
 
 A *slot* is one place in the log as Paxos fills it, and may hold several actions. An *entry* is one value that a user
 has proposed, and *revisions* number the entries. `told_revision` is the highest revision that this client has seen.
 """
 
+import logging
+import math
 import secrets
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 
 from msgspec import Struct
 
@@ -13,7 +20,7 @@ from redpaxos.errors import NotDoneError, RejectedError, TrimmedError
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.log import ChosenSlot, ReadSlots, SlotsPage
+from redpaxos.paxos.messages.log import ChosenSlot, LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import (
@@ -27,12 +34,22 @@ from redpaxos.paxos.values import (
     Operations,
 )
 from redpaxos.rpc.arguments import check_type
+from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.reads import PAGE_SECONDS
 from redpaxos.rpc.thread import ClientThread
 
+log = logging.getLogger("redpaxos.log")
+
 _FOLLOW_SECONDS = 0.2
 """How often a reader that follows the slots asks for new ones."""
+_BEHIND_SECONDS = 0.25
+"""How long a reader waits for a node that is behind, before it goes to the leader."""
+_QUIET_SECONDS = 5.0
+"""A follower that gets nothing for this long has the end confirmed again, because its node may be cut off."""
+_QUORUM_SECONDS = 10.0
+"""The longest wait for a quorum, of a read that can do without one."""
+_NO_QUORUM = "no quorum could confirm the end of the log"
 
 LoggedAction = OpenSession | Operations | CloseSession | ExpireSession | DigestRequest | MajorityDigest
 """An action that gives no entry: a step in the life of a session, or a comparison of the replicas' states."""
@@ -66,22 +83,61 @@ def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
     return LoggedSlot(slot, (chosen.ballot.round, chosen.ballot.node), actions)
 
 
+class _End:
+    """How far one read has to go, in revisions or in slots."""
+
+    def __init__(self, confirm: Callable[[], int | None]) -> None:
+        self.position = 0  # The read is complete when it has everything below.
+        self._confirm = confirm
+        self._due = -math.inf  # When to ask a quorum next.
+        self._has_warned = False
+
+    def note_progress(self) -> None:
+        """Put off the next confirmation, but not the first: a node that gives news is not cut off."""
+        if self._due != -math.inf:
+            self._due = time.monotonic() + _QUIET_SECONDS
+
+    def confirm_if_due(self) -> bool:
+        """Ask a quorum for the end, unless that was done lately. Return whether it was asked."""
+        if time.monotonic() < self._due:
+            return False
+        position = self._confirm()
+        if position is not None:
+            self.position = position
+        elif not self._has_warned:  # A follower warns once for each loss of the quorum.
+            _warn()
+        self._has_warned = position is None
+        self._due = time.monotonic() + _QUIET_SECONDS
+        return True
+
+
+def _warn() -> None:
+    log.warning("%s, so later values may be missing: redpaxos status shows which nodes are down", _NO_QUORUM)
+
+
 class LogReader:
-    """Reads the log for callers, which may share it."""
+    """Reads the log for callers, which may share it.
+
+    A caller that names a `node` gets that node's view, unless it also `needs_quorum`.
+    """
 
     def __init__(self, thread: ClientThread) -> None:
         self._thread = thread
         self._reads = thread.engine.reads
         self.trimmed_end = 1  # This client has trimmed the log up to here. Some nodes may not know it yet.
+        self._unconfirmed_at = -math.inf  # When a read last gave up on a quorum, unless one has answered since.
 
-    def entries(self, from_revision: int, *, follow: bool, node: str, timeout: float) -> Iterator[Entry]:
+    def entries(
+        self, from_revision: int, *, follow: bool, node: str, needs_quorum: bool, timeout: float
+    ) -> Iterator[Entry]:
         """Yield the entries from a revision on, as Client.entries() does."""
         check_type("from_revision", from_revision, int)
         if not 1 <= from_revision < END_SLOT:
             raise RejectedError(f"revisions go from 1 to {END_SLOT - 1}, found {from_revision}")
         if from_revision < self.trimmed_end:
-            raise TrimmedError(self.first_revision(node=node, timeout=timeout))
+            raise TrimmedError(self.first_revision(node=node, needs_quorum=needs_quorum, timeout=timeout))
         revision = from_revision
+        end = self._end(ReadLog(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
         # One number for all questions that wait, so that a node that is asked again answers once.
         waiting = secrets.randbits(60)
         budget = TimeBudget(timeout)
@@ -91,55 +147,85 @@ class LogReader:
             for entry in page.entries:
                 yield entry
                 revision = entry.revision + 1
-            # A node is behind if it lacks a revision that this client was told of. A node that the caller has named
-            # never counts as behind, because the caller wants that node's view.
-            is_behind = not node and page.end_revision <= self._reads.told_revision
-            # The time limit runs only while the nodes are behind and give nothing.
-            if page.entries or not is_behind:
+            if page.entries:
+                end.note_progress()
                 budget.renew()
-            if revision >= page.end_revision:  # All that this node has is read.
-                if not is_behind and not follow:
+            is_at_end = revision >= page.end_revision  # All that this node has is read.
+            # A node that is known to be behind has to catch up first, so that both waits do not add up.
+            seems_complete = is_at_end and page.end_revision >= self._wanted_end(end, node)
+            if seems_complete and end.confirm_if_due():
+                budget.renew()
+            wanted_end = self._wanted_end(end, node)
+            is_behind = page.end_revision < wanted_end
+            # The time limit runs only while the nodes are behind and give nothing.
+            if not is_behind:
+                budget.renew()
+            question = ReadLog(waiting, revision, waits=True)
+            if is_at_end and not is_behind:
+                if not follow:
                     return
-                question = ReadLog(waiting, max(revision, page.end_revision), waits=True)
-                self._await_entries(source, question, budget if is_behind else None)
+                self._thread.run(self._reads.await_page, source, LOG, question, PAGE_SECONDS)
+            elif is_at_end:
+                self._await_revision(source, question, wanted_end - 1, budget)
             # After a node that is behind, the next read gets the rest of the budget, but at least the time for a page.
             seconds = max(budget.left, min(timeout, PAGE_SECONDS)) if is_behind else timeout
 
-    def _await_entries(self, source: str, question: ReadLog, budget: TimeBudget | None) -> None:
-        """Wait a moment for the node to get further entries.
+    def _await_revision(self, source: str, question: ReadLog, wanted: int, budget: TimeBudget) -> None:
+        """Wait a moment for a node that is behind to get further entries, and else turn to the leader.
 
-        A `budget` means that the node is behind. If such a node gets no entry, the client reads elsewhere next, and
-        raises NotDoneError once the budget is used up.
+        Raises NotDoneError once the budget is used up.
         """
-        left = PAGE_SECONDS if budget is None else budget.left
-        page = self._thread.run(self._reads.await_page, source, LOG, question, min(left, PAGE_SECONDS))
-        if page is not None or budget is None:
-            return
-        self._thread.post(self._reads.leave, source)  # So the next read looks for another node.
+        left = budget.left
+        page = self._thread.run(self._reads.await_page, source, LOG, question, min(left / 2, _BEHIND_SECONDS))
+        if page is None:
+            self._give_up_on(source, f"revision {wanted}", left, budget)
+
+    def _give_up_on(self, source: str, missing: str, left: float, budget: TimeBudget) -> None:
+        """Read at the leader from now on. Raises NotDoneError if no time is `left` for that."""
+        self._thread.run(self._reads.leave_for_leader, source)
         if not left:
-            problem = f"node {source} has not learned revision {self._reads.told_revision} within {budget.timeout} s"
+            problem = f"node {source} has not learned {missing} within {budget.timeout} s"
             raise NotDoneError(f"{problem}, though another node has; try again")
 
-    def slots(self, from_slot: int, *, follow: bool, node: str, timeout: float) -> Iterator[LoggedSlot]:
+    def slots(
+        self, from_slot: int, *, follow: bool, node: str, needs_quorum: bool, timeout: float
+    ) -> Iterator[LoggedSlot]:
         """Yield the contents of the slots from this one on, as Client.slots() does."""
         check_type("from_slot", from_slot, int)
         if not 0 <= from_slot < END_SLOT:
             raise RejectedError(f"slots go from 0 to {END_SLOT - 1}, found {from_slot}")
         slot = from_slot
+        end = self._end(ReadSlots(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
+        budget = TimeBudget(timeout)
         while True:
-            page = self._slots(slot, node, timeout)
+            source, page = self._slots(slot, node, timeout)
+            first_slot = slot
             # This numbers the page's slots, skips the truncated ones, and returns where the next page begins.
             found, slot = assign_slots(slot, page.slots, page.truncated_slots)
             yield from (logged_slot(number, chosen) for number, chosen in found)
-            if slot >= page.end_slot:
+            if slot > first_slot:
+                end.note_progress()
+                budget.renew()
+            if slot < page.end_slot:
+                continue
+            if slot >= end.position and end.confirm_if_due():
+                budget.renew()
+            if slot >= end.position:
                 if not follow:
                     return
                 self._thread.pause(_FOLLOW_SECONDS)
+                budget.renew()
+            elif slot == first_slot:  # The node is behind, and has given nothing.
+                self._give_up_on(source, f"slot {end.position - 1}", budget.left, budget)
+                self._thread.pause(PAUSE_SECONDS)
 
-    def end_slot(self, *, node: str, timeout: float) -> int:
-        """Return the first slot that the node has not executed."""
+    def end_slot(self, *, node: str, needs_quorum: bool, timeout: float) -> int:
+        """Return the first slot that is not executed yet, as Client.end_slot() does."""
         # No slot is that high, so the page is empty and tells only the end.
-        return self._slots(END_SLOT, node, timeout).end_slot
+        _, page = self._slots(END_SLOT, node, timeout)
+        end = self._end(ReadSlots(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
+        end.confirm_if_due()
+        return max(page.end_slot, end.position)
 
     def learned(self, group: str, timeout: float) -> Entry | None:
         """Return the decision of a decree's group as one node knows it, or None if none comes in `timeout` seconds."""
@@ -156,23 +242,63 @@ class LogReader:
                 return None
             self._thread.run(self._reads.await_page, source, group, waiting, min(left, PAGE_SECONDS))
 
-    def first_revision(self, *, node: str, timeout: float) -> int:
+    def first_revision(self, *, node: str, needs_quorum: bool, timeout: float) -> int:
         """Return the first revision that is not trimmed."""
+        first = self.trimmed_end
         try:
             # Only the error matters: a trimmed log refuses revision 1, and says where it begins.
             self._entries(LOG, revision=1, node=node, timeout=timeout)
         except TrimmedError as error:
-            return max(error.first_revision, self.trimmed_end)
-        return self.trimmed_end
+            first = max(error.first_revision, first)
+        if node and not needs_quorum:
+            return first
+        # A node that is behind may not know of the latest trim.
+        match self._confirmed(ReadLog(0, first), node, timeout, needs_quorum=needs_quorum):
+            case LogStart(first_revision=confirmed):
+                return confirmed
+            case None:
+                _warn()
+        return first
 
-    def end_revision(self, *, node: str, timeout: float) -> int:
-        """Return the first revision that does not exist yet, as `node` knows it.
-
-        Without `node`, any node answers, and the revisions that this client was told of count too.
-        """
+    def end_revision(self, *, node: str, needs_quorum: bool, timeout: float) -> int:
+        """Return the first revision that does not exist yet, as Client.end_revision() does."""
         # No revision is that high, so the page is empty and tells only the end.
         _, page = self._entries(LOG, END_SLOT, node, timeout)
-        return page.end_revision if node else max(page.end_revision, self._reads.told_revision + 1)
+        end = self._end(ReadLog(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
+        end.confirm_if_due()
+        return max(page.end_revision, self._wanted_end(end, node))
+
+    def _wanted_end(self, end: _End, node: str) -> int:
+        """Return the revision that a read has to reach. What this client was told counts, unless it names a node."""
+        return end.position if node else max(end.position, self._reads.told_revision + 1)
+
+    def _end(self, question: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool) -> _End:
+        """Return the end of a new read, in the unit of the question. No quorum is asked yet."""
+
+        def confirm() -> int | None:
+            if node and not needs_quorum:
+                return 0  # One node's view ends where that node's log does.
+            page = self._confirmed(question, node, timeout, needs_quorum=needs_quorum)
+            if page is None:
+                return None
+            return page.end_slot if isinstance(page, SlotsPage) else page.end_revision
+
+        return _End(confirm)
+
+    def _confirmed(
+        self, question: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool
+    ) -> LogPage | SlotsPage | LogStart | None:
+        """Return the answer of a node that a quorum confirms, or None. With `needs_quorum`, raise NotDoneError."""
+        seconds = timeout
+        if not needs_quorum:
+            # A program that reads a lone survivor again and again waits long only the first time.
+            has_just_waited = time.monotonic() - self._unconfirmed_at < _QUORUM_SECONDS
+            seconds = min(timeout, PAGE_SECONDS if has_just_waited else _QUORUM_SECONDS)
+        page = self._thread.run(self._reads.confirmed_page, question, node, seconds)
+        self._unconfirmed_at = time.monotonic() if page is None else -math.inf
+        if page is None and needs_quorum:
+            raise NotDoneError(f"{_NO_QUORUM} within {timeout} s: redpaxos status shows which nodes are down")
+        return page
 
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:
         """Return the node that has answered, and its page of the group's entries from this revision on."""
@@ -181,9 +307,8 @@ class LogReader:
         question = ReadLog(secrets.randbits(60), revision)
         return self._thread.run(self._reads.read_page, group, question, LogPage, node, timeout)
 
-    def _slots(self, slot: int, node: str, timeout: float) -> SlotsPage:
-        """Return a page of the log's slots from this one on."""
+    def _slots(self, slot: int, node: str, timeout: float) -> tuple[str, SlotsPage]:
+        """Return the node that has answered, and its page of the log's slots from this one on."""
         check_type("node", node or "", str)
         question = ReadSlots(secrets.randbits(60), slot)
-        _, page = self._thread.run(lambda: self._reads.read_page(LOG, question, SlotsPage, node, timeout))
-        return page
+        return self._thread.run(lambda: self._reads.read_page(LOG, question, SlotsPage, node, timeout))

@@ -7,8 +7,11 @@ A read changes nothing, so the client may repeat it at any node, and its outcome
 import math
 from typing import Literal, TypeVar
 
+from msgspec.structs import replace
+
 from redpaxos.errors import ForgottenError, NotDoneError, RejectedError, TrimmedError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Range, encode
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.log import LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.reads import Answer, Read
@@ -36,6 +39,8 @@ _FIRST_PAUSE_SECONDS = 0.02
 _LAST_PAUSE_SECONDS = 2.0
 _WATCH_SECONDS = 2.0
 """How long a watch waits for one node. A node answers sooner than this, even if nothing has changed."""
+_NO_KEYS = encode(Range("", limit=0))
+"""The cheapest question, for a read that matters only because a quorum confirms it. Every release answers it."""
 
 
 class Reads:
@@ -162,7 +167,7 @@ class Reads:
     async def read_page(
         self, group: str, question: ReadLog | ReadSlots, kind: type[Page], node: str, timeout: float
     ) -> tuple[str, Page]:
-        """Return a page of the log, and the node that sent it: the named one, or any.
+        """Return a page of the log, and the node that sent it: the named one, or any. That node may be behind.
 
         Raises NotDoneError if none answers.
         """
@@ -174,6 +179,60 @@ class Reads:
                 return source, page
             self.leave(source)
         raise self._silence(f"node {node}" if node else "any node with the log", timeout)
+
+    async def confirmed_page(
+        self, question: ReadLog | ReadSlots, node: str, timeout: float
+    ) -> LogPage | SlotsPage | LogStart | None:
+        """Return the answer of a node that has executed every slot that was chosen before this call.
+
+        That node is the named one, or the leader. Returns None if no quorum confirms it in time.
+        """
+        loop = self._loop
+        deadline = loop.now + timeout
+        node = node or self._only_node
+        patience = _FIRST_PATIENCE_SECONDS
+        while loop.now < deadline:
+            leader = None
+            if not node:
+                leader = self._leaders.leader or await self._leaders.find(leads, deadline)
+            # A search that finds no leader has used up the time, so nothing is sent in that case.
+            target = leader.node if leader is not None else node
+            page = await self._page_after_read(target, question, patience, deadline)
+            if isinstance(page, LogPage | SlotsPage | LogStart):
+                return page
+            self._leaders.doubt(leader)
+            await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
+            patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
+        if self._connection.other_cluster is not None:
+            raise self._silence("a quorum", timeout)
+        return None
+
+    async def _page_after_read(
+        self, node: str, question: ReadLog | ReadSlots, patience: float, deadline: float
+    ) -> WireMessage | None:
+        """Ask one node once for a linearizable read, and then for the page. Return None if either fails."""
+        connection = self._connection
+        incarnations = []
+
+        def note_incarnation(*_: object) -> bool:
+            incarnations.append(connection.heard_incarnation)
+            return True
+
+        async def ask(message: WireMessage) -> WireMessage | None:
+            until = min(deadline, self._loop.now + patience)
+            heard = await connection.ask(node, message, until, accept=note_incarnation)
+            return heard[1] if heard is not None else None
+
+        answer = await ask(Read(next(connection.numbers), KEY_VALUE, _NO_KEYS, linearizable=True))
+        # A node without a key-value store says so in the body, but also only after the quorum's confirmation.
+        is_confirmed = isinstance(answer, Answer) and (answer.known or bool(answer.body))
+        if not is_confirmed:
+            return None
+        # With a number of its own, the question cannot get a late answer to an earlier try.
+        page = await ask(replace(question, number=next(connection.numbers)))
+        # Learned slots are not synced, so a node that has restarted between its two answers may have lost some.
+        has_restarted = incarnations[0] != incarnations[-1]
+        return None if has_restarted else page
 
     async def await_page(
         self, node: str, group: str, question: ReadLog | ReadSlots, timeout: float
@@ -191,9 +250,14 @@ class Reads:
                 return page
 
     def leave(self, node: str) -> None:
-        """Let the next read look for a node again, because this one is silent or stays behind."""
+        """Let the next read look for a node again, because this one has not helped."""
         if self._any_node == node:
             self._any_node = ""
+
+    async def leave_for_leader(self, node: str) -> None:
+        """Let the next reads go to the leader, because this node stays behind, and may again be the first to answer."""
+        self.leave(node)
+        await self._find_any(self._loop.now + SEARCH_SECONDS, prefers_leader=True)
 
     async def _find_any(self, deadline: float, *, prefers_leader: bool = False) -> str:
         """Return the node for reads that need no leader; empty if no node has answered by the deadline.

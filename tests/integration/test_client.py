@@ -17,6 +17,7 @@ from redpaxos.decisions import Decision
 from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import CompareAndSet, Condition, Put, Subject, Written
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
 from redpaxos.paxos.values import Entry
 from redpaxos.textbook import Acceptor, Learner, Proposer, memory_network
@@ -245,6 +246,8 @@ def test_the_timeout_for_a_node_that_is_behind_starts_when_it_falls_behind(monke
     ended, passed_seconds, asked = 2, 0.0, threading.Event()
 
     def answer(message: WireMessage) -> WireMessage | None:
+        if isinstance(message, Read):
+            return Answer(message.number, known=True, body=b"")
         if not isinstance(message, ReadLog):
             return None
         entries = tuple(

@@ -38,3 +38,17 @@ def test_a_cluster_that_was_founded_with_a_member_of_release_4_turns_after_its_f
         eventually(lambda: Health(client.status()).release_line() == waiting)
         assert client.propose("first", timeout=20).slot == 0
         eventually(lambda: cluster_releases(client) == [RELEASE] * 6)
+
+
+@pytest.mark.slow
+def test_a_node_of_release_4_confirms_the_end_of_the_log(redis_server, tmp_path, releases):
+    """Starts a node of release 4, which takes seconds."""
+    with Cluster(redis_server, tmp_path, name="old-end") as cluster, cluster.client() as writer:
+        cluster.start("n1", release=releases[4])
+        for node in ("n2", "n3"):
+            cluster.start(node, roles="acceptor,learner")
+        placed = writer.propose("first", timeout=60)
+        with cluster.client() as reader:
+            for node in ("", "n2"):
+                assert [entry.value for entry in reader.log(node=node, needs_quorum=True, timeout=30)] == ["first"]
+                assert reader.end_slot(node=node, needs_quorum=True, timeout=30) > placed.slot

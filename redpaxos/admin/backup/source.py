@@ -21,8 +21,10 @@ from redpaxos.admin.backup.saving import KEEP_ADVICE, State, has_content, save
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import ForgottenError, NotDoneError, RejectedError
+from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.messages.backups import BackupPage, LoadLog, ReadBackup, ReadDecrees
+from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
 from redpaxos.rpc.forgetting import list_decrees
 
 ATTEMPT_SECONDS = 1.0
@@ -58,8 +60,13 @@ class Source(State):
         report = self._choose_node()
         # Without a quorum, the votes of the node's acceptor add decrees. One that is not admitted has cast none.
         self._has_acceptor = "acceptor" in report.actors and not report.awaits_admission
-        has_quorum = self._is_current(report.node, needs_quorum=needs_quorum)
-        super().__init__(report.node, client.cluster_id, has_quorum=has_quorum)
+        end_slot = self._confirmed_end(report.node)
+        if end_slot is None and needs_quorum:
+            raise NotDoneError(f"no quorum answered within {timeout} s: redpaxos status shows which nodes do not")
+        super().__init__(report.node, client.cluster_id, has_quorum=end_slot is not None)
+        # Learned slots are not synced, so a node that has restarted since the confirmation may have lost some.
+        if end_slot is not None and self.moment.slot < end_slot:
+            raise NotDoneError(f"node {self.node} has restarted, and lacks slot {end_slot - 1}: try again")
 
     def _ask(self, request: ReadBackup) -> BackupPage:
         return ask(self._client, self.node, request, self._timeout)
@@ -87,18 +94,11 @@ class Source(State):
                 why = thread_of(self._client).why_silent()
                 raise NotDoneError(f"no node that has the data answered within {self._timeout} s: {why}")
 
-    def _is_current(self, node: str, *, needs_quorum: bool) -> bool:
-        """Return whether a quorum confirms that the node has executed every write that is done."""
-        try:
-            # A linearizable read at this node, of no keys, succeeds only once the node is current.
-            self._client.kv.ls(limit=0, node=node, timeout=self._timeout)
-        except NotDoneError as error:
-            if needs_quorum:
-                raise NotDoneError(
-                    f"no quorum answered within {self._timeout} s: redpaxos status shows which nodes do not"
-                ) from error
-            return False
-        return True
+    def _confirmed_end(self, node: str) -> int | None:
+        """Return the node's next slot once a quorum confirms that it has every write that is done; else None."""
+        thread = thread_of(self._client)
+        page = thread.run(thread.engine.reads.confirmed_page, ReadSlots(0, END_SLOT), node, self._timeout)
+        return page.end_slot if isinstance(page, SlotsPage) else None
 
     def _decided(self) -> Iterator[DecreeRecord]:
         """Yield the decrees that a quorum lists.

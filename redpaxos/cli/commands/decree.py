@@ -17,7 +17,10 @@ def decree() -> None:
 @click.option("--forgotten", is_flag=True, help="List the names that are forgotten instead.")
 @client_options()
 def list_names(*, prefix: str, forgotten: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Print the names of the decided decrees that begin with PREFIX, in order."""
+    """Print the names of the decided decrees that begin with PREFIX, in order.
+
+    These are all that were decided before the command began. Without a quorum it exits with 4.
+    """
     with cluster.connect() as client:
         for name in client.decrees(prefix, forgotten=forgotten, timeout=timeout):
             print_result({"name": name, "forgotten": forgotten}, name, as_json=as_json)

@@ -1,6 +1,8 @@
 """`redpaxos log`: print the log, either the proposed values by revision or every slot with all its actions."""
 
+import logging
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -18,6 +20,11 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _TAIL_COUNT = 10
+_quorum_option = click.option(
+    "--require-quorum",
+    is_flag=True,
+    help="Exit with 4 if no quorum confirms the end of the log, instead of only saying so.",
+)
 
 
 @click.group(short_help="Print or trim the log, which is the same on every node.")
@@ -38,15 +45,26 @@ def log() -> None:
     help="First revision.  [default: the first that is kept]",
 )
 @node_option
+@_quorum_option
 @client_options()
-def show(*, from_revision: int | None, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Print the proposed values up to the end of the log."""
-    with cluster.connect() as client:
-        first = from_revision or client.first_revision(node=node, timeout=timeout)
+def show(
+    *, from_revision: int | None, node: str, require_quorum: bool, cluster: Cluster, timeout: float, as_json: bool
+) -> None:
+    """Print the proposed values up to the end of the log.
+
+    These are all that were chosen before the command began. If no quorum confirms that, the command prints what one
+    node has, and says so on standard error. --node prints that node's view, and asks no quorum.
+    """
+    from redpaxos.paxos.groups import LOG
+
+    with _reading(cluster) as client:
+        first = from_revision or client.first_revision(node=node, needs_quorum=require_quorum, timeout=timeout)
         # Revisions begin at 1. A later beginning that the user has not asked for needs an explanation.
         if first > (from_revision or 1):
             say(f"the log begins at revision {first}: earlier entries are trimmed")
-        _print_log(client, first, node=node, follow=False, timeout=timeout, as_json=as_json)
+        _say_if_beyond_end(client, first, node, timeout, needs_quorum=require_quorum)
+        for entry in client.entries(first, node=node, needs_quorum=require_quorum, timeout=timeout):
+            print_entry(LOG, entry, as_json=as_json)
 
 
 @log.command(short_help="Print the end of the log, and then new values as they come.")
@@ -64,12 +82,17 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
 
     Runs until Ctrl-C. If the log has not reached REVISION yet, waits for it.
     """
-    with cluster.connect() as client:
+    from redpaxos.paxos.groups import LOG
+
+    with _reading(cluster) as client:
         first = from_revision or max(
             client.first_revision(node=node, timeout=timeout),
             client.end_revision(node=node, timeout=timeout) - _TAIL_COUNT,
         )
-        _print_log(client, first, node=node, follow=True, timeout=timeout, as_json=as_json)
+        _say_if_beyond_end(client, first, node, timeout)
+        read = partial(client.entries, follow=True, node=node, timeout=timeout)
+        for entry in patiently(read, first, lambda entry: entry.revision):
+            print_entry(LOG, entry, as_json=as_json)
 
 
 @log.command(short_help="Print every slot of the log, with the actions of sessions.")
@@ -84,8 +107,11 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
 )
 @click.option("--follow", is_flag=True, help="Print new slots as they come, until Ctrl-C.")
 @node_option
+@_quorum_option
 @client_options()
-def slots(*, from_slot: int, follow: bool, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
+def slots(
+    *, from_slot: int, follow: bool, node: str, require_quorum: bool, cluster: Cluster, timeout: float, as_json: bool
+) -> None:
     """Print every slot of the log: all proposed values, and the actions of sessions that are not truncated yet.
 
     A slot can have several lines, one for each action. An operation that its client sent twice may appear twice, but
@@ -93,14 +119,16 @@ def slots(*, from_slot: int, follow: bool, node: str, cluster: Cluster, timeout:
     """
     from redpaxos.cli.slot_printer import SlotPrinter
 
+    if follow and require_quorum:
+        raise click.UsageError("--follow never reaches an end, so it cannot go with --require-quorum")
     printer = SlotPrinter(from_slot, as_json=as_json)
-    with cluster.connect() as client:
+    with _reading(cluster) as client:
         if from_slot > 0:  # Slot 0 cannot lie beyond the end, so no node is asked for the end.
-            end = client.end_slot(node=node, timeout=timeout)
+            end = client.end_slot(node=node, needs_quorum=require_quorum, timeout=timeout)
             if from_slot > end:
                 where = f" on {node}" if node else ""
                 say(f"the log ends before slot {end}{where}, so slot {from_slot} does not exist yet")
-        read = partial(client.slots, follow=follow, node=node, timeout=timeout)
+        read = partial(client.slots, follow=follow, node=node, needs_quorum=require_quorum, timeout=timeout)
         found = patiently(read, from_slot, lambda logged: logged.slot) if follow else read(from_slot)
         for logged in found:
             printer.show(logged)
@@ -121,19 +149,44 @@ def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> Non
     print_result({"first_revision": first}, f"the log begins at revision {first}", as_json=as_json)
 
 
-def _print_log(client: "Client", from_revision: int, *, node: str, follow: bool, timeout: float, as_json: bool) -> None:
-    """Print the entries from a revision on; with `follow`, also new ones as they come."""
-    from redpaxos.paxos.groups import LOG
+class _SayOnce(logging.Handler):
+    """Says the reader's warnings on standard error. A command makes several reads, which would each repeat one."""
 
-    if from_revision > 1:  # Revision 1 cannot lie beyond the end, so no node is asked for the end.
-        end = client.end_revision(node=node, timeout=timeout)
-        if from_revision > end:
-            where = f" on {node}" if node else ""
-            say(f"the log ends at revision {end - 1}{where}, so revision {from_revision} does not exist yet")
-    read = partial(client.entries, follow=follow, node=node, timeout=timeout)
-    entries = patiently(read, from_revision, lambda entry: entry.revision) if follow else read(from_revision)
-    for entry in entries:
-        print_entry(LOG, entry, as_json=as_json)
+    def __init__(self) -> None:
+        super().__init__()
+        self._said: set[str] = set()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        line = record.getMessage()
+        if line not in self._said:
+            self._said.add(line)
+            say(line)
+
+
+@contextmanager
+def _reading(cluster: Cluster) -> Iterator["Client"]:
+    """Connect a client, and tell the user if no quorum confirms what it reads."""
+    from redpaxos.rpc import log_reader
+
+    handler = _SayOnce()
+    log_reader.log.addHandler(handler)
+    try:
+        with cluster.connect() as client:
+            yield client
+    finally:
+        log_reader.log.removeHandler(handler)
+
+
+def _say_if_beyond_end(
+    client: "Client", revision: int, node: str, timeout: float, *, needs_quorum: bool = False
+) -> None:
+    """Tell the user if the log has not reached this revision."""
+    if revision == 1:  # Revision 1 cannot lie beyond the end, so no node is asked for the end.
+        return
+    end = client.end_revision(node=node, needs_quorum=needs_quorum, timeout=timeout)
+    if revision > end:
+        where = f" on {node}" if node else ""
+        say(f"the log ends at revision {end - 1}{where}, so revision {revision} does not exist yet")
 
 
 def patiently(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T], int]) -> Iterator[T]:

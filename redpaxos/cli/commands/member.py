@@ -31,7 +31,7 @@ def member() -> None:
 @client_options(timeout=1.0)
 def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Show the members with their states, and the nodes that wait to become members."""
-    from redpaxos.admin.members.changes import member_states, reported_members
+    from redpaxos.admin.members.changes import member_states, reported_members, voters
     from redpaxos.admin.members.waiting import waiting_stores
     from redpaxos.admin.report import read_reports
 
@@ -40,6 +40,8 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         waiting = waiting_stores(client)
     members = reported_members(reports)
     states = member_states(members, reports)
+    if not members.quorum.accepted(voters(reports) & {*members.members}):
+        say("no quorum could confirm the members, so they may have changed since")
     if as_json:
         print_json(_record(cluster, members) | {"states": states, "waiting": list(waiting)})
         return

@@ -2,7 +2,8 @@
 
 An entry is named by its id, or by its value if it has no id. All requests with the same id count as one proposal. It
 took effect between the first request and the first answer; each further answer reads the revision of the entry. A read
-of the log covers only the entries on its page, because a replica may be behind.
+of the log covers only the entries on its page, because a replica may be behind. But an end that a quorum has
+confirmed is the length of the log.
 
 `told` is the requests of clients with their results. The verbs with "door" publish on the JSON channel, and get no
 answer. A *token* is the name of an entry.
@@ -78,6 +79,8 @@ def log_history(told: list[RecordedRequest], group: Group) -> list[Operation]:
             _merge_proposal(proposals, operations, one)
         elif one.request.verb == "read" and one.outcome is OutcomeKind.DONE:
             operations += _page_read(one)
+        elif one.request.verb == "end" and one.outcome is OutcomeKind.DONE:
+            operations.append(_operation(one, ("length",), RecordedOutcome.DONE, one.end_revision - 1))
         elif one.request.verb == "door":
             # This proposal has no id, so each node that gets it may have it executed. The history gets one unknown
             # proposal for each such entry in the log.

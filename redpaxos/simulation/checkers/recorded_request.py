@@ -21,6 +21,8 @@ class RecordedRequest(Struct):
     body: bytes = b""
     # How many slots of the log were chosen when the request ended.
     chosen_through: int = 0
+    # The first revision that did not exist, by the answer to "end".
+    end_revision: int = 0
 
 
 class Inconsistency(Struct, frozen=True):

@@ -6,6 +6,7 @@ requests and their results become the history that is checked at the end of the 
     propose, decide, query      a request to the log or to a decree
     members                     a request to decide on a membership; `key` is its number
     read                        a page of the log, from any node that answers
+    end                         the end of the log, as a quorum confirms it
     call, ask, ask-stale, watch an operation on a state machine, or a query; `key` is the state machine
     door, door-decree, door-ask a message on the JSON channel, without waiting for the answer
     garbage                     a malformed payload
@@ -28,6 +29,7 @@ from redpaxos.errors import (
     TrimmedError,
     UndecidedError,
 )
+from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE
 from redpaxos.paxos.groups import LOG, decree_group, members_group
 from redpaxos.paxos.json_channels import PROPOSE
@@ -191,6 +193,11 @@ class SimulatedClient:
                 question = ReadLog(next(engine.connection.numbers), int(request.value), waits=bool(request.id))
                 _, page = await engine.reads.read_page(group, question, LogPage, request.node, timeout)
                 record.entries = page.entries
+            case "end":
+                end = await engine.reads.confirmed_page(ReadLog(0, END_SLOT), request.node, timeout)
+                if not isinstance(end, LogPage):
+                    raise NotDoneError
+                record.end_revision = end.end_revision
             case "call":
                 self.invariants.requests.note_operation(request.key, request.value)
                 reply: Reply[bytes] = Reply()

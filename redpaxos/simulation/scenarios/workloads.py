@@ -42,6 +42,8 @@ _PROPOSING_VERBS = ("propose", "decide", "door", "door-decree")
 # Fresh values have two digits, unless a plan has more proposals than that allows.
 _FIRST_VALUE = 10
 _LAST_VALUE = 99
+# Few logs get this long, so a read from here on asks for the end instead.
+_END_REVISION = 5
 _OPERATIONS_A_SECOND = 120
 _MOST_OPERATIONS = 100
 _SEQUENTIAL_READ_SHARE = 0.04
@@ -92,7 +94,11 @@ def _draw_request(chance: Random, verb: str, request_id: str, at: float, decree:
         case "read":
             # For a read, any id means that it waits for new entries, and the value is its first revision.
             waits = "waits" if chance.random() < 0.3 else ""
-            return Request(at, verb, chance.choice(("", "", decree)), waits, b"%d" % chance.randint(1, 6), timeout)
+            key = chance.choice(("", "", decree))
+            first_revision = chance.randint(1, 6)
+            if not key and first_revision >= _END_REVISION:
+                return Request(at, "end", timeout=timeout)
+            return Request(at, verb, key, waits, b"%d" % first_revision, timeout)
         case "garbage":
             # For garbage, the request's `key` is the channel.
             return Request(at, verb, *_draw_garbage(chance))

@@ -6,6 +6,7 @@ READER = "tests/unit/requests/test_queries.py::"
 OPERATIONS = "tests/unit/requests/test_operations.py::"
 FRESH = "tests/unit/requests/test_fresh_reads.py::"
 WATCHES = "tests/unit/kv/test_watches.py::"
+END = "tests/integration/test_end_of_the_log.py::"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
 MISTAKES = (
@@ -193,5 +194,29 @@ MISTAKES = (
         "False",
         "a watch misses nothing, or says so",
         WATCHES + "test_a_watch_that_may_have_missed_dropped_changes_is_told_so",
+    ),
+    Mistake(
+        "a leader tells the end of the log without a quorum",
+        "Reads._page_after_read",
+        "linearizable=True",
+        "linearizable=False",
+        "a read of the log has all that was chosen before it",
+        "tests/simulation/test_confirmed_end.py::test_a_deposed_leader_does_not_tell_the_end_of_the_log",
+    ),
+    Mistake(
+        "a confirmation counts for a node that has restarted since",
+        "Reads._page_after_read",
+        "incarnations[0] != incarnations[-1]",
+        "False",
+        "a read of the log has all that was chosen before it",
+        END + "test_a_confirmation_does_not_count_for_a_node_that_has_restarted_since",
+    ),
+    Mistake(
+        "a reader stops at the end of a node that is behind",
+        "_End.confirm_if_due",
+        "self.position = position",
+        "self.position = 0",
+        "a read of the log has all that was chosen before it",
+        END + "test_a_new_client_gets_everything_though_its_node_is_cut_off",
     ),
 )
