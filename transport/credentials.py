@@ -6,6 +6,8 @@ Each new connection asks the source, or joins a question that is under way. A co
 that is away for a third of a second is replaced. So the source runs on a thread of its own, and if it is slow, the
 connection tries the last answer first.
 
+A forked child keeps the last answer, but no question that is under way, because it lacks the thread that asks.
+
 No message repeats what a source answered, nor a command's arguments or standard error, nor a provider's error: each may
 hold a secret.
 """
@@ -23,6 +25,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
+from weakref import WeakSet
 
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.passwords import has_outer_space, in_utf8, warn_of_spaces
@@ -50,6 +53,10 @@ _LOGIN_BYTES = 16 * 1024
 
 _log = logging.getLogger("redpaxos")
 
+_logins: "WeakSet[Login]" = WeakSet()
+# Keeps a fork from coming while a command starts. Popen waits for the end of a pipe, which that child would keep open.
+_no_fork = threading.RLock()
+
 
 @dataclass(frozen=True)
 class Credentials:
@@ -74,11 +81,16 @@ class Login:
         self.name = name
         self._ask = ask
         self._is_cheap = is_cheap
-        self._changed = threading.Condition()
         self._answer: Credentials | None = None  # The last one; a later failure leaves it in use.
+        self._is_repeated = False  # Whether the last two answers were the same.
+        self.forget_questions()
+        _logins.add(self)
+
+    def forget_questions(self) -> None:
+        """Begin as if the source had never been asked, but keep its last answer. No other thread may use the login."""
+        self._changed = threading.Condition()
         self._error: Exception | None = None  # Why the last question failed.
         self._is_asking = False
-        self._is_repeated = False  # Whether the last two answers were the same.
         self._asked_at = -math.inf
         self._rest_until = -math.inf  # Until then the source is not asked, unless a new answer is urgent.
         self._retry_at = -math.inf  # Until then the source is not asked, even if a new answer is urgent.
@@ -230,9 +242,11 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
     given = b""
     code = None  # The exit code; None while the command runs.
     until = time.monotonic() + ASK_SECONDS
-    with subprocess.Popen(
-        command, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing, env=environment, start_new_session=True
-    ) as child:
+    with _no_fork:
+        child = subprocess.Popen(
+            command, stdin=nothing, stdout=subprocess.PIPE, stderr=nothing, env=environment, start_new_session=True
+        )
+    with child:
         assert child.stdout is not None
         # The pipe may never end, if the command leaves an agent running. So the end of the command counts.
         os.set_blocking(child.stdout.fileno(), False)
@@ -263,3 +277,15 @@ def _end_group(child: subprocess.Popen[bytes], parent: int) -> None:
                 os.killpg(child.pid, signal.SIGKILL)
             else:
                 child.kill()
+
+
+def _forget_inherited_questions() -> None:
+    _no_fork.release()  # The lock was taken before the fork, so the child has it too.
+    for login in _logins:
+        login.forget_questions()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_no_fork.acquire, after_in_parent=_no_fork.release, after_in_child=_forget_inherited_questions
+    )

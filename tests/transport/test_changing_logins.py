@@ -2,6 +2,8 @@
 tokens do.
 """
 
+import os
+import subprocess
 import threading
 from contextlib import closing
 from pathlib import Path
@@ -185,6 +187,58 @@ def test_a_source_that_hangs_holds_up_no_connection_while_the_last_answer_serves
     may_answer.release()
     wait_until(lambda: login.get().words == ("token 2",), "the late answer is used", LONG_SECONDS)
     may_answer.release()
+
+
+@pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
+@pytest.mark.parametrize("has_answer", [False, True])
+@pytest.mark.parametrize("is_cheap", [False, True])
+def test_a_child_that_is_forked_during_a_question_asks_by_itself(has_answer, is_cheap):
+    parent, is_asked, may_answer = os.getpid(), threading.Event(), threading.Semaphore(has_answer)
+
+    def ask():
+        if os.getpid() != parent:
+            return ["of the child"]
+        is_asked.set()
+        may_answer.acquire()
+        return ["of the parent"]
+
+    login = Login("it", ask, is_cheap=is_cheap)
+    old = login.get() if has_answer else None
+    is_asked.clear()
+    asking = threading.Thread(target=login.get, args=[old])
+    asking.start()
+    assert is_asked.wait(LONG_SECONDS)
+    if (child := os.fork()) == 0:
+        code = 1
+        try:
+            code = int(login.get(refused=old).words != ("of the child",))
+        finally:
+            os._exit(code)
+    may_answer.release()
+    asking.join()
+    assert os.waitpid(child, 0)[1] == 0
+
+
+@pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
+def test_a_fork_waits_until_a_command_has_started(monkeypatch):
+    """The child would keep a pipe open, for whose end the start of the command waits."""
+    is_starting, has_forked, forked_meanwhile, start = threading.Event(), threading.Event(), [], subprocess.Popen
+
+    def start_slowly(*arguments, **options):
+        is_starting.set()
+        forked_meanwhile.append(has_forked.wait(0.2))
+        return start(*arguments, **options)
+
+    monkeypatch.setattr(subprocess, "Popen", start_slowly)
+    asking = threading.Thread(target=WithLogin("", command=("echo", "hush")).login_for("here:1", None).get)
+    asking.start()
+    assert is_starting.wait(LONG_SECONDS)
+    if (child := os.fork()) == 0:
+        os._exit(0)
+    has_forked.set()
+    asking.join()
+    os.waitpid(child, 0)
+    assert forked_meanwhile == [False]
 
 
 def test_a_provider_that_never_answers_is_named(monkeypatch):
