@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-import pykka
 import pytest
 from msgspec.structs import replace
 
@@ -219,7 +218,6 @@ def test_a_node_whose_disk_fails_stops_completely_and_says_why(cluster: Cluster)
     with pytest.raises(NodeFailedError, match="node n1 stopped: no space left on device"):
         node.wait(DEADLINE_SECONDS)
     wait_until(lambda: not open_threads(), "the node's threads end")
-    assert not pykka.ActorRegistry.get_all()
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
@@ -238,7 +236,7 @@ def test_an_actor_that_fails_before_another_has_started_stops_both(monkeypatch: 
     node.start()
     wait_until(lambda: node_ends_within(node, 0.0), "the node ends")
     node.release_stores()
-    assert not pykka.ActorRegistry.get_all()
+    wait_until(lambda: not open_threads(), "the node's threads end")
 
 
 def test_a_node_whose_second_actor_cannot_start_leaves_no_acceptor_behind(monkeypatch):
@@ -250,7 +248,7 @@ def test_a_node_whose_second_actor_cannot_start_leaves_no_acceptor_behind(monkey
     node = Node(NodeConfig("n1", "demo", ("n1",)), MemoryTransport(MemoryHub()), stores.__getitem__)
     with pytest.raises(RuntimeError, match="new thread"):
         node.start()
-    assert not pykka.ActorRegistry.get_all()
+    wait_until(lambda: not open_threads(), "the node's threads end")
     for store in stores.values():
         with pytest.raises(StorageError, match="is closed"):
             store.peer_stores()
