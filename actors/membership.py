@@ -9,7 +9,7 @@ cluster *turns* to a later release when its nodes agree to use that release's re
 
 from collections.abc import Iterable, Mapping
 
-from redpaxos.actors.storage.base import Storage, StoreMismatchError
+from redpaxos.actors.storage.base import OptionMismatchError, Storage, StoreMismatchError
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
 from redpaxos.paxos.joining.changes import learned_members
 from redpaxos.paxos.joining.facts import StoreFacts
@@ -48,7 +48,7 @@ def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[st
         # The store is new, or the operator corrects the first members, which is allowed until the node takes part.
         objection = objection_to_correction(node, name, stores, asked)
         if objection:
-            raise StoreMismatchError(objection)
+            raise OptionMismatchError(objection)
         store.write((facts.note_first_members(asked),), sync=True)
 
 
@@ -69,7 +69,7 @@ def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> No
     for name, store in stores.items():
         found = recorded_cluster_id(store.peer_stores())
         if found not in ("", given):
-            raise StoreMismatchError(
+            raise OptionMismatchError(
                 f"the {name} store of node {node} belongs to the cluster with the id {found}, expected {given}: "
                 "check --cluster-id and --data-dir"
             )

@@ -2,6 +2,7 @@
 
 StorageError
  +- StoreMismatchError   the store belongs to another cluster, node or role, or to another version of redpaxos
+ |   +- OptionMismatchError   the node's name, cluster or members are not those of the store
  +- StoreInUseError      another process uses the store
  +- StoreDamagedError    the store does not contain what was written
 
@@ -32,6 +33,10 @@ class StorageError(Exception):
 
 class StoreMismatchError(StorageError):
     """The store belongs to another cluster, node or role, or to another version of redpaxos."""
+
+
+class OptionMismatchError(StoreMismatchError):
+    """The store is sound, but the node was given another name, cluster or members than the store has."""
 
 
 class StoreInUseError(StorageError):

@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 
 from redpaxos.actors.storage import schema
-from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreMismatchError
+from redpaxos.actors.storage.base import OptionMismatchError, StorageError, StoreDamagedError, StoreMismatchError
 from redpaxos.actors.storage.database import CheckResult, Database, Owner
 from redpaxos.actors.storage.error_messages import as_storage_error, damaged, incomplete, stale_log
 from redpaxos.actors.storage.files import HeldFiles, create_directory, move_durably, private, sync_entries
@@ -241,7 +241,8 @@ def _check_owner(path: Path, owner: Owner, cluster: str, node: str) -> None:
         ("file", owner.name, path.name),
     ):
         if found != expected:
-            raise StoreMismatchError(
+            mismatch = StoreMismatchError if kind == "file" else OptionMismatchError
+            raise mismatch(
                 f"{path} belongs to {kind} {found!r}, expected {expected!r}: give each node its own directory"
             )
 

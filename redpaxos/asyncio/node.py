@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from redpaxos.client import Client
-from redpaxos.errors import NotAwaitedError
+from redpaxos.errors import NodeFailedError, NotAwaitedError
 
 if TYPE_CHECKING:
     from redpaxos import node
@@ -56,16 +56,21 @@ class Node(Generic[Connecting]):
         return self._connecting(partial(self._node.connect, timeout=timeout))
 
     async def wait(self, timeout_seconds: float | None = None) -> bool:
-        """Wait until the node has stopped.
+        """Wait until the node has stopped or failed.
 
-        Returns False if the time is over, and raises NodeFailedError if the node has failed.
+        Returns False if the time is over. Raises NodeFailedError if the node fails meanwhile, or has failed and does
+        not run again yet.
         """
         # The node's own wait would block the event loop, so this only asks it, again and again.
         deadline = math.inf if timeout_seconds is None else time.monotonic() + timeout_seconds
+        known = self._node.last_failure
         has_ended = self._node.wait(0.0)
         while not has_ended and time.monotonic() < deadline:
             await asyncio.sleep(_POLL_SECONDS)
             has_ended = self._node.wait(0.0)
+            if self._node.last_failure is not known:
+                # The node has failed and recovered while the loop was busy.
+                raise NodeFailedError(str(self._node.last_failure))
         return has_ended
 
     async def leave(self) -> None:

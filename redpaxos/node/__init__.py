@@ -2,6 +2,8 @@
 
 options      makes a node from the options of the command line or of serve()
 node         one node for as long as it lives, through all its restarts
+retries      whether a node that cannot run tries again, and when
+uwsgi        refuses the options of uWSGI with which no node can run
 config       its configuration
 stores       its directory and its stores
 seat         what it does before it may start as a member

@@ -7,26 +7,30 @@ A *seat* is a node's place among the members. A node *stands by* while another p
 another process that runs a copy of the node's store.
 
 The node's *place* is what it holds through all incarnations: the directory's lock, the HTTP port and the monitor.
+
+A node that fails gives up its place and all that it has in memory. If it tries again, it starts as a new process would.
 """
 
 import errno
+import gc
 import logging
 import os
 import threading
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from random import Random
 from typing import Any, Self
 
-from redpaxos.actors.storage.base import Storage, StorageError, StoreInUseError
+from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.actors.storage.guard import NOT_INHERITED
 from redpaxos.client import Client
 from redpaxos.client.environment import connect_over
 from redpaxos.errors import NodeFailedError
 from redpaxos.node.config import NodeConfig, with_standard_machines
-from redpaxos.node.incarnation import STOPS, Incarnation
+from redpaxos.node.incarnation import STOPS, Incarnation, describe
 from redpaxos.node.monitor import Monitor
+from redpaxos.node.retries import PortTakenError, RetryPauses, Standby, can_pass, is_wrong_option, reason_of
 from redpaxos.node.seat import SeatFinder
 from redpaxos.node.stores import DiskStores, MakeStorage
 from redpaxos.paxos.context import Machines
@@ -37,48 +41,12 @@ from redpaxos.rpc.futures import TIMEOUT_SECONDS
 from redpaxos.transport.custom import OwnTransport, completed, open_own
 from redpaxos.transport.open import fill_standard_descriptors
 from redpaxos.transport.shared import SharedTransport
-from redpaxos.transport.threads import make_thread
+from redpaxos.transport.threads import start_thread
 
 _log = logging.getLogger("redpaxos")
 
-_STANDBY_SECONDS = 0.1
-_LONGEST_STANDBY_SECONDS = 10.0
-
-
-class _PortTakenError(ConfigurationError):
-    """Another socket listens at the address of `--http`."""
-
-
-class _Standby:
-    """Whether a node waits for a directory that another process has, and how long it pauses between attempts."""
-
-    def __init__(self, node: str, *, is_allowed: bool) -> None:
-        self._node = node
-        self._is_allowed = is_allowed
-        # Why the node stands by; empty if it does not.
-        self.reason = ""
-        self.pause_seconds = _STANDBY_SECONDS
-
-    def tries_again_after(self, error: BaseException) -> bool:
-        """Return whether the node stands by after this error, and log the reason if that is new."""
-        if self._is_allowed and isinstance(error, StoreInUseError):
-            self._note(logging.INFO, "another process has its directory")
-            return True
-        if self.reason and isinstance(error, _PortTakenError):
-            # The port of a process that has died may outlast that process's lock on the directory.
-            self._note(logging.WARNING, str(error))
-            return True
-        return False
-
-    def slow_down(self) -> None:
-        """Double the pause between attempts, up to a limit."""
-        self.pause_seconds = min(2 * self.pause_seconds, _LONGEST_STANDBY_SECONDS)
-
-    def _note(self, level: int, reason: str) -> None:
-        if reason != self.reason:
-            line = "node %s stands by in process %d: %s"
-            _log.log(level, line, self._node, os.getpid(), reason, extra={"event": "standing_by"})
-        self.reason = reason
+# How often the node's thread looks whether an actor that waits for its disk has ended.
+_LOOK_SECONDS = 0.1
 
 
 class Node:
@@ -114,6 +82,7 @@ class Node:
         membership: Membership | None = None,
         former: Replica | None = None,
         stands_by: bool = False,
+        retries: bool = False,
         timeout: float = TIMEOUT_SECONDS,
     ) -> None:
         """Check the configuration. start() does everything else.
@@ -125,6 +94,7 @@ class Node:
         - `membership` has the members that vote now, if the stores do not know them yet.
         - `former` is the `replica` of an earlier Node in this process, after its release_stores().
         - With `stands_by`, the node waits while another process has its directory, and then takes over.
+        - With `retries`, the node starts again after a failure whose cause can pass.
         - `timeout` is that of the clients that connect() returns.
 
         Raises ConfigurationError if the configuration is invalid, and IncompleteTransportError if the transport lacks a
@@ -132,7 +102,8 @@ class Node:
         """
         self.config = config.checked()
         self.replica = former  # The log's replica with its state in memory, which the next incarnation takes.
-        self.failure: BaseException | None = None  # What has ended the node.
+        self.failure: BaseException | None = None  # Why the node has failed; None again once it runs or stands by.
+        self.last_failure: NodeFailedError | None = None  # A new object at each failure, which outlasts a recovery.
         self.incarnation_count = 0
         self._has_looked = False  # Whether an incarnation has searched for a twin while this process had the directory.
         # Either way this becomes a function that gives one more transport with each call.
@@ -142,16 +113,20 @@ class Node:
         self._make_storage = make_storage
         self._make_incarnation = partial(Incarnation, random=random, machines=with_standard_machines(machines))
         self._membership = membership
-        self._standby = _Standby(config.name, is_allowed=stands_by)
+        self._standby = Standby(config.name, is_allowed=stands_by)
+        self._retries = retries
+        self._retry_pauses = RetryPauses()
+        self._has_seen_stores = False
         self._timeout = timeout
         self._process = os.getpid()
-        self._seat = SeatFinder(config, self._open_store, self.connect, self._open_transport)
+        self._seat = SeatFinder(config, self._open_store_for_seat, self.connect, self._open_transport)
         self._held: ExitStack | None = None  # The directory, the monitor and the port.
         self._incarnation: Incarnation | None = None
         self._thread: threading.Thread | None = None
         self._starting = threading.RLock()  # Held while an incarnation starts, so that stop() misses none.
         self._stopping = threading.Event()
         self._ended = threading.Event()
+        self._changed = threading.Condition()  # Wakes wait() when the node has failed or ended.
 
     def __enter__(self) -> Self:
         self.start()
@@ -166,24 +141,37 @@ class Node:
         A node that stands by, or has to find a seat first, does that in the background.
 
         Raises StorageError if a store is in use or cannot be trusted, and ConfigurationError if the directory or `http`
-        cannot be used.
+        cannot be used. A node with `retries` raises only for a wrong option, and leaves other failures to wait().
         """
         with self._starting:
             # The node has started or was stopped already. A `with` calls this also for a node that serve() has started.
             if self._thread is not None or self._stopping.is_set():
                 return
-            fill_standard_descriptors()
             try:
+                fill_standard_descriptors()
                 self._take_place()
                 if not self.config.seeks_seat:
                     self._start_incarnation(self._membership)
             except BaseException as error:
-                # Any exception, Ctrl-C too, frees the directory and the port. Only a reason to stand by is not raised.
+                # Any exception, Ctrl-C too, frees the directory and the port.
                 self._give_up_place()
-                if not self._standby.tries_again_after(error):
+                if not self._outlives_first_start(error):
                     raise
-            self._thread = make_thread("redpaxos-node", self._run)
-            self._thread.start()
+            try:
+                self._thread = start_thread("redpaxos-node", self._run)
+            except RuntimeError:
+                self.stop()  # Without its thread, nothing would watch the actors.
+                raise
+
+    def _outlives_first_start(self, error: BaseException) -> bool:
+        """Let the node stand by or fail after this error. Return False if start() has to raise it instead."""
+        if self._standby.tries_again_after(error):
+            return True
+        is_failure = isinstance(error, Exception) and not is_wrong_option(error)
+        if not (self._retries and is_failure):
+            return False
+        self._fail(error)
+        return True
 
     def connect(self, *, timeout: float | None = None) -> Client:
         """Return a new client of the node's cluster, also while the node stands by.
@@ -191,7 +179,8 @@ class Node:
         Close it when done, or use it in a `with`.
 
         `timeout` is as in redpaxos.connect(); the default is the node's.
-        If the node was given one transport, the client shares it, and works only until the node ends.
+        If the node was given one transport, the client shares it, and works only until the node ends; with `retries`,
+        until it is stopped.
         """
         config = self.config
         if timeout is None:
@@ -224,21 +213,29 @@ class Node:
             return []
 
     def wait(self, timeout_seconds: float | None = None) -> bool:
-        """Wait until the node has stopped.
+        """Wait until the node has stopped or failed.
 
-        Returns False if the time is over, and raises NodeFailedError if the node has failed.
+        Returns False if the time is over. Raises NodeFailedError if the node fails meanwhile, or has failed and does
+        not run again yet.
         """
         if self._is_forked:
             raise NodeFailedError(
                 f"node {self.config.name} belongs to process {self._process}, and does not run in a forked child"
             )
-        if not self._ended.wait(timeout_seconds):
-            return False
-        if isinstance(self.failure, NodeFailedError):
-            raise self.failure
-        if self.failure is not None:
-            raise NodeFailedError(f"node {self.config.name} stopped: {self.failure}") from self.failure
-        return True
+        with self._changed:
+            known = self.last_failure
+
+            def has_news() -> bool:
+                return self._ended.is_set() or self.failure is not None or self.last_failure is not known
+
+            if not self._changed.wait_for(has_news, timeout_seconds):
+                return False
+            failure = self.failure
+            last = self.last_failure
+        if failure is None and last is known:
+            return True
+        # Also a node that has recovered before this thread woke has failed during the wait.
+        raise NodeFailedError(str(last)) from (failure and reason_of(failure))
 
     def leave(self) -> None:
         """Transfer leadership if this node leads, which may take two election timeouts, and then stop."""
@@ -249,13 +246,24 @@ class Node:
         self._end(Incarnation.stop)
 
     def release_stores(self) -> None:
-        """Wait until the node has ended and closed its stores. A busy actor may need more time than stop() gives it."""
+        """Wait until the node has ended and closed its stores. A busy actor may need more time than stop() gives it.
+
+        A node that has failed does not try again after this call.
+        """
         if self._thread is not None:
+            with suppress(NodeFailedError):
+                self.wait()
+            self.stop()
             self._thread.join()
 
     @property
     def _is_forked(self) -> bool:
         return os.getpid() != self._process
+
+    @property
+    def _has_busy_actor(self) -> bool:
+        incarnation = self._incarnation
+        return incarnation is not None and not incarnation.has_closed_stores
 
     def _running(self) -> Incarnation | None:
         """Return the incarnation that runs in this process; None if there is none, or if it is about to restart."""
@@ -283,25 +291,80 @@ class Node:
             self._finish()
         elif self._thread is not threading.current_thread():
             self._ended.wait()
+        if self._retries:
+            self._close_transport()  # It has outlasted each failure, for the next attempt and for the node's clients.
 
     def _run(self) -> None:
-        """Be the node's own thread: serve, recover from the errors that allow it, and free everything at the end."""
+        """Be the node's own thread: serve, try again after failures that allow it, and free all at the end."""
         try:
-            while not self._stopping.wait(self._standby.pause_seconds if self.is_standing_by else 0.0):
+            while self.failure is None or self._await_retry():
                 try:
-                    self._serve()
-                except (NodeFailedError, StorageError, _PortTakenError) as error:
-                    self._recover(error)
-            if self._incarnation is not None:
-                # This raises the failure of an incarnation that has failed while the node was stopped.
-                self._incarnation.wait()
-        except BaseException as error:
-            # No caller is above this thread, so whatever ends it is kept for wait() to raise.
-            self.failure = error
-            if not isinstance(error, NodeFailedError):  # An incarnation logs its own failure.
-                _log.error(STOPS, self.config.name, error, extra={"event": "failed"})
+                    self._serve_until_stopped()
+                    return
+                except BaseException as error:
+                    # No caller is above this thread, so whatever ends the attempt is kept for wait() to raise.
+                    self._fail(error)
         finally:
             self._finish()
+
+    def _serve_until_stopped(self) -> None:
+        """Serve, stand by or wait for a seat, as the node has to. Raises what makes it fail."""
+        while not self._stopping.wait(self._standby.pause_seconds if self.is_standing_by else 0.0):
+            try:
+                self._serve()
+            except (NodeFailedError, StorageError, PortTakenError) as error:
+                self._recover(error)
+        if self._incarnation is not None:
+            # This raises the failure of an incarnation that has failed while the node was stopped.
+            self._incarnation.wait()
+
+    def _fail(self, error: BaseException) -> None:
+        """Log a failure, give up the place and the state in memory, and let wait() raise."""
+        if not isinstance(error, NodeFailedError):  # An incarnation logs its own failure.
+            _log.error(STOPS, self.config.name, describe(error), extra={"event": "failed"})
+        self._standby.end()
+        try:
+            while self._has_busy_actor:
+                self._announce(error)  # An actor that waits for its disk must hold up neither wait() nor stop().
+                if self._stopping.wait(_LOOK_SECONDS):
+                    return
+            self._free()
+            self.replica = None
+        finally:
+            self._announce(error)
+
+    def _announce(self, failure: BaseException) -> None:
+        """Let wait() raise this failure."""
+        with self._changed:
+            if failure is not self.failure:
+                self.last_failure = NodeFailedError(f"node {self.config.name} stopped: {describe(reason_of(failure))}")
+                self.failure = failure
+                self._changed.notify_all()
+
+    def _await_retry(self) -> bool:
+        """Pause after a failure, and return whether the node tries again."""
+        failure = self.failure
+        name = self.config.name
+        if failure is None or not self._retries or self._stopping.is_set():
+            return False
+        if not can_pass(failure):
+            line = "node %s does not try again: correct the cause, and restart the application"
+            _log.error(line, name, extra={"event": "given_up"})
+            return False
+        seconds = self._retry_pauses.after_failure()
+        _log.warning("node %s tries again in %g s", name, seconds, extra={"event": "retrying"})
+        if self._stopping.wait(seconds):
+            return False
+        if isinstance(failure, NodeFailedError):  # Otherwise no actor has run.
+            _free_memory_of(failure)
+        return True
+
+    def _end_failure(self, does: str) -> None:
+        """Let wait() wait again, and log what the node `does` after its failure, if it had one."""
+        if self.failure is not None:
+            self.failure = None
+            # A warning, so that every log that shows the failure also shows its end.
+            _log.warning("node %s %s after its failure", self.config.name, does, extra={"event": "recovered"})
 
     def _serve(self) -> None:
         """Run one incarnation after the other, until the node is stopped. Raises what makes one fail."""
@@ -318,12 +381,13 @@ class Node:
                 self._close_incarnation()
                 self._start_incarnation(ended.next_membership)
             else:
-                self._stopping.wait(_STANDBY_SECONDS)  # An actor that waits for its disk must not hold up stop().
+                self._stopping.wait(_LOOK_SECONDS)  # An actor that waits for its disk must not hold up stop().
 
     def _recover(self, error: Exception) -> None:
         """Prepare to stand by or to look for a seat again, or raise the error."""
         if self._standby.tries_again_after(error):
             self._give_up_place()
+            self._end_failure("stands by")
         elif self._seat.may_wait_after(error):
             # The members have refused this node's stores, so it drops its state and waits for a new seat.
             self._close_incarnation()
@@ -351,6 +415,8 @@ class Node:
         held = ExitStack()
         self._held = held
         if isinstance(self._make_storage, DiskStores):
+            if self._retries:
+                self._require_seen_stores(self._make_storage)
             held.enter_context(self._make_storage.locked())
             # If all nodes have set their stores aside, their next start must not begin an empty cluster.
             self._seat.was_refused |= self._make_storage.has_set_aside
@@ -364,6 +430,17 @@ class Node:
             self._listen(monitor, held)
         monitor.start()
 
+    def _require_seen_stores(self, stores: DiskStores) -> None:
+        """Raise StorageError if the directory has had stores, and has none now.
+
+        The disk may only be unmounted. Nobody has asked for new stores, with which the node might begin a new cluster.
+        """
+        if stores.exist:
+            self._has_seen_stores = True
+        elif self._has_seen_stores:
+            advice = "put them back, or restart the application to go on as after a lost disk"
+            raise StorageError(f"the stores in {stores.directory} are gone: {advice}")
+
     def _listen(self, monitor: Monitor, held: ExitStack) -> None:
         """Serve the page, the metrics and the probes at `http`, until `held` is closed."""
         from redpaxos.node.server import MonitorServer  # Prometheus's client is slow to import.
@@ -372,10 +449,10 @@ class Node:
         try:
             server = MonitorServer(host.strip("[]"), int(port), monitor)  # An IPv6 address is given in brackets.
         except (OSError, TypeError) as error:  # A socket raises TypeError for a host name that it cannot encode.
-            kind = _PortTakenError if getattr(error, "errno", 0) == errno.EADDRINUSE else ConfigurationError
+            kind = PortTakenError if getattr(error, "errno", 0) == errno.EADDRINUSE else ConfigurationError
             raise kind(f"--http: cannot listen on {self.config.http}: {error}") from error
-        server.start()
         held.callback(server.stop)
+        server.start()
         # A forked child must not keep the port after this process has died.
         NOT_INHERITED.add(server.fileno())
         held.callback(NOT_INHERITED.discard, server.fileno())
@@ -387,6 +464,13 @@ class Node:
         """Open a store, which ends a standby."""
         store = self._make_storage(name)
         self._standby.reason = ""
+        self._has_seen_stores = True
+        return store
+
+    def _open_store_for_seat(self, name: str) -> Storage:
+        """Open a store for the search for a seat. That ends a failure, because the search may take for ever."""
+        store = self._open_store(name)
+        self._end_failure("looks for its seat")
         return store
 
     def _start_incarnation(self, membership: Membership | None) -> None:
@@ -405,6 +489,7 @@ class Node:
                 has_looked=self._has_looked,
             )
             started.start()
+            self._end_failure("runs again")
             self._incarnation = started
             self.incarnation_count += 1
 
@@ -426,14 +511,37 @@ class Node:
             self._close_incarnation()
         self._has_looked = False  # Without the directory's lock, a twin may start at any time.
 
+    def _free(self) -> None:
+        """Give up the place, and close the transport unless the node keeps that until stop()."""
+        self._give_up_place()
+        if not self._retries:
+            self._close_transport()
+
+    def _close_transport(self) -> None:
+        if isinstance(self._open_transport, SharedTransport):
+            self._open_transport.transport.close()
+
     def _finish(self) -> None:
         """Free all that the node holds, and let wait() return."""
-        self._standby.reason = ""
-        if self._incarnation is not None and not self._incarnation.has_closed_stores:
-            self._ended.set()  # An actor that waits for its disk must not keep the process from ending.
+        self._standby.end()
+        if self._has_busy_actor:
+            self._note_end()  # An actor that waits for its disk must not keep the process from ending.
         try:
-            self._give_up_place()
-            if isinstance(self._open_transport, SharedTransport):
-                self._open_transport.transport.close()
+            self._free()
         finally:
+            self._note_end()
+
+    def _note_end(self) -> None:
+        with self._changed:
             self._ended.set()
+            self._changed.notify_all()
+
+
+def _free_memory_of(failure: NodeFailedError) -> None:
+    """Free the state of a failed incarnation, so that the next one does not need twice the memory."""
+    # The tracebacks, which Pykka has logged, refer to the actors. Those have reference cycles.
+    error: BaseException | None = failure
+    while error is not None and error.__traceback__ is not None:
+        error.__traceback__ = None
+        error = error.__cause__ or error.__context__
+    gc.collect()

@@ -6,7 +6,7 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any, TypedDict, Unpack
-from weakref import WeakMethod
+from weakref import WeakKeyDictionary, WeakMethod
 
 import msgspec
 
@@ -17,7 +17,9 @@ from redpaxos.errors import AddressError, NodeFailedError, RejectedError
 from redpaxos.invalid import why_invalid
 from redpaxos.node.config import NodeConfig
 from redpaxos.node.node import Node
+from redpaxos.node.retries import is_fault_of_host
 from redpaxos.node.stores import disk_stores, usable
+from redpaxos.node.uwsgi import check_uwsgi
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
 from redpaxos.paxos.json_channels import check_machine
@@ -28,6 +30,9 @@ from redpaxos.rpc.thread import AFTER_LAST_UNLOCK
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.custom import OwnTransport, open_own
 from redpaxos.transport.open import Servers, open_transport
+
+# The directory of each node that serve() has started in this process.
+_served: WeakKeyDictionary[Node, Path] = WeakKeyDictionary()
 
 
 class NodeOptions(TypedDict, total=False):
@@ -78,10 +83,16 @@ def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
     What is left out is found as `redpaxos node run` finds it: in the environment, and then in the configuration file.
     If another process has the directory, the node stands by, and takes over when that process ends.
 
-    Raises AddressError if an option is invalid, and NodeFailedError if the stores cannot be used.
+    A node that fails, also at its start, logs that and lets wait() raise. It tries again if the cause can pass.
+
+    Raises AddressError if an option is invalid, and NodeFailedError if the stores were made with another name, cluster
+    or members.
     """
     try:
-        node = make_node(_gather(name, options), stands_by=True)
+        check_uwsgi()
+        gathered = _gather(name, options)
+        node = make_node(gathered, stands_by=True, retries=True)
+        _supersede_failed_nodes(node, _directory(gathered, node.config))
         node.start()
     except (ConfigurationError, RejectedError, TransportUrlError) as error:
         raise AddressError(str(error)) from error
@@ -92,7 +103,19 @@ def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
     return node
 
 
-def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
+def _supersede_failed_nodes(node: Node, directory: Path) -> None:
+    """Stop the failed nodes of this directory, which would compete with the new one, and remember that one.
+
+    A program may call serve() again by itself when wait() has raised.
+    """
+    for reference in _served.keyrefs():
+        former = reference()
+        if former is not None and former.failure is not None and _served[former] == directory:
+            former.stop()
+    _served[node] = directory
+
+
+def make_node(options: Mapping[str, Any], *, stands_by: bool = False, retries: bool = False) -> Node:
     """Return a node that has not started.
 
     Each option is a value, or text as in a variable. Raises ConfigurationError if one is invalid.
@@ -112,13 +135,9 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
         raise ConfigurationError(
             f"an option of the node is invalid: {why_invalid('', fields, NodeConfig, strict=False)}"
         ) from error
-    given = expand_home(options.get("data_dir", f"redpaxos-data/{config.name}"))
-    if not given.strip():
-        raise ConfigurationError("--data-dir: must not be empty; leave it out to use redpaxos-data/NAME")
-    directory = Path(given).absolute()  # An application may change its working directory.
-    with usable(directory):
-        has_acceptor_store = (directory / "acceptor.sqlite3").exists() and "acceptor" in config.roles
-        has_log_store = (directory / "log.sqlite3").exists()
+    directory = _directory(options, config)
+    has_acceptor_store = _may_have(directory, "acceptor.sqlite3") and "acceptor" in config.roles
+    has_log_store = _may_have(directory, "log.sqlite3")
     # An acceptor that has run before may have joined after the `members` option was written, and its store has the
     # current members. `is_newcomer` lets it start although that option does not name it.
     config = msgspec.structs.replace(config, is_newcomer=has_acceptor_store)
@@ -132,8 +151,28 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False) -> Node:
         disk_stores(directory, config),
         machines=machines,
         stands_by=stands_by,
+        retries=retries,
         timeout=target.timeout,
     )
+
+
+def _directory(options: Mapping[str, Any], config: NodeConfig) -> Path:
+    """Return the node's directory as an absolute path, because an application may change its working directory."""
+    given = expand_home(options.get("data_dir", f"redpaxos-data/{config.name}"))
+    if not given.strip():
+        raise ConfigurationError("--data-dir: must not be empty; leave it out to use redpaxos-data/NAME")
+    return Path(given).absolute()
+
+
+def _may_have(directory: Path, store: str) -> bool:
+    """Return whether the directory has this store, or a failing disk does not tell. The node's start reports that."""
+    try:
+        with usable(directory):
+            return (directory / store).exists()
+    except ConfigurationError as error:
+        if is_fault_of_host(error):
+            return True
+        raise
 
 
 def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTransport:
@@ -142,6 +181,9 @@ def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTranspo
 
     if own is None:
         find_addresses(servers)  # Only a trial, which raises if a URL is invalid.
+        # The node's threads would import these later. A worker that is forked during an import never gets the module.
+        import_module("redpaxos.transport.redis.threaded")
+        import_module("encodings.idna")  # Sockets encode each host name with it.
         return partial(open_transport, servers)
     if callable(own):
         open_own(own).close()  # Only a trial, which raises if the function gives no transport.

@@ -2,6 +2,7 @@
 
 import errno
 import logging
+import os
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -56,6 +57,18 @@ class DiskStores:
         if self._lock_file is not None:
             with usable(self._directory):
                 self._lock_file.check_each()
+
+    @property
+    def directory(self) -> Path:
+        """Return the node's directory."""
+        return self._directory
+
+    @property
+    def exist(self) -> bool:
+        """Return whether the directory has a store, or has set one aside. Raises ConfigurationError."""
+        with usable(self._directory):
+            names = os.listdir(self._directory) if self._directory.is_dir() else []
+        return any(name in _STORES or name.startswith(_ASIDE) for name in names)
 
     @property
     def has_set_aside(self) -> bool:
@@ -113,6 +126,7 @@ class DiskStores:
             yield
         finally:
             self._lock_file = None
+            self._former.clear()  # The node may have failed, so its next start checks all rows, as a new process does.
             unlock(descriptor)
 
 

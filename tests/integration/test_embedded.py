@@ -10,6 +10,7 @@ import sys
 import threading
 from contextlib import ExitStack
 from functools import partial
+from types import SimpleNamespace
 from urllib.request import urlopen
 
 import fakeredis
@@ -324,3 +325,20 @@ def test_tasks_run_a_node_and_a_cancelled_start_leaves_none(options):
         assert await waiting
 
     asyncio.run(asyncio.wait_for(main(), 30))
+
+
+@pytest.mark.parametrize(
+    ("facts", "advice"),
+    [
+        ({"has_threads": 0}, "--enable-threads"),
+        ({"masterpid": os.getpid}, "--lazy-apps"),
+        ({"numproc": 2}, "--lazy-apps"),
+        ({"masterpid": os.getppid, "numproc": 2}, None),  # A worker or a mule.
+        ({}, None),  # One process, which forks none.
+    ],
+)
+def test_under_uwsgi_a_node_starts_only_where_it_can_run(options, monkeypatch, facts, advice):
+    usual = {"has_threads": 1, "numproc": 1, "masterpid": lambda: 0, "worker_id": lambda: 0}
+    monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(**usual | facts))
+    with pytest.raises(redpaxos.AddressError, match=advice) if advice else ExitStack():
+        redpaxos.serve("n1", **options).stop()
