@@ -8,6 +8,7 @@ is skipped in another way, so `-m needs` selects all that a bare machine leaves 
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
@@ -16,6 +17,12 @@ from tests.servers import find_server
 
 NODE_PATH = os.environ.get("NODE_PATH", "/usr/share/nodejs")
 """Where Node.js finds the package `redis`; by default where Debian puts it."""
+
+
+def find_uwsgi() -> str | None:
+    """Return a uWSGI that has this version of Python: one that pip has built for it, or Debian's."""
+    major, minor = sys.version_info[:2]
+    return shutil.which("uwsgi", path=Path(sys.executable).parent) or shutil.which(f"uwsgi_python{major}{minor}")
 
 
 def _succeeds(*command: str) -> bool:
@@ -29,6 +36,7 @@ ABILITIES: dict[str, Callable[[], bool]] = {
     "network namespaces": lambda: os.access("/dev/net/tun", os.W_OK) and _succeeds("unshare", "--net", "true"),
     "user namespaces": lambda: is_there("mount") and _succeeds("unshare", "--map-root-user", "--mount", "true"),
     "node-redis": lambda: _succeeds("env", f"NODE_PATH={NODE_PATH}", "node", "--eval", "require('redis')"),
+    "uWSGI": lambda: find_uwsgi() is not None,
     # The server in the wheel is built without it.
     "redis-server with TLS": lambda: b"SSL_CTX_new" in Path(find_server()).read_bytes(),
 }
