@@ -31,6 +31,7 @@ from redpaxos.paxos.joining.state_transfer import StateSource, StateTransfer
 from redpaxos.paxos.json_channels import JsonAnnouncer
 from redpaxos.paxos.machines.port import Machine, checked
 from redpaxos.paxos.machines.stored import StoredClass
+from redpaxos.paxos.replica.compaction import Compaction
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.replica import Replica
@@ -212,9 +213,13 @@ def _state_roles(
     if replica.is_without_state:
         return [SnapshotTransfer(context, store_reader, replica)]
     query_handler = QueryHandler(context, replica.executor, replica.next_slot, proposer, classes.queues)
-    leading: list[Role] = (
-        [Retention(context, store_reader, replica, proposer), KeyExpiry(replica.executor, proposer)] if proposer else []
-    )
+    leading: list[Role] = []
+    if proposer:
+        leading = [
+            Retention(context, store_reader, replica, proposer),
+            KeyExpiry(replica.executor, proposer),
+            Compaction(replica.executor, context.time),
+        ]
     return [
         query_handler,
         Demand(context),

@@ -20,6 +20,7 @@ from redpaxos.paxos.values import (
     ClassChange,
     CloseSession,
     Command,
+    Compact,
     DigestRequest,
     Entry,
     ExpireSession,
@@ -58,6 +59,8 @@ def action_size(action: Action) -> int:
             return 64
         case CloseSession() | DigestRequest() | MajorityDigest() | ExpireSession() | Upgrade() | Trim() | Tick():
             return 16
+        case Compact():
+            return 24
         case _:
             assert_never(action)
 
@@ -119,7 +122,7 @@ def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
     It has only actions that clients of every release know.
     """
     batch = decode_batch(learned.value)
-    known = [action for action in batch.actions if not isinstance(action, Upgrade | Trim | Tick)]
+    known = [action for action in batch.actions if not isinstance(action, Upgrade | Trim | Tick | Compact)]
     actions = tuple(action.call if isinstance(action, ClassChange) else action for action in known)
     return ChosenSlot(
         learned.ballot,

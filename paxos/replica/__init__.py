@@ -9,6 +9,7 @@ session_leases     tell the leader which sessions are alive
 consistency_check  finds replicas whose state differs from the majority
 upgrade            turns the cluster to a later release
 purge              frees the room of trimmed entries
+compaction         lets go of the history, snapshot and log that still hold removed state
 truncation         deletes slots that the log no longer needs
 snapshot_transfer  copies the state of another replica to one without state
 """

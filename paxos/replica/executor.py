@@ -46,6 +46,7 @@ from redpaxos.paxos.values import (
     Batch,
     ClassChange,
     CloseSession,
+    Compact,
     DigestRequest,
     ExpireSession,
     MajorityDigest,
@@ -91,6 +92,7 @@ class _Head(Struct, frozen=True, array_like=True):
     release: int = 1
     old_calls_end: int = 0
     old_state_ends: dict[str, int] = {}
+    compacted_end: int = 0
 
 
 class _Piece(Struct, frozen=True, array_like=True):
@@ -199,6 +201,10 @@ class Executor:
         # For each class, the slot after the last one that may have changed its old state. A snapshot by release 4 lacks
         # this, which does no harm: it is from before the turn, and every leader that makes a change has seen the turn.
         self._old_state_ends: dict[str, int] = {}
+        # The slots below may have written state that was removed before the last compaction.
+        self.compacted_end = 0
+        # The largest state that note_size() has seen since that compaction. Replicas need not agree on it.
+        self.peak_bytes = 0
         # Every slot below is executed.
         self.end_slot = 0
         self.use = MachineUse(machines)
@@ -244,10 +250,8 @@ class Executor:
                     wants_digest = True
                 case MajorityDigest():
                     self._check_majority_digest(slot, action, is_replay=is_replay)
-                case Tick(revision) if is_current and self.key_value is not None:
-                    self.key_value.tick(revision, self.sessions.clock)
-                    self.change_count = self.change_count + 1
-                    self.tick_count = self.tick_count + 1
+                case Tick() | Compact() if is_current and self.key_value is not None:
+                    self._tend(self.key_value, action)
                 case Upgrade(release) if release > self.release:
                     self._upgrade(action)
                 case _:
@@ -280,6 +284,10 @@ class Executor:
         uncalled = sorted(self.use.uncalled)
         return tuple(name for name in uncalled if self.machines[name].digest() == self.initial_digests[name])
 
+    def note_size(self) -> None:
+        """Raise the peak to the present size of the state."""
+        self.peak_bytes = max(self.peak_bytes, self.quota.used_bytes)
+
     def digest_after(self, slot: int) -> int:
         """Return the digest after a recent slot that requested one, or 0."""
         return self._digests.get(slot, 0)
@@ -298,6 +306,7 @@ class Executor:
             self.release,
             self.old_calls_end,
             dict(self._old_state_ends),
+            self.compacted_end,
         )
         sessions = self.sessions.snapshot()
         machines = [(name, take_snapshot(machine)) for name, machine in self.machines.items()]
@@ -327,6 +336,7 @@ class Executor:
         self.leader_ballot = head.leader_ballot
         self.old_calls_end = head.old_calls_end
         self._old_state_ends = head.old_state_ends
+        self.compacted_end = head.compacted_end
         self.sessions.clock = head.clock
         self.sessions.opened_count = head.opened_count
         self.use.missing = dict.fromkeys(head.missing_machines)
@@ -358,6 +368,17 @@ class Executor:
         self._execute_some = {name: batch_executor(machine, release) for name, machine in self.machines.items()}
         if release >= LOADING_RELEASE:
             self._execute_some.setdefault(LOADER, batch_executor(self._loader, release))
+
+    def _tend(self, store: KeyValue, action: Tick | Compact) -> None:
+        """Carry out what the leader has proposed for the key-value store by itself."""
+        if isinstance(action, Tick):
+            store.tick(action.revision, self.sessions.clock)
+            self.change_count += 1
+            self.tick_count += 1
+        elif store.compact(action.first_revision):
+            # The compaction is finished, so a snapshot is due, and a new peak begins.
+            self.compacted_end = self.end_slot + 1
+            self.peak_bytes = action.peak_bytes
 
     def _open_or_close(self, action: OpenSession | CloseSession) -> list[Reply]:
         """Open or close a session, and return the reply if there is one."""

@@ -24,7 +24,7 @@ from redpaxos.paxos.values import ClassChange
 SAVE = "save"
 # A leftover is removed state that a machine has not freed yet. A snapshot frees all leftovers at once, so none begins
 # while there are more than this.
-_SNAPSHOT_LEFTOVER_COUNT = 20_000
+SNAPSHOT_LEFTOVER_COUNT = 20_000
 _REPLAY_BYTES = 1024 * 1024
 _SLOT_BYTES = 64
 """About what a slot takes in the log besides its value."""
@@ -112,7 +112,7 @@ class Snapshots:
         is_being_written = self._snapshot_writer is not None or self.has_just_saved
         if is_being_written or self._store_reader.snapshot_file.is_syncing:
             return NOTHING
-        if any(machine.leftover_count() > _SNAPSHOT_LEFTOVER_COUNT for machine in executor.leftover_machines):
+        if any(machine.leftover_count() > SNAPSHOT_LEFTOVER_COUNT for machine in executor.leftover_machines):
             return NOTHING
         origin = replace(
             self._origin(executor),
@@ -120,6 +120,7 @@ class Snapshots:
             executed_bytes=self.executed_bytes,
             is_unconfirmed=self.is_unconfirmed(executor),
             unused_machines=executor.unused_machines(),
+            peak_bytes=executor.peak_bytes,
         )
         contents = executor.snapshot(end_slot - 1)
         self._snapshot_writer = SnapshotWriter(end_slot, contents, origin, executor.release)
@@ -184,6 +185,7 @@ class Snapshots:
             self._was_copied = verdict.origin.is_unconfirmed
             # The part with the digest only ends the snapshot.
             executor.restore(part.content for part in parts if not part.digest)
+            executor.peak_bytes = verdict.origin.peak_bytes
             # A new executor takes all machines for uncalled, and a node may drop only such a machine.
             executor.use.uncalled -= _called_machines(verdict.origin, executor)
         self._replay(executor, end_slot)
@@ -200,6 +202,7 @@ class Snapshots:
                     raise InvariantViolation(
                         f"{self._group}: slot {slot} is missing in the store, which has slot {learned.slot}"
                     )
+                executor.note_size()
                 executor.execute(learned.slot, decode_batch(learned.value), is_replay=True)
                 slot = learned.slot + 1
                 self.count_executed(slot, learned.value)

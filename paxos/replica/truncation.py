@@ -12,6 +12,9 @@ A *position* is a slot at which the log may be cut. The replica notes one at reg
 *Old calls* are those of a replicated class from before its conversion (paxos/machines/stored.py). Another version of
 the class would give them other results. So they are deleted at once, also in a quiet cluster: each node saves a
 snapshot, and tells the others until it may truncate. A new member then gets the state, and runs no old call.
+
+The slots before a compaction (compaction.py) go in the same way, because they would bring the removed state back into
+the memory of a node that executes them. Both kinds of slot are *obsolete*.
 """
 
 from typing import get_args
@@ -26,7 +29,7 @@ from redpaxos.paxos.storage.records import Truncated
 
 TruncationMessage = Begin | Executed | SnapshotSaved | Expired
 
-OLD_CALLS = "truncate old calls"
+OBSOLETE = "truncate obsolete slots"
 # The pauses between two tries double, because too few nodes may be up for a long time.
 _FIRST_PAUSE_SECONDS = 0.1
 _LONGEST_PAUSE_SECONDS = 10.0
@@ -46,7 +49,7 @@ class Truncation:
         self._group = replica.group
         self._replica = replica
         self._snapshots = replica.snapshots
-        # The pause of the timer for old calls; 0 while it does not run.
+        # The pause of the timer for obsolete slots; 0 while it does not run.
         self._pause_seconds = 0.0
         quorum = context.quorum
         # If this node is a member, only snapshots of members count: other nodes may leave at any time.
@@ -66,15 +69,20 @@ class Truncation:
         # because more may be left, and one step for many slots would not keep up.
         self.is_idle = True
 
+    @property
+    def _obsolete_end(self) -> int:
+        """The slots below are obsolete."""
+        return max(self._replica.executor.old_calls_end, self._replica.executor.compacted_end)
+
     def handle(self, source: str, message: TruncationMessage) -> Effects:
         """Note the snapshots of other nodes, and truncate the log when the replica has a new position."""
         if isinstance(message, SnapshotSaved):
             return self._note_saved(source, message)
         if isinstance(message, Expired):
-            return self._truncate_old_calls() if message.timer == OLD_CALLS else NOTHING
+            return self._truncate_obsolete() if message.timer == OBSOLETE else NOTHING
         effects = NOTHING
-        # Old calls are in the slots below `old_calls_end`. While any is left, the timer for them has to run.
-        if self._replica.executor.old_calls_end > self._truncated_slot and not self._pause_seconds:
+        # While an obsolete slot is left, the timer for it has to run.
+        if self._obsolete_end > self._truncated_slot and not self._pause_seconds:
             effects = self._try_after(_FIRST_PAUSE_SECONDS)
         # The node has begun, or a slot was executed. Truncation is considered only once for each new position.
         if self._snapshots.log_positions[-1] == self._last_position:
@@ -83,27 +91,31 @@ class Truncation:
         return effects + self._truncate()
 
     def _note_saved(self, source: str, message: SnapshotSaved) -> Effects:
-        """Note another node's snapshot. Answer a node that still has old calls, if this one has stopped telling."""
+        """Note another node's snapshot. Answer a node that has obsolete slots, if this one has stopped telling."""
         # A member relies only on members, since other nodes may leave at any time.
         counts = source in self._members or self._node not in self._members
         if counts and source != self._node:
             self._saved_slots[source] = message.saved_slot
-        # The sender still has old calls, and waits to hear of snapshots. This node has truncated them, so its timer has
-        # stopped, and it would not tell of its snapshot again.
-        is_awaited = message.truncated_end < self._replica.executor.old_calls_end <= self._truncated_slot
+        # The sender still has obsolete slots, and waits to hear of snapshots. This node has truncated them, so its
+        # timer has stopped, and it would not tell of its snapshot again.
+        is_awaited = message.truncated_end < self._obsolete_end <= self._truncated_slot
         if not is_awaited:
             return NOTHING
         return sending(source, SnapshotSaved(self._snapshots.durable_slot, self._truncated_slot))
 
-    def _truncate_old_calls(self) -> Effects:
-        """Save a snapshot that covers the old calls, and truncate them once enough nodes have one."""
-        end_slot = self._replica.executor.old_calls_end
+    def _truncate_obsolete(self) -> Effects:
+        """Save a snapshot that covers the obsolete slots, and truncate them once enough nodes have one."""
+        end_slot = self._obsolete_end
         saving = self._replica.begin_saving() if self._snapshots.saved_slot < end_slot else NOTHING
         # Forget the last `SnapshotSaved`, so that _truncate() sends it again: it may have been lost.
         self._last_sent = SnapshotSaved(0, 0)
         truncated_slot = self._truncated_slot
         effects = saving + self._truncate()
-        if self._truncated_slot >= end_slot:
+        # A cluster's only learner never truncates. So after a compaction, a node that has its snapshot stops telling
+        # the others at the longest pause, until the next slot.
+        has_done_its_part = self._snapshots.saved_slot >= end_slot and self._pause_seconds == _LONGEST_PAUSE_SECONDS
+        has_old_calls = self._truncated_slot < self._replica.executor.old_calls_end
+        if self._truncated_slot >= end_slot or (has_done_its_part and not has_old_calls):
             self._pause_seconds = 0.0
             return effects
         has_advanced = self._truncated_slot > truncated_slot
@@ -112,7 +124,7 @@ class Truncation:
 
     def _try_after(self, pause_seconds: float) -> Effects:
         self._pause_seconds = pause_seconds
-        return Effects(timers=(StartTimer(OLD_CALLS, pause_seconds),))
+        return Effects(timers=(StartTimer(OBSOLETE, pause_seconds),))
 
     def _truncate(self) -> Effects:
         """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
@@ -122,21 +134,21 @@ class Truncation:
         limit_slot = min(self._snapshots.durable_slot, shared)
         # A node that missed less than a snapshot's size catches up faster from the log.
         limit_bytes = self._snapshots.executed_bytes - max(self._kept_bytes, self._snapshots.saved_bytes)
-        old_calls_end = self._replica.executor.old_calls_end
+        obsolete_end = self._obsolete_end
         slot = self._truncated_slot
         log_positions = self._snapshots.log_positions
         position_count = len(log_positions)
         # The last position stays, since the distance to the next one is counted from there.
         for position in log_positions[:-1][:_MAX_POSITIONS]:
-            # A position is due if enough of the log would be kept after it, or if it lies among the old calls.
-            is_due = position.executed_bytes <= limit_bytes or position.slot <= old_calls_end
+            # A position is due if enough of the log would be kept after it, or if it lies among the obsolete slots.
+            is_due = position.executed_bytes <= limit_bytes or position.slot <= obsolete_end
             if position.slot <= limit_slot and is_due:
                 slot = max(slot, position.slot)
                 log_positions.remove(position)
         self.is_idle = position_count - len(log_positions) < _MAX_POSITIONS
-        # Old calls go without waiting for a position behind them, unless this step has deleted its share already.
-        if self.is_idle and old_calls_end <= limit_slot:
-            slot = max(slot, old_calls_end)
+        # Obsolete slots go without waiting for a position behind them, unless this step has deleted its share already.
+        if self.is_idle and obsolete_end <= limit_slot:
+            slot = max(slot, obsolete_end)
         is_shorter = slot > self._truncated_slot
         self._truncated_slot = slot
         former = self._last_sent

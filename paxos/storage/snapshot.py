@@ -51,6 +51,8 @@ class Origin(Struct, frozen=True, array_like=True, gc=False):
     is_unconfirmed: bool = False
     # The machines that were never called, which a node may lack. None in a snapshot by a node of release 4 or earlier.
     unused_machines: tuple[str, ...] | None = None
+    # The largest state since the last compaction, so that a restart does not forget that the next one is due.
+    peak_bytes: int = 0
 
 
 def origin_of(store_id: str, machines: Iterable[str]) -> Origin:

@@ -40,6 +40,7 @@ from redpaxos.paxos.values import (
     ClassChange,
     CloseSession,
     Command,
+    Compact,
     DigestRequest,
     ExpireSession,
     MajorityDigest,
@@ -267,6 +268,8 @@ def _action(action: Action, operation: DescribeOperation | None = None) -> str:
             return f"trim before {first_revision}"
         case Tick():
             return "tick"
+        case Compact(first_revision):
+            return f"compact before {first_revision}"
         case Upgrade(release):
             return f"release {release}"
         case _:

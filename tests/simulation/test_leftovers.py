@@ -19,7 +19,7 @@ SLOW_FREEING = (
     ("redpaxos.paxos.machines.kv.items", "_PER_PUT_COUNT", 0),
     ("redpaxos.paxos.replica.replica", "_SLICE_COUNT", 1),
     ("redpaxos.paxos.replica.replica", "_SLICE_PAUSE_SECONDS", 0.1),
-    ("redpaxos.paxos.replica.snapshots", "_SNAPSHOT_LEFTOVER_COUNT", 1),
+    ("redpaxos.paxos.replica.snapshots", "SNAPSHOT_LEFTOVER_COUNT", 1),
 )
 
 

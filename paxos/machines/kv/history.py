@@ -41,7 +41,7 @@ class History:
 
     @property
     def revision(self) -> int:
-        """The revision of the last change, which is never dropped; without any, the one before `start`."""
+        """The revision of the last change; without any, the one before `start`."""
         return self.changes[-1].revision if self.changes else self.start - 1
 
     def restore(self, start: int, changes: Iterable[Item | Change]) -> None:
@@ -119,6 +119,18 @@ class History:
         if dropped:
             self.start = self.changes[dropped - 1].revision + 1
             del self.changes[:dropped]
+
+    def forget_before(self, revision: int) -> None:
+        """Drop the changes below this revision, even the last one."""
+        self._forget_beyond(len(self.changes) - self._place(revision), self.kept_bytes, least_count=0)
+
+    def start_for(self, kept_bytes: int) -> int:
+        """Return the first revision from which the changes take no more than this."""
+        for change in reversed(self.changes):
+            kept_bytes -= change_bytes(change)
+            if kept_bytes < 0:
+                return change.revision + 1
+        return self.start
 
     def since(self, revision: int) -> list[Item | Change]:
         """Return the changes from this revision on, as far as they are kept."""

@@ -6,8 +6,8 @@ tick to start it, and a later tick ends it. A *place* is a key behind a number, 
 The *log's clock* counts the milliseconds for which any node has led, and is the same on every replica.
 """
 
-from collections.abc import Iterable
-from itertools import islice
+from collections.abc import Container, Iterable
+from itertools import filterfalse, islice
 
 from msgspec import Struct
 
@@ -16,6 +16,8 @@ from redpaxos.paxos.machines.kv.keys import SortedKeys
 # Replicas must agree on this: a tick starts so many times and ends so many, and one more of each for every write since
 # the last tick.
 _TICK_COUNT = 1000
+# And on this: a compaction removes at most so many lifetimes, so that it stays short.
+_ORPHAN_COUNT = 20_000
 _NUMBER_LENGTH = 16
 
 
@@ -31,7 +33,8 @@ class Lifetime(Struct, frozen=True, array_like=True, gc=False):
 class Lifetimes:
     """The lifetimes of a store.
 
-    If keys are removed by prefix or session, their lifetimes stay until they end or the key is written again.
+    If keys are removed by prefix or session, their lifetimes stay as *orphans*: until they end, the key is written
+    again, or the store is compacted.
     """
 
     def __init__(self, lifetimes: Iterable[Lifetime] = (), write_count: int = 0) -> None:
@@ -59,6 +62,13 @@ class Lifetimes:
         order = self._running if lifetime.ends_at else self._waiting
         order.remove(_place(lifetime.ends_at or lifetime.revision, key))
         return lifetime
+
+    def remove_orphans(self, keys: Container[str]) -> bool:
+        """Remove the first lifetimes whose keys are not among these. Return False if more may be left."""
+        orphans = list(islice(filterfalse(keys.__contains__, self.by_key), _ORPHAN_COUNT))
+        for key in orphans:
+            self.remove(key)
+        return len(orphans) < _ORPHAN_COUNT
 
     def due_at(self) -> int:
         """Return when the next tick has something to do, by the log's clock. There has to be a lifetime."""

@@ -191,6 +191,16 @@ class KeyValue:
             self._delete(Delete(key))
         self._revision = self._latest_revision
 
+    def compact(self, first_revision: int) -> bool:
+        """Forget the changes below this revision, and times to live of removed keys. Return False if some are left."""
+        self._history.forget_before(first_revision)
+        self._items.free_leftovers(self._items.leftover_count)
+        return self.lifetimes.remove_orphans(self._items.by_key)
+
+    def history_start_for(self, kept_bytes: int) -> int:
+        """Return the first revision from which the latest changes take no more than this."""
+        return self._history.start_for(kept_bytes)
+
     def freeze(self, clock: int) -> FrozenKeys:
         """Return the keys as they are now, for a backup."""
         return FrozenKeys(self._revision, clock, self._items.snapshot(), self.lifetimes.by_key.copy())

@@ -34,6 +34,7 @@ from redpaxos.paxos.values import (
     Batch,
     ClassChange,
     CloseSession,
+    Compact,
     ExpireSession,
     OpenSession,
     Operations,
@@ -222,8 +223,8 @@ class ReferenceReplica:
                 case ClassChange(call):
                     self._extend(call.session, is_late=is_late)
                     executed += self._execute_operation(slot, call, call.number, call.bodies[0], action)
-                case Tick(revision) if not is_late:
-                    self._tick(revision)
+                case Tick() | Compact() if not is_late:
+                    self._tend(action)
                 case Upgrade(release, quota_bytes) if release > self.release:
                     self.release = release
                     self._quota.set_limit(quota_bytes or self._quota.limit_bytes)
@@ -236,13 +237,17 @@ class ReferenceReplica:
         self._ephemeral_names.append(self.ephemeral.names)
         return executed
 
-    def _tick(self, revision: int) -> None:
-        """Let the key-value store start and end the times to live of its keys."""
+    def _tend(self, action: Tick | Compact) -> None:
+        """Let the key-value store start and end the times to live of its keys, or forget old changes."""
         store = self.machines.get(KEY_VALUE)
-        if isinstance(store, KeyValue):
-            self.has_changed = True
-            self.ephemeral.tick(revision, self._clock)
-            store.tick(revision, self._clock)
+        if not isinstance(store, KeyValue):
+            return
+        self.has_changed = True
+        if isinstance(action, Compact):
+            store.compact(action.first_revision)
+        else:
+            self.ephemeral.tick(action.revision, self._clock)
+            store.tick(action.revision, self._clock)
 
     def is_open(self, session: int) -> bool:
         """Return whether this session was opened and has not ended."""

@@ -53,7 +53,7 @@ def test_a_large_removal_is_freed_in_slices(removal: str) -> None:
 
 
 def test_a_snapshot_waits_until_few_leftovers_remain(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.replica.snapshots._SNAPSHOT_LEFTOVER_COUNT", 4000)
+    monkeypatch.setattr("redpaxos.paxos.replica.snapshots.SNAPSHOT_LEFTOVER_COUNT", 4000)
     node = Node()
     node.execute(REMOVALS["prefix"])
     assert not node.replica.begin_saving().save

@@ -8,7 +8,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Executed, Expired
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.replica.truncation import OLD_CALLS, Truncation
+from redpaxos.paxos.replica.truncation import OBSOLETE, Truncation
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import LogPosition
@@ -25,7 +25,7 @@ class Node:
             durable_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)]
         )
         self.state = SimpleNamespace(group=LOG, next_slot=begins_at, snapshots=self.snapshots)
-        self.state.executor = SimpleNamespace(old_calls_end=0)
+        self.state.executor = SimpleNamespace(old_calls_end=0, compacted_end=0)
         self.stride_bytes = kept_slots * SLOT_BYTES // 32
         settings = Settings(kept_log_bytes=max(1, kept_slots * SLOT_BYTES))
         names = tuple(f"a{number}" for number in range(1, members + 1))
@@ -141,19 +141,31 @@ def test_old_calls_of_a_class_are_truncated_in_a_quiet_cluster_as_soon_as_enough
     node.execute(12, saves=False)
     node.state.executor.old_calls_end = 13
     first, second = node.execute(2, saves=False)
-    assert (first.timers, second.timers) == ((StartTimer(OLD_CALLS, 0.1),), ())
+    assert (first.timers, second.timers) == ((StartTimer(OBSOLETE, 0.1),), ())
     assert node.truncation.handle("a1", Expired("other")) is NOTHING
 
     def retry():
-        return node.truncation.handle("a1", Expired(OLD_CALLS))
+        return node.truncation.handle("a1", Expired(OBSOLETE))
 
-    assert retry().timers == (*saving.timers, StartTimer(OLD_CALLS, 0.2))
+    assert retry().timers == (*saving.timers, StartTimer(OBSOLETE, 0.2))
     node.snapshots.saved_slot = 14
     node.snapshots.durable_slot = 14
-    assert retry() == reports(14, 0) + Effects(timers=(StartTimer(OLD_CALLS, 0.4),))
+    assert retry() == reports(14, 0) + Effects(timers=(StartTimer(OBSOLETE, 0.4),))
     assert retry().send == reports(14, 0).send
     node.report("a2", 14)
-    assert retry() == truncates(14, 8) + Effects(timers=(StartTimer(OLD_CALLS, 0.1),))
+    assert retry() == truncates(14, 8) + Effects(timers=(StartTimer(OBSOLETE, 0.1),))
     assert retry() == truncates(14, 13)
     assert node.truncation.handle("a3", SnapshotSaved(14, 0)).send == (Send("a3", SnapshotSaved(14, 13)),)
     assert node.truncation.handle("a3", SnapshotSaved(14, 13)) is NOTHING
+
+
+def test_slots_before_a_compaction_are_truncated_at_once_and_a_lone_learner_falls_silent():
+    node = Node(kept_slots=6400)
+    node.state.executor.compacted_end = 12
+    assert node.execute(13)[0].timers == (StartTimer(OBSOLETE, 0.1),)
+    node.snapshots.saved_slot = 12
+    tries = [node.truncation.handle("a1", Expired(OBSOLETE)) for _ in range(8)]
+    assert [bool(effects.timers) for effects in tries] == [True] * 7 + [False]
+    node.report("a2", 12)
+    assert node.execute(saves=False)[0].timers == (StartTimer(OBSOLETE, 0.1),)
+    assert node.truncation.handle("a1", Expired(OBSOLETE)) == truncates(12, 12)

@@ -1,0 +1,190 @@
+"""After a large removal the leader has the history shortened, and an idle node saves a small snapshot."""
+
+from itertools import count
+
+import msgspec
+import pytest
+
+from redpaxos.paxos.assembly import assemble_proposer
+from redpaxos.paxos.ballot import END_SLOT, ZERO
+from redpaxos.paxos.batch import chosen_slot, decode_batch
+from redpaxos.paxos.consensus.log_proposer import LogProposer
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv import lifetimes
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changed, Changes, Delete, Expiring, Put, encode
+from redpaxos.paxos.messages.local import HEARTBEAT, Expired, Propose, StartCampaign, StepDown
+from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.messages.wire import Echo, Prepare, Promise
+from redpaxos.paxos.replica import compaction
+from redpaxos.paxos.replica.replica import FREE
+from redpaxos.paxos.replica.snapshots import SAVE
+from redpaxos.paxos.replica.truncation import OBSOLETE
+from redpaxos.paxos.values import CloseSession, Compact, OpenSession, Operations, Upgrade
+from tests.unit.node_context import end_cycle
+from tests.unit.requests.test_retention import Node
+
+VALUE = bytes(4000)
+KEYS = [f"key/{number:02}" for number in range(40)]
+SMALL_BYTES = 4000
+
+
+@pytest.fixture(autouse=True)
+def small_sizes(monkeypatch):
+    monkeypatch.setattr(compaction, "_LOST_BYTES", 20_000)
+    monkeypatch.setattr(compaction, "_HISTORY_BYTES", 2000)
+
+
+class Leader(Node):
+    """A leader with a full store, all of which is in its snapshot."""
+
+    def __init__(self, write=lambda key: Put(key, VALUE), *, release=5, saves=True):
+        super().__init__(assemble_proposer, "p1")
+        self.numbers = count(1)
+        self.lead()
+        self.hear(Propose((Upgrade(release), OpenSession("c", 1, 10**7))))
+        self.execute(*map(write, KEYS))
+        self.idle(0)
+        if saves:
+            self.save()
+
+    @property
+    def kv(self):
+        return self.replica.executor.key_value
+
+    @property
+    def snapshot_bytes(self):
+        return sum(len(part.content) for part in self.store.snapshot_file.saved())
+
+    def lead(self):
+        prepare = next(said for said in self.hear(StartCampaign(ZERO)) if isinstance(said, Prepare))
+        for acceptor in ("a1", "a2"):
+            self.hear(Promise(prepare.ballot, self.replica.next_slot, END_SLOT, ()), acceptor)
+
+    def execute(self, *commands):
+        for command in commands:
+            self.hear(Propose((Operations(1, next(self.numbers), 0, KEY_VALUE, (encode(command),)),)))
+
+    def hear(self, message, source="p1"):
+        """Also save the parts of snapshots, as an actor does."""
+        if message in (Expired(SAVE), Expired(OBSOLETE)):
+            for part in end_cycle(self.store, self.roles, self.roles.handle(source, message)).save:
+                self.store.snapshot_file.save(part)
+            return []
+        return super().hear(message, source)
+
+    def save(self):
+        effects = self.replica.begin_saving()
+        while effects.save:
+            self.store.snapshot_file.save(*effects.save)
+            effects = self.replica.snapshots.save_more()
+        self.replica.flush()
+
+    def idle(self, seconds):
+        """Let time pass, with a heartbeat each second. Another node has a snapshot of everything."""
+        for second in range(seconds + 1):
+            self.context.time.milliseconds += 1000 * bool(second)
+            for timer in (HEARTBEAT, FREE, OBSOLETE, SAVE, SAVE, SAVE, SAVE, SAVE):
+                self.hear(Expired(timer))
+            for acceptor in ("a1", "a2"):
+                self.hear(Echo(self.roles.role(LogProposer).phase.ballot), acceptor)
+            self.hear(SnapshotSaved(self.replica.next_slot, 0), "a1")
+
+    def watch_from(self, revision):
+        return msgspec.msgpack.decode(self.kv.query(encode(Changes("", revision))), type=Changed)
+
+
+@pytest.mark.parametrize(
+    ("write", "removal"),
+    [
+        (lambda key: Put(key, VALUE), lambda node: node.execute(Delete("key/", prefix=True))),
+        (lambda key: Put(key, VALUE), lambda node: node.execute(*map(Delete, KEYS))),
+        (lambda key: Put(key, VALUE), lambda node: node.execute(*(Put(key, b"") for key in KEYS))),
+        (lambda key: Put(key, VALUE, ephemeral=True), lambda node: node.hear(Propose((CloseSession(1),)))),
+        (lambda key: Expiring(Put(key, VALUE), 2), lambda node: None),
+    ],
+    ids=["by prefix", "one by one", "emptied", "with the session", "expired"],
+)
+def test_an_idle_node_soon_has_removed_values_in_neither_snapshot_nor_log(write, removal):
+    node = Leader(write)
+    assert node.snapshot_bytes > 2 * len(KEYS) * len(VALUE)
+    removal(node)
+    node.idle(20)
+    assert node.snapshot_bytes < SMALL_BYTES
+    assert VALUE not in node.stored()
+    slot, digest = node.replica.next_slot, node.kv.digest()
+    node.idle(20)
+    node.restart()
+    assert (node.replica.next_slot, node.kv.digest()) == (slot, digest)
+
+
+def test_a_watch_has_five_seconds_to_read_what_came_before_and_later_changes_stay():
+    node = Leader()
+    node.execute(Delete("key/", prefix=True))
+    node.idle(4)
+    assert not node.watch_from(1).lost
+    node.execute(Put("later", VALUE))
+    node.idle(2)
+    assert node.watch_from(len(KEYS)).lost
+    assert [change.key for change in node.watch_from(node.kv.revision).changes] == ["later"]
+
+
+def test_a_small_history_stays_whole_and_an_emptied_one_keeps_the_revision():
+    node = Leader()
+    node.kv.compact(node.kv.history_start_for(10**9))
+    assert not node.watch_from(1).lost
+    node.kv.compact(len(KEYS) + 100)
+    assert node.watch_from(len(KEYS)).lost
+    assert node.watch_from(len(KEYS) + 1) == Changed((), len(KEYS) + 1, 0)
+
+
+def test_a_state_that_only_changes_or_loses_little_keeps_its_history():
+    node = Leader()
+    for key in KEYS[:10]:
+        node.execute(Delete(key), Put(f"next {key}", VALUE))
+        node.idle(1)
+    node.execute(*map(Delete, KEYS[-9:]))
+    node.idle(10)
+    assert not node.watch_from(1).lost
+
+
+@pytest.mark.parametrize("saves", [True, False], ids=["from a snapshot", "from the log"])
+def test_a_restart_right_after_the_removal_does_not_forget_to_compact(saves):
+    node = Leader(saves=False)
+    node.execute(Delete("key/", prefix=True))
+    if saves:
+        node.save()
+    node.restart()
+    node.lead()
+    node.idle(20)
+    assert 0 < node.snapshot_bytes < SMALL_BYTES
+
+
+def test_times_to_live_of_removed_keys_go_in_slices(monkeypatch):
+    monkeypatch.setattr(lifetimes, "_ORPHAN_COUNT", 15)
+    node = Leader(lambda key: Expiring(Put(key, VALUE), 5000))
+    node.execute(Expiring(Put("stays", b""), 5000), Delete("key/", prefix=True))
+    node.idle(6)
+    assert 1 < len(node.kv.lifetimes.by_key) < len(KEYS)
+    node.idle(5)
+    assert list(node.kv.lifetimes.by_key) == ["stays"]
+    assert node.snapshot_bytes < SMALL_BYTES
+
+
+def test_only_a_leader_of_release_5_compacts():
+    old, deposed = Leader(release=4), Leader()
+    for node in (old, deposed):
+        node.execute(Delete("key/", prefix=True))
+    old.idle(10)
+    deposed.hear(StepDown())
+    for _ in range(10):
+        deposed.context.time.milliseconds += 1000
+        deposed.hear(Expired(HEARTBEAT))
+    assert [node.watch_from(1).lost for node in (old, deposed)] == [False, False]
+
+
+def test_clients_of_earlier_releases_are_not_shown_a_compaction():
+    node = Leader()
+    node.hear(Propose((Compact(1, 0),)))
+    (learned,) = node.store.learned(LOG, node.replica.next_slot - 1, 0)
+    assert decode_batch(learned.value).actions == (Compact(1, 0),)
+    assert decode_batch(chosen_slot(learned, node.store).value).actions == ()
