@@ -1,7 +1,10 @@
 """Snapshots of real nodes: a node starts from its snapshot if that is whole, and from the log if not."""
 
+import shutil
+
 import pytest
 
+import redpaxos
 from redpaxos.client import Client
 from redpaxos.kv import Change
 from tests.integration.cluster import Cluster, eventually
@@ -75,3 +78,35 @@ def test_a_watch_continues_after_a_restart_of_every_node(cluster: Cluster) -> No
         seen.append(next(watch))
         assert seen == [*changes, Change(seen[-1].revision, "after", b"all")]
         assert [change.revision for change in seen] == list(range(1, len(seen) + 1))
+
+
+@pytest.mark.slow
+def test_an_idle_cluster_shrinks_its_snapshots_after_one_removal_and_restarts_from_them(cluster: Cluster) -> None:
+    """The leader waits five seconds before it compacts."""
+
+    def snapshot_megabytes() -> list[int]:
+        files = [cluster.data_directory(node) / "log.sqlite3-snapshot" for node in cluster.members]
+        return [file.stat().st_size // 10**6 if file.exists() else 0 for file in files]
+
+    with redpaxos.connect(cluster.url, cluster=cluster.name) as client:
+        cluster.start_and_settle(client)
+        for number in range(36):
+            client.kv.put(f"large/{number}", bytes(500_000), timeout=60)
+        client.kv.put("small", b"stays", timeout=60)
+        eventually(lambda: min(snapshot_megabytes()) > 30)
+        client.kv.delete_prefix("large/", timeout=60)
+        eventually(lambda: max(snapshot_megabytes()) <= 1)
+        cluster.kill(*cluster.members)
+        cluster.start()
+        assert [item.key for item in client.kv.items(timeout=60)] == ["small"]
+
+
+@pytest.mark.slow
+def test_a_leader_whose_directory_is_deleted_stops_and_the_others_go_on(cluster: Cluster) -> None:
+    with cluster.client() as client:
+        leader = cluster.start_and_settle(client)
+        shutil.rmtree(cluster.data_directory(leader))
+        client.kv.put("key", b"value", timeout=60)
+        assert cluster.exit_code(leader) == 1
+        assert "was deleted, moved or replaced while the node ran" in cluster.last_line(leader)
+        assert client.kv.get("key", timeout=60).value == b"value"

@@ -51,6 +51,14 @@ MISTAKES = (
         DAMAGE + "test_every_flip_in_the_guard_is_found",
     ),
     Mistake(
+        "a store goes on writing to files that have lost their names",
+        "JournalStorage._append",
+        "self._files.check()",
+        "pass",
+        "PMS 2.5: what was promised outlives a failure",
+        "tests/storage/test_displaced_files.py::test_no_synced_write_succeeds_once_a_file_has_lost_its_name",
+    ),
+    Mistake(
         "a frame of the journal is not checked",
         "_frame_at",
         "checksum == zlib.crc32(payload, zlib.crc32(header))",

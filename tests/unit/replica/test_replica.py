@@ -178,11 +178,11 @@ class Node:
             self.store_reader.snapshot_file.save(part)
         return effects
 
-    def execute(self, *slots: int) -> Effects:
+    def execute(self, *slots: int, body: bytes = b"") -> Effects:
         """Execute an operation in each of these slots; session 1 is opened in slot 0."""
         effects = NOTHING
         for slot in slots:
-            action = Operations(1, slot, 0, "count", (b"",)) if slot else OpenSession("c", 1, 1000)
+            action = Operations(1, slot, 0, "count", (body,)) if slot else OpenSession("c", 1, 1000)
             effects = self.end_cycle(self.replica.handle("n", Chosen(slot, FIRST, encode_batch(FIRST, (action,)))))
         return effects
 
@@ -269,9 +269,10 @@ def test_the_next_snapshot_waits_until_as_much_was_executed_as_the_last_one_took
     node.execute(0)
     node.finish_saving()
     assert node.replica.snapshots.saved_slot == 1
-    assert node.execute(1).save != (), "the last one was smaller than one operation"
+    assert node.execute(1, body=bytes(100)).save != (), "the last one was smaller than one operation"
     node.finish_saving()
     assert node.replica.snapshots.saved_slot == 2
+    assert node.execute(2).save == (), "the last one was larger than this operation"
 
 
 def test_an_unfinished_snapshot_is_ignored() -> None:
