@@ -20,6 +20,8 @@ from redpaxos.transport.base import TransportStats
 _RECENT_SECONDS = 300.0
 # From this share of a cgroup's memory on, reports mention the limit.
 _NEAR_SHARE = 0.8
+# Reading the cgroups takes the actor about a millisecond, so it does that at most this often.
+_CGROUP_SECONDS = 1.0
 
 
 class Vitals:
@@ -32,6 +34,9 @@ class Vitals:
         # How often the actor has connected again, and when a report first had that number.
         self._reconnect_count = 0
         self._reconnected_at = -math.inf
+        # The keys for the memory limit, and when they were read.
+        self._memory: dict[str, int] = {}
+        self._memory_at = -math.inf
 
     def __call__(self, stats: TransportStats | None) -> dict[str, Any]:
         """Return the keys for a report. What the system does not tell is left out.
@@ -55,7 +60,10 @@ class Vitals:
         with contextlib.suppress(OSError):
             resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
             found["memory_bytes"] = resident_pages * mmap.PAGESIZE
-        found |= _near_memory_limit()
+        if time.monotonic() - self._memory_at >= _CGROUP_SECONDS:
+            self._memory = _near_memory_limit()
+            self._memory_at = time.monotonic()
+        found |= self._memory
         if isinstance(self._storage, SqliteStorage):
             # A store notices at each synced write that its files are gone. An idle one notices it here.
             self._storage.check_files()
