@@ -276,7 +276,9 @@ class Client:
         Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for
         `timeout` seconds no node answers, or the one that answers lacks a revision which this client knows of.
         """
-        for entry in self.entries(from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=timeout):
+        # A subclass that was written for an earlier release may have an entries() without `needs_quorum`.
+        read = partial(self.entries, needs_quorum=True) if needs_quorum else self.entries
+        for entry in read(from_revision, follow=follow, node=node, timeout=timeout):
             yield to_decision(entry, mine=False)
 
     def entries(
