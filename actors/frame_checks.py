@@ -9,6 +9,8 @@ A frame has to pass three checks, in this order:
 A frame's *mark* says how far the synced writes of its sender's store have got. The lineage begins its work at the
 cluster's *turn* to release 4, and is *alive* once it has found no other process with a copy of the own store.
 
+A *repeat* stands for an earlier frame, its *original*. It is restored first, and then gets the same checks.
+
 A sender whose frame has passed becomes a *known sender*, and its next frame may skip these checks.
 """
 
@@ -18,14 +20,17 @@ from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.lineage_driver import LineageDriver
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.actors.wiring import Wiring
+from redpaxos.channels.names import Channels
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.effects import Send
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.lineage import Lineage
 from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers
-from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.codec import AskOriginal, Envelope
+from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import AskReport
+from redpaxos.paxos.storage.cluster_id import UNREAD_ID
 
 # The index of the byte that names a frame's wire version.
 _VERSION_INDEX = 2
@@ -45,6 +50,7 @@ class FrameChecks:
         lineage: Lineage,
         lineage_driver: LineageDriver,
     ) -> None:
+        self._context = wiring.context
         self._node = wiring.context.node
         self._outbox = outbox
         self._rejections = rejections
@@ -54,6 +60,25 @@ class FrameChecks:
         self._lineage_driver = lineage_driver
         self.duplicate_filter = DuplicateFilter()
         self.loopback = LoopbackCheck(self._node, wiring.clock)
+        self.reader = FrameReader(wiring.codec)
+
+    def receive_short(self, channel: str, frame: bytes) -> Envelope | None:
+        """Return the envelope for which a repeat stands. Else ask for its original, or answer such a question."""
+        content = self.reader.read(frame, channel)
+        if isinstance(content, Envelope):
+            return content
+        if isinstance(content, AskOriginal):
+            self._outbox.send_original(content)
+            return None
+        source = Channels.sending_node(channel)
+        self._outbox.ask_original(source, AskOriginal(content.digest))
+        # Only a founded cluster repeats frames. A new node must not found another while it waits for the original.
+        if not self._context.cluster_id.known:
+            self._context.cluster_id.note_rival(source, UNREAD_ID, self._context.time.milliseconds)
+        # An actor that may not publish gets no answer, and has to notice why.
+        if not self.loopback.is_heard:
+            self.check_loopback(channel, source)
+        return None
 
     def passes_all(self, channel: str, envelope: Envelope) -> bool:
         """Return whether the roles may have the frame now, or raise what Peers and the lineage raise."""

@@ -25,6 +25,7 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import UNSENT_COUNT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
+from redpaxos.paxos.election.echo_requests import EchoRequests
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
 from redpaxos.paxos.election.patience import Patience
 from redpaxos.paxos.messages.leadership import Resigned
@@ -42,6 +43,7 @@ from redpaxos.paxos.messages.local import (
     TakeLeadership,
 )
 from redpaxos.paxos.messages.wire import Accepted, Decided, Echo, Heartbeat, Probe, ProbeReply
+from redpaxos.paxos.storage.releases import REPEAT_RELEASE
 
 CandidateMessage = (
     Begin
@@ -149,6 +151,8 @@ class Candidate:
         # Elections in a row that this node skipped because it was behind or outranked.
         self._skipped_elections = 0
         self._patience = Patience(context.settings)
+        # Which heartbeats of this node's latest term want an echo.
+        self._echo_requests = EchoRequests(self._quorum.members)
 
     def handle(self, source: str, message: CandidateMessage) -> Effects:
         """Follow a leader, or act on the lack of one."""
@@ -330,6 +334,7 @@ class Candidate:
         self.phase = InOffice(
             message.ballot, echoed=set(), heartbeat_count=0, allowed_timeouts=self._patience.after_election()
         )
+        self._echo_requests = EchoRequests(self._quorum.members)
         in_office = Effects(timers=(CancelTimer(ELECTION),), send_local=(Following(self._node),))
         return in_office + self._send_heartbeat(self.phase)
 
@@ -399,6 +404,8 @@ class Candidate:
             phase.heard_at = 0
         phase.heartbeat_count += 1
         heartbeat = Heartbeat(phase.ballot, self._next_slot, self._context.priority)
+        if self._context.releases.cluster >= REPEAT_RELEASE:
+            heartbeat = self._echo_requests.complete(heartbeat, follows_check=phase.heartbeat_count == 1)
         return Effects(
             send=(Send(EVERYONE, heartbeat),), timers=(StartTimer(HEARTBEAT, self._settings.heartbeat_seconds),)
         )
@@ -412,6 +419,8 @@ class Candidate:
         if message.ballot != phase.ballot or source not in self._quorum.members:
             return NOTHING
         phase.echoed.add(source)
+        if type(message) is Echo:
+            self._echo_requests.note_echo(source, message)
         if not phase.heard_at and self._quorum.accepted(phase.echoed):
             phase.heard_at = phase.heartbeat_count
             # The wait was estimated from the election or the last check. A quicker quorum shortens it at once.

@@ -64,7 +64,7 @@ class ElectionResponder:
             self._leader_timeout.hear_leader()
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
-        """Echo the heartbeat, unless its sender has resigned or a leader with a higher ballot was heard."""
+        """Hear the leader, and echo if it wants that, unless it has resigned or a higher ballot's leader was heard."""
         # Even an outdated leader is right about which slots are chosen.
         self._chosen_through = max(self._chosen_through, message.chosen_through)
         is_outdated = message.ballot < self.highest or message.ballot <= self._resigned
@@ -74,7 +74,9 @@ class ElectionResponder:
         self._hears_leader = True
         self._leader_timeout.restart()
         timeout = StartTimer(LEADER_HEARD, self._settings.election_timeout_seconds * _TIMEOUT_SHARE)
-        return Effects(send=(Send(source, Echo(message.ballot)),), timers=(timeout,))
+        if not message.wants_echo:
+            return Effects(timers=(timeout,))
+        return Effects(send=(Send(source, Echo(message.ballot, message.bit)),), timers=(timeout,))
 
     def _expired(self) -> Effects:
         """Consider the leader dead, unless it has proposed something since its last heartbeat."""

@@ -11,4 +11,5 @@ reads       queries of state machines
 replicas    snapshots and state digests
 local       messages between the roles of one actor; never sent
 codec       messages as frames of bytes
+repeats     a few bytes in place of a periodic frame that says nothing new
 """

@@ -3,6 +3,8 @@
 - A frame is one payload on a channel. Its header is `r`, `p`, the wire version, and 1 if it is signed. In a signed
   frame a tag of 16 bytes follows, made from the channel and the envelope. The rest is the envelope in MessagePack.
 - An envelope names its sender and holds letters, each a message of one group. So many groups share a frame.
+- A *short frame* has a `Repeat` or an `AskOriginal` in place of the envelope (repeats.py). The last byte of its header
+  is higher by 2 or by 4, and its fields follow each other without MessagePack.
 
 Everything is typed and bounded. A frame that does not decode is refused as a whole.
 
@@ -21,7 +23,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import GroupName
 from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.storage.records import Mark
-from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, wire_version
+from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, REPEAT_RELEASE, wire_version
 
 WIRE_VERSION = wire_version(1)
 """The version that every node accepts, and with which every client begins."""
@@ -37,6 +39,15 @@ While a cluster changes it: the key that signs, and a second that is only accept
 _MAGIC = b"rp"
 _HEADER_BYTES = 4
 _TAG_BYTES = 16
+
+DIGEST_BYTES = 4
+MAX_DISTANCE = 255
+"""The distance of a repeat has one byte."""
+_REPEAT_FLAG = 2
+_ASK_FLAG = 4
+FLAGS = slice(3, 4)
+SHORT_FLAGS = frozenset(bytes((flag + signed,)) for flag in (_REPEAT_FLAG, _ASK_FLAG) for signed in (0, 1))
+"""A frame is short if `frame[FLAGS]` is among these. That test makes no call, which counts for every frame."""
 
 
 class Letter(Struct, frozen=True, array_like=True, gc=False):
@@ -75,6 +86,19 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
     record_count: Slot = 0
 
 
+class Repeat(Struct, frozen=True, gc=False):
+    """Stands for the envelope of the earlier frame with this digest, under a number that is higher by `distance`."""
+
+    digest: bytes
+    distance: int
+
+
+class AskOriginal(Struct, frozen=True, gc=False):
+    """The receiver of a repeat tells its sender that it lacks the frame with this digest."""
+
+    digest: bytes
+
+
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Envelope)
 
@@ -88,11 +112,12 @@ class Codec:
         # The line end that editors add to a file is no part of its secret, whoever reads the file.
         # A secret of nothing but line ends stays as it is, because an empty one would turn signing off.
         self._secret, self._second_secret = (key.rstrip(b"\r\n") or key for key in keys)
-        self._headers = {
-            release: _MAGIC + bytes((wire_version(release), 1 if self._secret else 0)) for release in KNOWN_RELEASES
-        }
+        signed = 1 if self._secret else 0
+        self._headers = {release: _header(release, signed) for release in KNOWN_RELEASES}
         # A frame is accepted only with one of these headers. So a node with a secret refuses unsigned frames.
         self._releases = {header: release for release, header in self._headers.items()}
+        self._repeat_header = _header(REPEAT_RELEASE, signed + _REPEAT_FLAG)
+        self._ask_header = _header(REPEAT_RELEASE, signed + _ASK_FLAG)
 
     def encode(self, envelope: Envelope, channel: str = "") -> bytes:
         """Return the frame of this envelope. A signed frame is valid on this channel only."""
@@ -124,6 +149,31 @@ class Codec:
             )
         return envelope
 
+    def encode_short(self, content: Repeat | AskOriginal, channel: str) -> bytes:
+        """Return a short frame. A signed one is valid on this channel only."""
+        if isinstance(content, Repeat):
+            header = self._repeat_header
+            body = content.digest + bytes((content.distance,))
+        else:
+            header = self._ask_header
+            body = content.digest
+        if self._secret:
+            return header + _tag(self._secret, channel, body) + body
+        return header + body
+
+    def decode_short(self, frame: bytes, channel: str) -> Repeat | AskOriginal:
+        """Return the content of a short frame. Raises MalformedError if its version, signature or length is wrong."""
+        header = frame[:_HEADER_BYTES]
+        if header not in (self._repeat_header, self._ask_header):
+            raise self._rejection(frame)
+        body = self._verified(frame, channel) if self._secret else frame[_HEADER_BYTES:]
+        # A signature does not cover the header, so the header has to agree with the length.
+        if header == self._repeat_header and len(body) == DIGEST_BYTES + 1:
+            return Repeat(body[:DIGEST_BYTES], body[DIGEST_BYTES])
+        if header == self._ask_header and len(body) == DIGEST_BYTES:
+            return AskOriginal(body)
+        raise MalformedError("undecodable", f"a short frame of {len(frame)} bytes")
+
     def _rejection(self, frame: bytes) -> MalformedError:
         """Return why a frame is refused that is too large or has the wrong header."""
         if len(frame) > FRAME_BYTES:
@@ -148,6 +198,10 @@ class Codec:
         if self._second_secret and hmac.compare_digest(tag, _tag(self._second_secret, channel, body)):
             return body
         raise MalformedError("signature", "the tag is wrong: the sender has another secret, or the frame was changed")
+
+
+def _header(release: int, flags: int) -> bytes:
+    return _MAGIC + bytes((wire_version(release), flags))
 
 
 def _tag(secret: bytes, channel: str, body: bytes) -> bytes:

@@ -100,17 +100,23 @@ class Nack(Struct, frozen=True, array_like=True, tag=5, gc=False):
 
 
 class Heartbeat(Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """The leader tells every node its ballot and its priority. Every slot below `chosen_through` is chosen."""
+    """The leader tells every node its ballot and its priority. Every slot below `chosen_through` is chosen.
+
+    Acceptors answer if it `wants_echo`, and return its `bit` (paxos/election/echo_requests.py).
+    """
 
     ballot: Ballot
     chosen_through: Slot
     priority: Priority = 1
+    wants_echo: bool = True
+    bit: bool = False
 
 
 class Echo(Struct, frozen=True, array_like=True, tag=7, gc=False):
     """The acceptor tells the leader that it hears the heartbeats of this ballot and of no higher one."""
 
     ballot: Ballot
+    bit: bool = False
 
 
 class Probe(Struct, frozen=True, array_like=True, tag=8, gc=False):

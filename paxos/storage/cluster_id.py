@@ -28,6 +28,9 @@ _NAME = "/cluster-id"
 _FORM = re.compile("[0-9a-f]{16}")
 _RIVAL_COUNT = 100
 
+UNREAD_ID = "unread"
+"""Stands for the id of a rival of which only a repeat was heard so far (paxos/messages/repeats.py)."""
+
 
 def draw_cluster_id(store_id: str, incarnation: int) -> str:
     """Return a new id. Both arguments are random, and each copy of a store gets incarnations of its own."""
@@ -104,8 +107,8 @@ class ClusterId:
         if self.known:
             return ()
         self.known = cluster_id
-        # Nodes that were heard with this very id have turned out to be no rivals.
-        self._rivals = {node: heard for node, heard in self._rivals.items() if heard[0] != cluster_id}
+        # Nodes that were heard with this very id have turned out to be no rivals. An unread id is read soon.
+        self._rivals = {node: heard for node, heard in self._rivals.items() if heard[0] not in (cluster_id, UNREAD_ID)}
         return (PeerStore(_NAME, cluster_id),)
 
     def note_rival(self, node: str, cluster_id: str, now: int) -> None:

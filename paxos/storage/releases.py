@@ -34,6 +34,9 @@ See actors/outgoing/outbox.py.
 LANE_RELEASE = 5
 """From this release on, a leader may send a lone proposal to a quorum alone, on the channel NAME/others."""
 
+REPEAT_RELEASE = 5
+"""From this release on, an idle cluster repeats frames (paxos/messages/repeats.py), and echoes fewer heartbeats."""
+
 KNOWN_RELEASES = range(1, RELEASE + 1)
 _NAME = "/release/"
 

@@ -66,3 +66,11 @@ class Channels:
             # A Redis ACL that lets n1 publish on `*:from:n1` also allows `…:from:n2:from:n1`, which poses as n2.
             raise MalformedError("forged", f"{channel!r} names more than one sender")
         return source
+
+    @staticmethod
+    def sending_node(channel: str) -> str:
+        """Return the node that sends on an internal channel, or raise MalformedError if no node can have its name."""
+        try:
+            return check_name("node", Channels.sender(channel))
+        except ConfigurationError as error:
+            raise MalformedError("forged", "the frame's channel has a name that no node can have") from error

@@ -62,7 +62,9 @@ def print_trace(
         check_name("node", selection.node)
     secret = secret_in({"secret": cluster.secret, "second_secret": cluster.second_secret})
     with closing(cluster.open_transport()) as transport:
-        listener = Listener(transport, channels, EventDecoder(cluster.name, secret, cluster.id, describe_operation))
+        decoder = EventDecoder(cluster.name, secret, cluster.id, describe_operation)
+        # Only a whole heartbeat shows its ballot, and its cluster's id.
+        listener = Listener(transport, channels, decoder, asks=selection.heartbeats or bool(cluster.id))
         say(f"tracing cluster {cluster.name}")
         events = _selected(listener, _Notices(cluster.name, transport, listener), selection, count)
         if form == "ladder":

@@ -24,12 +24,21 @@ _log = logging.getLogger("redpaxos")
 _LOOK_SECONDS = 5.0
 # The other nodes are asked at each of so many first looks, while they may still start, and then once in so many.
 _WIDE_LOOK_COUNT = 6
+# While all is well they are asked only once in so many, because their reports are large and clocks drift slowly.
+_WELL_LOOK_COUNT = 60
+# They are asked at once when this machine's clock has jumped by more than this.
+_JUMP_SECONDS = 1.0
 _ANSWER_SECONDS = 3.0
 # However many browsers show the page, the cluster is asked at most this often.
 _OVERVIEW_SECONDS = 1.0
 # The monitor's own client is closed when the page was not shown for so long.
 _IDLE_SECONDS = 10.0
 _STOP_SECONDS = 0.5
+
+
+def _clock_offset_seconds() -> float:
+    """Return a number that changes only when the wall clock is set."""
+    return time.time() - time.monotonic()
 
 
 class Watched(Protocol):
@@ -62,6 +71,8 @@ class Monitor:
         self._overview: dict[str, Any] = {}
         self._overview_at = -math.inf
         self._clock_troubles: list[Trouble] = []
+        self._compared_offset_seconds = _clock_offset_seconds()  # As it was when the clocks were last compared.
+        self._was_well = False  # Whether the last look at the others found nothing wrong.
         self._logged_kinds: set[str] = set()
         self._without_acceptor = ""  # The last finding about members without an acceptor, which is logged once.
         self._stopped = threading.Event()
@@ -129,6 +140,7 @@ class Monitor:
         """
         with self._lock:
             health = Health((self._borrow() or self._connected()).reports())
+        self._compared_offset_seconds = _clock_offset_seconds()
         self._clock_troubles = [
             trouble for trouble in health.troubles() if (trouble.node, trouble.kind) == (self.name, "clock_apart")
         ]
@@ -136,6 +148,14 @@ class Monitor:
         if found and found != self._without_acceptor:
             _log.warning("node %s: %s", self.name, found, extra={"event": "no_acceptor"})
         self._without_acceptor = found
+        self._was_well = health.well and not found and not self._clock_troubles
+
+    def is_wide_look(self, look_count: int) -> bool:
+        """Return whether the look with this number asks the other nodes too."""
+        has_clock_jumped = abs(_clock_offset_seconds() - self._compared_offset_seconds) > _JUMP_SECONDS
+        if has_clock_jumped or look_count <= _WIDE_LOOK_COUNT:
+            return True
+        return look_count % (_WELL_LOOK_COUNT if self._was_well else _WIDE_LOOK_COUNT) == 0
 
     def _connected(self) -> Client:
         """Return the monitor's own client, and connect it first if there is none."""
@@ -159,7 +179,7 @@ class Monitor:
             look_count += 1
             try:
                 # If the node is busy or cut off, a later look tries again.
-                if look_count < _WIDE_LOOK_COUNT or look_count % _WIDE_LOOK_COUNT == 0:
+                if self.is_wide_look(look_count):
                     with suppress(RedpaxosError):
                         self.look_at_others()
                 with suppress(TimeoutError, RedpaxosError):

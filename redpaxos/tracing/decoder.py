@@ -15,13 +15,14 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from redpaxos.channels.names import OTHER_ACCEPTORS, Channels, check_name
+from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels, check_name
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, LEARNERS, PARTNER_SUFFIX
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter, Secret
+from redpaxos.paxos.messages.codec import AskOriginal, Codec, Envelope, Letter, Repeat, Secret
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
+from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise
 from redpaxos.paxos.storage.releases import HAND_OVER_RELEASE
 from redpaxos.text import printable, shortened
@@ -49,7 +50,10 @@ class EventDecoder:
         """
         # The nodes that were heard, for each audience: a target such as `acceptors`, which stands for several nodes.
         self.audiences: dict[str, set[str]] = {name: set() for name in BROADCAST_TARGETS}
-        self._codec = Codec(cluster, secret)
+        # The sender of the last frame and a question for it, if that frame was a repeat of an unknown original.
+        self.missing: tuple[str, AskOriginal] | None = None
+        self.codec = Codec(cluster, secret)
+        self._reader = FrameReader(self.codec)
         self._cluster_id = cluster_id
         self._operation = operation
         self._duplicates = DuplicateFilter()
@@ -60,7 +64,12 @@ class EventDecoder:
 
     def decode(self, time: float, channel: str, frame: bytes) -> list[ProtocolEvent]:
         """Return the events in a frame. Raises MalformedError if the cluster's nodes would refuse it too."""
-        envelope = self._codec.decode(frame, channel)
+        self.missing = None
+        envelope = self._reader.read(frame, channel)
+        if isinstance(envelope, Repeat):
+            self._note_unread(channel, AskOriginal(envelope.digest))
+        if not isinstance(envelope, Envelope):
+            return []
         target = _target(channel, envelope.source)
         if self._cluster_id and envelope.cluster_id not in ("", self._cluster_id):
             raise MalformedError("other cluster", f"its id is {envelope.cluster_id}, expected {self._cluster_id}")
@@ -81,6 +90,19 @@ class EventDecoder:
                 events.extend(self._infer(event, envelope, target))
                 events.append(event)
         return events
+
+    def _note_unread(self, channel: str, question: AskOriginal) -> None:
+        """Note what the channel tells of a repeat whose original was sent before the listening began."""
+        source = Channels.sender(channel)
+        target = _target(channel, source)
+        self.missing = (source, question)
+        if self._cluster_id:
+            return  # Only the original shows whether the sender belongs to this cluster.
+        # A leader sends heartbeats to everyone, and an acceptor echoes them to that leader's proposer.
+        if target == EVERYONE:
+            self._note_node(source, LEARNERS)
+        elif target.endswith(LEARNER_SUFFIX):
+            self._note_node(source, ACCEPTORS)
 
     def _note_node(self, node: str, audience: str) -> None:
         """Count a node as part of this audience and of everyone, unless too many nodes are known."""

@@ -1,4 +1,7 @@
-"""Hear the frames of a cluster on a transport. The listener only subscribes, so no node knows of it.
+"""Hear the frames of a cluster on a transport. The listener changes nothing in the cluster.
+
+An idle cluster sends *repeats* of earlier heartbeats and echoes. A listener that needs those asks for their originals.
+Any other only subscribes, so no node knows of it.
 
 The transport's thread only queues frames, and the reader's thread decodes them. A slow reader therefore loses frames
 here, where they are counted, and never fills the buffers of the server.
@@ -7,6 +10,7 @@ here, where they are counted, and never fills the buffers of the server.
 import queue
 import threading
 import time
+from contextlib import suppress
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PARTNER_SUFFIX
@@ -18,13 +22,14 @@ from redpaxos.transport.base import Transport, TransportError
 WAITING_BYTES = 32 * 1024 * 1024
 # The memory that a waiting frame takes besides its channel and content, so that empty frames count too.
 _FRAME_OVERHEAD_BYTES = 200
+_NAME = f"{CLIENT_PREFIX}trace"
 
 
 class Listener:
     """Subscribes to the messages between the nodes of a cluster. One thread takes the events."""
 
-    def __init__(self, transport: Transport, channels: Channels, decoder: EventDecoder) -> None:
-        """Begin to listen; the caller closes the transport.
+    def __init__(self, transport: Transport, channels: Channels, decoder: EventDecoder, *, asks: bool = False) -> None:
+        """Begin to listen; the caller closes the transport. With `asks`, ask for the originals of repeats.
 
         Raises TransportError if the server refuses the subscriptions.
         """
@@ -33,6 +38,7 @@ class Listener:
         self.refusals: dict[str, str] = {}  # For each kind of fault in a frame, the first example.
         self._transport = transport
         self._channels = channels
+        self._asks = asks
         self._frames: queue.SimpleQueue[tuple[float, str, bytes]] = queue.SimpleQueue()
         self._waiting_bytes = 0
         self._lock = threading.Lock()
@@ -59,7 +65,17 @@ class Listener:
             self.refusals.setdefault(error.kind, str(error))
             return []
         self._follow_new_nodes()
+        self._ask_for_missing()
         return events
+
+    def _ask_for_missing(self) -> None:
+        """Ask for the original of the last frame, if that was a repeat which the decoder could not read."""
+        if not self._asks or self.decoder.missing is None:
+            return
+        node, question = self.decoder.missing
+        channel = self._channels.outgoing(node, _NAME)
+        with suppress(TransportError):  # The next repeat makes the listener ask again.
+            self._transport.publish(channel, self.decoder.codec.encode_short(question, channel))
 
     def _follow_new_nodes(self) -> None:
         """Subscribe to the channels of each node that was heard for the first time, unless a pattern covers them."""

@@ -91,7 +91,8 @@ class LaneStage(Stage):
         while self._searched_count < len(self.journal):
             act, what = self.journal[self._searched_count]
             self._searched_count += 1
-            message = CODEC.decode(what[1]).letters[0].message if act == "publish" and ":from:" in what[0] else None
+            is_frame = act == "publish" and ":from:" in what[0]
+            message = self.reader.read(what[1], what[0]).letters[0].message if is_frame else None
             if type(message) is CheckMarks:
                 node = message.recorded[0].store.partition("/")[0]
                 answer = MarksChecked(message.number, self._mark(node, message.store), ())
@@ -113,7 +114,7 @@ class LaneStage(Stage):
         return [
             (act, channel.partition(":from:")[0].rpartition(":")[2], letter.message)
             for act, channel, payload in frames
-            for letter in CODEC.decode(payload).letters
+            for letter in self.reader.read(payload, channel).letters
         ]
 
     def _mark(self, node, store):

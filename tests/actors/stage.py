@@ -16,6 +16,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.facts import ADMITTED
 from redpaxos.paxos.membership import Membership, first_members
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.replica.replica import Replica
@@ -110,6 +111,7 @@ class Stage(Host):
         self.journal: list[Act] = storage.journal if storage else []
         self.node = node
         self.storage = storage or JournalStorage(node, self.journal)
+        self.reader = FrameReader(CODEC)
         self.transport = JournalTransport(self.journal)
         self.timers = HandTimers()
         self.mailbox = Mailbox()
@@ -250,7 +252,7 @@ class Stage(Host):
     def sent(self) -> list[tuple[str, Envelope]]:
         """Return every published envelope with its channel."""
         published = [what for kind, what in self.journal if kind == "publish" and isinstance(what, tuple)]
-        return [(channel, CODEC.decode(payload)) for channel, payload in published if ":from:" in channel]
+        return [(channel, self.reader.read(payload, channel)) for channel, payload in published if ":from:" in channel]
 
     @property
     def refused(self) -> Counter[str]:

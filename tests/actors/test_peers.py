@@ -86,7 +86,8 @@ def test_a_late_message_from_a_nodes_former_store_does_not_make_it_reject_itself
     stage.drain()
     assert (stage.said, stage.refused) == ([], {"stranger": 1})
     stage.play("n1", AskReport(), target="n1")
-    assert [type(message) for message in stage.said] == [Report]
+    assert stage.refused == {"stranger": 1}
+    assert stage.actor._frame_checks.loopback.is_heard  # noqa: SLF001 - the frame has passed, and gets no answer.
 
 
 def test_no_two_incarnations_of_a_node_are_equal_even_after_a_lost_disk() -> None:
@@ -273,7 +274,8 @@ def test_a_nodes_own_message_is_no_sign_of_a_copy_after_answers_to_very_many_cli
     # The question that it sent to itself at its start arrives once more.
     stage.put_frame(*own_frame(stage, 1, 1, target="n1"))
     stage.drain()
-    assert [type(message) for message in stage.said] == [Report] * 11
+    assert [type(message) for message in stage.said] == [Report] * 10
+    assert not stage.refused
 
 
 def test_a_copy_is_noticed_by_its_decisions_although_these_do_not_wake_the_actor() -> None:

@@ -30,7 +30,7 @@ from redpaxos.paxos.messages.wire import (
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.values import Command
-from tests.actors.stage import CHANNELS, CODEC, Stage
+from tests.actors.stage import CHANNELS, Stage
 
 OWN, OTHER = Ballot(1, "n1"), Ballot(1, "n2")
 NOOP = encode_batch(OTHER, ())
@@ -53,7 +53,7 @@ def ways_of(stage, kind):
     return [
         (act, channel)
         for act, channel, payload in frames
-        for letter in CODEC.decode(payload).letters
+        for letter in stage.reader.read(payload, channel).letters
         if type(letter.message) is kind
     ]
 

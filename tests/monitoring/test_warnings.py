@@ -3,6 +3,7 @@
 import io
 import json
 import logging
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -83,6 +84,28 @@ def test_a_member_without_an_acceptor_is_logged_once(caplog):
     for _ in range(2):
         monitor.look_at_others()
     assert [(record.event, "none on n3" in record.message) for record in caplog.records] == [("no_acceptor", True)]
+
+
+def wide_looks_after(nodes):
+    """Return the monitor, and which of the looks of ten minutes ask the others after these nodes have answered."""
+    client = SimpleNamespace(reports=lambda: [each for node in nodes for each in answers(node)])
+    monitor = Monitor("n1", "test", lambda: client)
+    monitor.look_at_others()
+    return monitor, list(filter(monitor.is_wide_look, range(1, 121)))
+
+
+def test_the_others_are_asked_at_the_start_and_then_rarely_while_all_is_well():
+    assert wide_looks_after(["n1", "n2", "n3"])[1] == [1, 2, 3, 4, 5, 6, 60, 120]
+    assert wide_looks_after(["n2"])[1] == [1, 2, 3, 4, 5, *range(6, 121, 6)]
+
+
+def test_the_others_are_asked_at_the_next_look_after_the_clock_was_set(monkeypatch):
+    monitor, _ = wide_looks_after(["n1", "n2", "n3"])
+    later = SimpleNamespace(time=lambda: time.time() + 10, monotonic=time.monotonic)
+    monkeypatch.setattr("redpaxos.node.monitor.time", later)
+    assert monitor.is_wide_look(7)
+    monitor.look_at_others()
+    assert not monitor.is_wide_look(8)
 
 
 def test_a_node_without_reports_is_not_ready():

@@ -29,7 +29,7 @@ from redpaxos.node.config import NodeConfig
 from redpaxos.node.incarnation import actor_kinds
 from redpaxos.node.stores import disk_stores
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.messages.codec import Codec
+from redpaxos.paxos.messages.codec import FLAGS, SHORT_FLAGS, Codec
 from redpaxos.paxos.messages.wire import Accepted, Promise
 from redpaxos.paxos.quorum import majority
 from redpaxos.simulation.scenarios.limits import overridden
@@ -161,6 +161,8 @@ class Life:
 
     def _overhear(self, payload: bytes) -> None:
         """Promises and votes bind whoever speaks of them."""
+        if payload[FLAGS] in SHORT_FLAGS:
+            return  # Only heartbeats and the like are repeated.
         for letter in self._codec.decode(payload).letters:
             match letter.message:
                 case Promise(ballot):

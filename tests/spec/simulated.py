@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from redpaxos.channels.names import Channels
 from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.codec import FLAGS, SHORT_FLAGS, Envelope
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.limits import overridden
 from redpaxos.simulation.scenarios.plan import Plan
@@ -35,7 +35,8 @@ def said(plan: Plan, actors: Actors = PRODUCTION) -> list[Envelope]:
         inspect = simulation.network.inspect
 
         def listen(endpoint: Endpoint, channel: str, payload: bytes) -> object:
-            if endpoint.name in simulation.nodes and Channels.sender(channel) == endpoint.name:
+            is_whole = payload[FLAGS] not in SHORT_FLAGS  # Only heartbeats and the like are repeated.
+            if is_whole and endpoint.name in simulation.nodes and Channels.sender(channel) == endpoint.name:
                 try:
                     envelopes.append(simulation.cluster.codec.decode(payload, channel))
                 except MalformedError:

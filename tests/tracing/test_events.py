@@ -12,6 +12,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.machines.kv.messages import Put, encode
 from redpaxos.paxos.machines.replicated import methods_of
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.repeats import SentOriginals
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise, Vote
 from redpaxos.paxos.values import Command, Operations
 from redpaxos.tracing import listener as listening
@@ -34,10 +35,10 @@ RED = value(b'"red"')
 class Wire:
     """Publishes frames as nodes do, and listens to them."""
 
-    def __init__(self, secret=b"", cluster_id=""):
+    def __init__(self, secret=b"", cluster_id="", *, asks=False):
         self.transport = MemoryTransport(MemoryHub())
         self.listener = listening.Listener(
-            self.transport, CHANNELS, EventDecoder("c", secret, cluster_id, describe_operation)
+            self.transport, CHANNELS, EventDecoder("c", secret, cluster_id, describe_operation), asks=asks
         )
         self._numbers = itertools.count(1)
 
@@ -67,6 +68,33 @@ class Wire:
 @pytest.fixture
 def wire():
     return Wire()
+
+
+def heartbeat_frames():
+    """Return a channel, and a leader's first two heartbeats on it: an original and its repeat."""
+    channel = CHANNELS.outgoing("everyone", "n1")
+    sender = SentOriginals(Codec("c"))
+    letters = (Letter("log", Heartbeat(FIRST, 0)),)
+    envelopes = [Envelope("c", "n1", "log", "n1log", 1, number, letters, release=5) for number in (1, 2)]
+    return channel, [sender.encode(envelope, channel, "everyone") for envelope in envelopes]
+
+
+def test_a_repeated_heartbeat_is_shown_like_its_original(wire):
+    channel, frames = heartbeat_frames()
+    wire.transport.publish_together([(channel, frame) for frame in frames])
+    assert [(event.kind, event.ballot) for event in wire.events()] == [("heartbeat", FIRST)] * 2
+
+
+@pytest.mark.parametrize("asks", [False, True])
+def test_a_late_listener_knows_the_sender_of_a_repeat_and_asks_for_the_original_only_if_told_to(asks):
+    wire = Wire(asks=asks)
+    questions = []
+    wire.transport.subscribe(CHANNELS.incoming("n1"), lambda _, payload: questions.append(payload))
+    channel, (_, repeat) = heartbeat_frames()
+    wire.transport.publish(channel, repeat)
+    assert wire.events() == []
+    assert wire.listener.decoder.audiences["everyone"] == {"n1"}
+    assert len(questions) == asks
 
 
 def test_each_message_of_paxos_has_a_line(wire):

@@ -21,6 +21,7 @@ from redpaxos.paxos.json_channels import CHOSEN
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import OtherCluster, StoreRegistered
 from redpaxos.paxos.messages.reads import LeaderConfirmed
+from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import (
     Accept,
     Accepted,
@@ -63,6 +64,8 @@ class _ChosenText(msgspec.Struct):
 _chosen_decoder = msgspec.json.Decoder(_ChosenText)
 # A learner asks at most eight nodes, one after the other, and then the acceptors.
 _MOST_ASKS = 20
+# The checker hears all nodes, so it keeps more frames that may be repeated than one of them does.
+_ORIGINAL_COUNT = 20_000
 
 
 class MessageChecker:
@@ -71,6 +74,7 @@ class MessageChecker:
     def __init__(self, invariants: Invariants, codec: CachingCodec, channels: Channels) -> None:
         self._invariants = invariants
         self._codec = codec
+        self._reader = FrameReader(codec, _ORIGINAL_COUNT)
         # The highest ballot of any heartbeat so far; its node leads the log.
         self.leader = ZERO
         # The frames in which each incarnation of a learner has asked for a slot, since it last asked the acceptors.
@@ -86,9 +90,11 @@ class MessageChecker:
                 self._check_chosen_text(endpoint.name, payload)
             return f"{channel.rpartition(':')[2]}: {render(payload)}"
         try:
-            envelope = self._codec.decode(payload, channel)
+            envelope = self._reader.read(payload, channel)
         except MalformedError as error:
             return f"{error.kind}: {render(payload)}"
+        if not isinstance(envelope, Envelope):
+            return f"{type(envelope).__name__}: {envelope.digest.hex()}"
         # Only a node's own frames are judged: a client has no store, and garbage may forge a sender.
         if envelope.store_id and envelope.source == endpoint.name.removesuffix(CLONE):
             self._check_release(envelope, channel)
@@ -119,7 +125,7 @@ class MessageChecker:
             bit = 1 << int(drawn * 7919 % 8)
             bad += bytes((payload[place] ^ bit,)) + payload[place + 1 :]
         try:
-            self._codec.decode(bad, channel)
+            self._reader.read(bad, channel)
         except MalformedError:
             return bad
         self._invariants.fail("wire", f"a corrupted frame was accepted: {bad!r}")

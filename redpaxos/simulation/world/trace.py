@@ -14,7 +14,9 @@ from redpaxos.paxos.values import Batch, Command, Entry
 
 _VALUE_CHARACTERS = 60
 
-CHATTER = frozenset(("Heartbeat", "Echo", "Probe", "ProbeReply", "FindLeader", "LeaderInfo", "AskReport", "Report"))
+CHATTER = frozenset(
+    ("Heartbeat", "Echo", "Probe", "ProbeReply", "FindLeader", "LeaderInfo", "AskReport", "Report", "AskOriginal")
+)
 """Messages that neither promise, vote nor learn; they only find a node or a leader."""
 
 

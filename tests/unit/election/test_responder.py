@@ -52,6 +52,18 @@ def test_a_heartbeat_is_echoed_and_remembered_for_less_than_an_election_timeout(
     assert started(effects)[LEADER_HEARD].after_seconds < SETTINGS.election_timeout_seconds
 
 
+def test_an_echo_returns_the_bit_of_its_heartbeat() -> None:
+    assert new_responder().handle("p2", Heartbeat(LEADER, 5, bit=True)).send == (Send("p2", Echo(LEADER, True)),)
+
+
+def test_a_heartbeat_that_wants_no_echo_gets_none_and_counts_all_the_same() -> None:
+    responder = new_responder()
+    effects = responder.handle("p2", Heartbeat(LEADER, 5, wants_echo=False))
+    assert effects.send == ()
+    assert LEADER_HEARD in started(effects)
+    assert responder.handle("p1", Probe(4)) == sending("p1", ProbeReply(4, True, LEADER, 5))
+
+
 def test_a_candidate_is_told_of_the_leader(responder: ElectionResponder) -> None:
     assert responder.handle("p1", Probe(4)) == sending("p1", ProbeReply(4, True, LEADER, 5))
 
