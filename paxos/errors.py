@@ -18,6 +18,8 @@ REPLACE_ADVICE = (
     f"start a node on an empty directory with --replaces, under this name or a new one; {NEW_CLUSTER_ADVICE}"
 )
 """What to do about a node whose store may have forgotten promises."""
+AFRESH_ADVICE = "start that cluster's nodes, or to begin afresh, stop all nodes and then empty their directories"
+"""What to do about a node that has heard a cluster which is silent now, and so founds no other."""
 
 
 class PaxosError(Exception):

@@ -83,6 +83,7 @@ spec:
             # - {name: REDPAXOS_CLUSTER_ID, value: "0123456789abcdef"}
             - {name: REDPAXOS_MEMBERS, value: "redpaxos-0,redpaxos-1,redpaxos-2"}
             # A pod with a new, empty volume takes its old place. Never give it the old volume back.
+            # If it has heard another pod run under its name, it waits for `redpaxos member replace NAME`.
             - {name: REDPAXOS_REJOINS, value: "1"}
             - {name: REDPAXOS_DATA_DIR, value: /var/lib/redpaxos}
             - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}

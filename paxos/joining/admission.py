@@ -12,7 +12,8 @@ does not shut out the admitted store.
 
 A cluster is *founded* once it has decided its id. A new store joins a founded cluster if an admitted member of that
 cluster has registered the store. Otherwise the store helps to found a cluster, but listens first. The store founds none
-while it hears a *rival*, which is a founded cluster of the same name, and none if the store has an id or was given one.
+if it has an id or was given one, and none if it has ever heard a *rival*, which is a founded cluster of the same name.
+A rival that is silent may only be restarting, so the store keeps on disk that it has heard one.
 
 After a member was removed, each store *refreshes*: it copies the votes of a quorum (state_transfer.py). A store
 *abstains* from a decree for which it has copied two values at one ballot.
@@ -124,6 +125,8 @@ class Admission:
         self._is_invited = False
         # Whether this store has listened long enough to hear a rival.
         self._has_listened = False
+        # Whether the store has on disk that it has heard a rival.
+        self._remembers_rival = self._facts.has_heard_cluster
         self.needed_count = context.quorum.admit_count
         # The pause before the store asks again. It doubles each time.
         self._pause_seconds = context.settings.ask_seconds
@@ -151,6 +154,23 @@ class Admission:
             self.refresh.has_written = False
             if self.refresh.is_over:
                 self.refresh = None
+
+    def remember_rival(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
+        """Return the record that this store has heard a rival, if that is new. The actor has to sync it.
+
+        A store that `is_refused` stops, and may not have heard the refusing cluster's id.
+        """
+        rivals = self._context.rivals
+        if self.is_admitted or self._remembers_rival or not (rivals or is_refused):
+            return ()
+        self._remembers_rival = True
+        return (self._facts.note_heard_cluster(max(rivals.values(), default="")),)
+
+    @property
+    def awaits_rival(self) -> bool:
+        """Return whether the store has heard a rival, now or in an earlier run, and no cluster has taken it in."""
+        has_cluster = self.is_admitted or bool(self._context.cluster_id.known)
+        return not has_cluster and (self._remembers_rival or bool(self._context.rivals))
 
     def handle(self, source: str, message: AdmissionMessage) -> Effects:
         """Ask to be registered, or register another store."""
@@ -183,7 +203,7 @@ class Admission:
         It may join if an admitted member of a founded cluster has registered it, which is an invitation.
         """
         has_id = bool(self._context.cluster_id.expected)
-        may_found = self._has_listened and not has_id and not self._context.rivals
+        may_found = self._has_listened and not has_id and not self.awaits_rival
         return self._quorum.admits(self.answered_by) and (self._is_invited or may_found)
 
     def _ask_registration(self) -> Effects:
@@ -191,8 +211,6 @@ class Admission:
 
         Their answers also reveal a founded cluster.
         """
-        if self._is_admissible():
-            return self._admit()
         pause = StartTimer(REGISTER_STORE, self._pause_seconds, self._pause_seconds)
         self._pause_seconds = min(2 * self._pause_seconds, self._settings.backoff_cap_seconds)
         return Effects(send=(Send(ACCEPTORS, RegisterStore(self._store_id)),), timers=(pause,))
@@ -203,9 +221,13 @@ class Admission:
         if source == self._node or source not in self._quorum.members:
             return NOTHING
         # "introduced" is the name under which a registered store is kept on disk.
-        known = self._known.setdefault(f"{source}/introduced", message.store_id)
+        known = self._known.get(f"{source}/introduced", message.store_id)
         if known != message.store_id:
             return sending(source, StoreMismatch(ACCEPTOR_STORE, known, message.store_id))
+        if self.awaits_rival:
+            # With this store's answer, members that have not heard the rival could found a cluster.
+            return NOTHING
+        self._known[f"{source}/introduced"] = known
         # The record is kept by seat, because a name that returns on a new disk gets a new seat (paxos/membership.py).
         name = f"{self._membership.seat_of(source)}/introduced"
         is_founded = self.is_admitted and bool(self._context.cluster_id.known)

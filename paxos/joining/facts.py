@@ -10,6 +10,9 @@ name                  value    meaning
 /refreshed/NUMBER     own id   the acceptor has refreshed its votes among the members of this number
 /seat/SEAT            own id   the store took this seat under a former member's name, before it had voted
 /copied               own id   the store is behind a copy that has taken part, and may never take part again
+/heard                own id   before its admission, the store has heard a founded cluster, and so founds none
+/heard/N              own id   the same for a cluster without an id, after N corrections of the first members
+/namesake/STATE       own id   another node has answered under this node's name; STATE is `waiting` or `admitted`
 /life/INCARNATION     N:HEX    a former life made N synced writes, of which the last had these stamps
 /members              names    the first members
 /members-corrected/N  names    the first members, as they were corrected before the store took part
@@ -30,6 +33,8 @@ _REGISTERED_BY = "/acquainted/"
 _REFRESHED = "/refreshed/"
 _SEAT = "/seat/"
 _COPIED = "/copied"
+_HEARD = "/heard"
+_NAMESAKE = "/namesake/"
 _LIFE = "/life/"
 _FIRST = "/members"
 _LATER = "/members/"
@@ -55,6 +60,15 @@ class StoreFacts:
         self.is_copied = _COPIED in self._known
         # The groups in which the acceptor takes no part.
         self.abstentions = frozenset(self._under(ABSTAINS))
+        # A cluster without an id cannot invite a store. So a store that heard it through a typo in --members has to
+        # forget it with the correction, or could never join it.
+        self._heard_without_id = f"{_HEARD}/{self._correction_count}"
+        # Whether the store has heard a founded cluster before its admission.
+        self.has_heard_cluster = _HEARD in self._known or self._heard_without_id in self._known
+        # A namesake that the store heard while it waited is gone once the store has the seat.
+        self._namesake = _NAMESAKE + ("admitted" if self.is_admitted else "waiting")
+        # Whether another node has answered under this node's name.
+        self.has_heard_namesake = self._namesake in self._known
 
     def _under(self, prefix: str) -> dict[str, str]:
         """Return the facts whose names begin with the prefix, by the rest of their names."""
@@ -107,6 +121,13 @@ class StoreFacts:
 
     def note_copied(self) -> PeerStore:
         return PeerStore(_COPIED, self.store_id)
+
+    def note_heard_cluster(self, cluster_id: str) -> PeerStore:
+        """Return the record of a founded cluster. One that runs as release 3 or earlier has an empty id."""
+        return PeerStore(_HEARD if cluster_id else self._heard_without_id, self.store_id)
+
+    def note_namesake(self) -> PeerStore:
+        return PeerStore(self._namesake, self.store_id)
 
     def note_first_members(self, members: Membership) -> PeerStore:
         """Return the record of the first members. A record is never replaced, so each correction has a new name."""

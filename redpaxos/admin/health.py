@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
+from redpaxos.paxos.errors import AFRESH_ADVICE
 from redpaxos.paxos.storage.cluster_id import ID_RELEASE
 
 TROUBLE_KINDS = ("disk_low", "memory_low", "sync_slow", "clock_apart", "redis_lost", "class_impaired")
@@ -316,6 +317,7 @@ class Health:
         reasons |= {
             name: f"it waits on a new disk; if the old one is gone for good, run member replace {name}"
             for name in waiting
+            if name not in self.nodes or not self.nodes[name].has_acceptor
         }
         return {name: reasons[name] for name in members if reasons[name]}
 
@@ -344,7 +346,8 @@ class Health:
 
     def absences(self, waiting: Collection[str] = ()) -> list[str]:
         """Return a line for each node that is missing, is not ready, or waits to become a member."""
-        lines = {name: f"{name} waits to become a member: run member add {name}" for name in waiting}
+        newcomers = [name for name in waiting if self.members and name not in self.members]
+        lines = {name: f"{name} waits to become a member: run member add {name}" for name in newcomers}
         lines |= {name: f"{name} is not ready: {why}" for name in self.nodes if (why := self.why_not_ready(name))}
         lines |= {name: f"{name} is missing: {why}" for name, why in self.missing(waiting).items()}
         return [lines[name] for name in sorted(lines)]
@@ -420,8 +423,11 @@ def _why_not_founding(report: Report) -> str:
         )
     if report.other_clusters and not report.cluster_id:
         return (
-            f"one with this name already runs on {_names(report.other_clusters)}: stop that one, or choose another name"
+            f"one with this name already runs on {_names(report.other_clusters)}: "
+            "choose another name, or stop both and empty this node's directory"
         )
+    if report.awaits_other_cluster:
+        return f"it has heard one with this name: {AFRESH_ADVICE}"
     return ""
 
 

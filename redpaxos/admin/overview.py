@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import to_builtins
 
 from redpaxos.admin.health import Health
-from redpaxos.admin.members.waiting import waiting_stores
+from redpaxos.admin.members.waiting import waiting_stores, waiting_troubles
 from redpaxos.admin.report import Report, Syncs
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError
@@ -51,7 +51,8 @@ class Observer:
         # `client.status()` would not wait for nodes that are no members.
         health = Health(client.reports(timeout=timeout))
         names = sorted({*health.members, *health.nodes})
-        troubles = health.troubles()
+        waiting = waiting_stores(client, _WAITING_SECONDS)
+        troubles = health.troubles() + waiting_troubles(health, waiting)
         figures: dict[str, float] = {}
         locks = _table("Locks", "They are read only while the cluster works.", columns=(), rows=[])
         if health.well:
@@ -67,7 +68,7 @@ class Observer:
             "facts": facts,
             "figures": {"time": time.time(), "slots": health.end_slot, **figures},
             "warnings": [
-                *health.absences(waiting_stores(client, _WAITING_SECONDS)),
+                *health.absences(waiting),
                 *_unreachable(health.reports),
                 *(f"{trouble.node}: {trouble.text}" for trouble in troubles),
             ],

@@ -83,6 +83,7 @@ class Report(Struct, frozen=True):
     admitted: bool | None = None
     acquainted: tuple[str, ...] = ()  # The members that have answered its request for admission.
     acquaintances_needed: int = 0
+    awaits_other_cluster: bool = False  # Whether it has heard a founded cluster, and so founds none.
     refreshing: bool = False
     stores: dict[str, str] | None = None
     promised: tuple[int, str] | None = None  # A ballot: its round and its node.
@@ -119,6 +120,11 @@ class Report(Struct, frozen=True):
     def leads(self) -> bool:
         """Whether the node takes itself for the leader."""
         return self.phase == "leading"
+
+    @property
+    def has_acceptor(self) -> bool:
+        """Whether the node runs an acceptor, even one that has not answered."""
+        return "acceptor" in self.answers or "acceptor" in self.actors
 
     @property
     def awaits_admission(self) -> bool:

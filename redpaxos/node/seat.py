@@ -2,10 +2,17 @@
 
 A *seat* is a node's place among the members, which belongs to one acceptor store. The *first members* began the
 cluster, and need not ask for their seats. A store is *admitted* once it may vote. A *twin* is another process that runs
-under the same node's name.
+on a copy of the node's store, and a *namesake* is any other process under the node's name.
+
+A node that waits does no harm. It writes down two things before it acts on them, so both rules outlast its restarts:
+
+1. A node that has heard a founded cluster founds no other (paxos/joining/admission.py holds that for every node).
+2. A node that has heard a namesake takes the seat only when an operator asks, with `member replace` or `--replaces`.
+   The one exception is a namesake that falls silent within a moment: that was the node's own former process.
 """
 
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable
@@ -19,21 +26,47 @@ from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.node.config import NodeConfig
 from redpaxos.node.stores import MakeStorage
-from redpaxos.paxos.errors import OldCopyError
+from redpaxos.paxos.errors import AFRESH_ADVICE, OldCopyError
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
 from redpaxos.paxos.joining.facts import StoreFacts
 from redpaxos.paxos.joining.peers import PeerStoreMismatchError, StoreBehindError, TwinRunsError
 from redpaxos.paxos.membership import SEATS_RELEASE, Membership
+from redpaxos.paxos.storage.records import PeerStore
 from redpaxos.transport.base import Transport
 
 _log = logging.getLogger("redpaxos")
 
 _PAUSE_SECONDS = 1.0
+_ASK_SECONDS = 1.0
 _QUERY_SECONDS = 3.0
 # How long the members may be silent while they restart after a change.
 _RESTART_SECONDS = 3.0
+# How long a node's former process may still answer after the new one has heard it, as when a pod is created again.
+_MOMENT_SECONDS = 4.0
 # How a node fails that has started as a first member, while the others know another store under its name.
 _REFUSALS = (NoSeatError, PeerStoreMismatchError, OldCopyError, BannedStoreError)
+
+
+class Namesake:
+    """Tells a node's former process, which ends within a moment, from a member that runs."""
+
+    def __init__(self, *, was_heard: bool = False) -> None:
+        """`was_heard` says whether an earlier run of the node has heard a namesake."""
+        # When the namesake first answered, in seconds; None if it never has.
+        self._first_heard_at = -math.inf if was_heard else None
+        # Whether the seat is taken to be the namesake's, also while that is silent.
+        self.has_seat = was_heard
+
+    def note_answer(self, now: float) -> None:
+        """Note that a namesake has answered."""
+        self.has_seat = True
+        if self._first_heard_at is None:
+            self._first_heard_at = now
+
+    def note_silence(self, asked_at: float) -> None:
+        """Note that members have answered a question, and no namesake has."""
+        if self._first_heard_at is not None and asked_at - self._first_heard_at <= _MOMENT_SECONDS:
+            self.has_seat = False
 
 
 class SeatFinder:
@@ -55,6 +88,8 @@ class SeatFinder:
         # Whether the node waits where it would otherwise be refused.
         self._may_wait = config.seeks_seat and (config.waits or config.rejoins)
         self.was_refused = False  # Once the members have refused the node, it never starts as a first member.
+        self._has_heard_cluster = False  # Whether the acceptor's store has on disk that it has heard a founded cluster.
+        self._namesake = Namesake()
         self._client: Client | None = None
         self._stopped = threading.Event()
         self._is_asked = threading.Event()  # Ends the pause of a node that waits.
@@ -71,7 +106,10 @@ class SeatFinder:
         with closing(self._open_store(ACCEPTOR_STORE)) as acceptor:
             store = acceptor.identity
             seat = joined_membership(name, acceptor)
-            is_admitted = StoreFacts(acceptor).is_admitted
+            facts = StoreFacts(acceptor)
+        is_admitted = facts.is_admitted
+        self._has_heard_cluster = facts.has_heard_cluster
+        self._namesake = Namesake(was_heard=facts.has_heard_namesake)
         # A store that votes, but has no seat from a later change of members, belongs to a first member.
         is_first_member = is_admitted and seat is None
         wants_new_seat = self._asks_itself and self._config.replaces != name
@@ -100,12 +138,22 @@ class SeatFinder:
     def may_wait_after(self, error: Exception) -> bool:
         """Return whether the members have refused a node that may wait for a seat."""
         cause = error.__cause__ or error  # A failed incarnation wraps its reason in a NodeFailedError.
-        # A twin that runs has the seat rightly, so this node fails instead of waiting for it.
-        is_refusal = isinstance(cause, _REFUSALS) and not isinstance(cause, TwinRunsError)
-        return self._may_wait and is_refusal
+        return self._may_wait and isinstance(cause, _REFUSALS)
 
     def is_behind(self, error: Exception) -> bool:
-        """Return whether the node has failed because one of its stores is an old copy.
+        """Return whether the node has failed on an old copy of a store, and may go on with empty stores."""
+        if not self._is_old_copy(error):
+            return False
+        facts = self._facts()
+        if self._config.rejoins and facts.is_admitted and facts.has_heard_namesake:
+            # New stores would not know of the namesake, and would take its seat.
+            does = "keeps its stores in spite of --rejoins"
+            self._warn("waiting", does, "another node has run under its name; if that is gone, empty this directory")
+            return False
+        return True
+
+    def _is_old_copy(self, error: Exception) -> bool:
+        """Return whether the error shows that one of the node's stores is an old copy.
 
         An emptied log store beside an acceptor that votes counts as one, because it has forgotten its ballots too.
         """
@@ -117,16 +165,30 @@ class SeatFinder:
         if isinstance(cause, StoreBehindError | BannedStoreError):  # This run, or an earlier one, has found the copy.
             return True
         # OldCopyError concerns only the log store. If the acceptor does not vote either, the disk is merely new.
-        return isinstance(cause, OldCopyError) and self._is_admitted()
+        return isinstance(cause, OldCopyError) and self._facts().is_admitted
 
     def note_refusal(self, error: Exception) -> None:
         """Let find() wait from now on. Call this only while the stores are closed.
 
-        Raises the error if the acceptor's store has voted, because only an empty store can get a new seat.
+        Raises the error if the acceptor's store has voted, because only an empty store can get a new seat. Raises it
+        also if a twin runs, which has the seat rightly.
         """
         self.was_refused = True
-        if self._is_admitted():
+        cause = error.__cause__ or error
+        may_have_namesake = self._config.rejoins and isinstance(cause, FormerSeatError | TwinRunsError)
+        if may_have_namesake and self._stays_name_in_use():
+            self._remember(StoreFacts.note_namesake)
+        if self._facts().is_admitted or isinstance(cause, TwinRunsError):
             raise error
+        # The actors have written down the refusing cluster, unless their store was set aside since.
+        self._remember_cluster("")
+
+    def _stays_name_in_use(self) -> bool:
+        """Return whether a running node answers under this node's name, now and again after a moment."""
+        if not self._is_name_in_use():
+            return False
+        # A node that is stopped meanwhile is in doubt, and so leaves the seat alone.
+        return self._stopped.wait(_MOMENT_SECONDS) or self._is_name_in_use()
 
     def _is_name_in_use(self) -> bool:
         """Return whether a running node answers under this node's name. Return False if Redis cannot be asked."""
@@ -137,9 +199,21 @@ class SeatFinder:
         finally:
             self._disconnect()
 
-    def _is_admitted(self) -> bool:
+    def _facts(self) -> StoreFacts:
         with closing(self._open_store(ACCEPTOR_STORE)) as acceptor:
-            return StoreFacts(acceptor).is_admitted
+            return StoreFacts(acceptor)
+
+    def _remember(self, note: Callable[[StoreFacts], PeerStore]) -> None:
+        """Sync a fact to the acceptor's store, unless the store has a fact of that name."""
+        with closing(self._open_store(ACCEPTOR_STORE)) as acceptor:
+            fact = note(StoreFacts(acceptor))
+            if fact.store not in acceptor.peer_stores():
+                acceptor.write((fact,), sync=True)
+
+    def _remember_cluster(self, cluster_id: str) -> None:
+        """Write down that the node has heard a founded cluster, whose id may be empty."""
+        self._remember(lambda facts: facts.note_heard_cluster(cluster_id))
+        self._has_heard_cluster = True
 
     def _connected(self) -> Client:
         """Return the client, and connect it first if there is none. After stop() it is closed, so that calls end."""
@@ -155,7 +229,7 @@ class SeatFinder:
         if client is not None:
             client.close()
 
-    def _warn(self, event: str, does: str, error: Exception) -> None:
+    def _warn(self, event: str, does: str, error: Exception | str) -> None:
         """Log what the node `does` because of the error. After stop(), the error only comes from the closed client."""
         if not self._stopped.is_set():
             _log.warning("node %s %s: %s", self._config.name, does, error, extra={"event": event})
@@ -167,7 +241,7 @@ class SeatFinder:
         """
         while True:
             try:
-                return join(self._connected(), self._config.name, store_id, lost=self._config.replaces)
+                return self._join_once(self._connected(), store_id)
             except RejectedError as error:
                 if not self._may_wait:
                     raise
@@ -177,6 +251,14 @@ class SeatFinder:
                 self._warn("joining", "is not a member yet, and asks again", error)
                 if self._stopped.wait(_PAUSE_SECONDS):
                     return None
+
+    def _join_once(self, client: Client, store_id: str) -> Membership:
+        try:
+            return join(client, self._config.name, store_id, lost=self._config.replaces)
+        finally:
+            # The node may be started without --joins or --replaces next time.
+            if client.cluster_id and not self._has_heard_cluster:
+                self._remember_cluster(client.cluster_id)
 
     def _wait(self, store_id: str, waiting: WaitingNode) -> Membership | None:
         """Look at the cluster again and again, until the node may start or is stopped. Log each new reason to wait."""
@@ -199,12 +281,13 @@ class SeatFinder:
         name = self._config.name
         is_asked = waiting.is_asked.is_set()
         waiting.is_asked.clear()
-        reports = read_reports(client.status())
-        is_listed = name in self._config.members and not self.was_refused
-        if is_listed and not _rule_out(reports, name, store_id):
-            return None  # The node may start as a first member.
+        reports = self._ask(client, store_id, _ASK_SECONDS)
+        if self._may_be_first_member(reports, store_id):
+            return None
         # All members restart at a change of members, and are silent for a moment.
-        reports = reports or read_reports(client.status(timeout=_RESTART_SECONDS))
+        reports = reports or self._ask(client, store_id, _RESTART_SECONDS)
+        if self._has_heard_cluster and not _has_members(reports):
+            raise NotDoneError(f"the cluster that it has heard is silent, and it founds no other: {AFRESH_ADVICE}")
         members = reported_members(reports)
         # An operator's command asks the waiting nodes, so a change may just have been decided.
         awaits_seat = is_asked and members.store_of(name) != store_id
@@ -220,8 +303,42 @@ class SeatFinder:
             raise NotDoneError(
                 f"the members know another disk under its name; if that is gone for good, run member replace {name}"
             )
+        if self._namesake.has_seat:
+            raise NotDoneError(
+                f"another node has run under its name; if that one's disk is gone for good, run member replace {name}"
+            )
         # With `--rejoins`, the node has itself put in the place of its lost disk.
         return join(client, name, store_id, lost=name)
+
+    def _ask(self, client: Client, store_id: str, timeout_seconds: float) -> Reports:
+        """Return the nodes' reports, after writing down a founded cluster or a namesake that they show."""
+        name = self._config.name
+        asked_at = time.monotonic()
+        reports = read_reports(client.status(timeout=timeout_seconds))
+        cluster_id = max((report.cluster_id for report in reports), default="")
+        # Without an id, only a cluster that has no place for this store is known not to be at its first start.
+        is_founded = bool(cluster_id) or (_has_members(reports) and _rule_out(reports, name, store_id))
+        if is_founded and not self._has_heard_cluster:
+            self._remember_cluster(cluster_id)
+        if any(report.node == name and report.has_acceptor for report in reports):
+            if not self._namesake.has_seat:
+                self._remember(StoreFacts.note_namesake)
+            self._namesake.note_answer(time.monotonic())
+        elif _has_members(reports):
+            self._namesake.note_silence(asked_at)
+        return reports
+
+    def _may_be_first_member(self, reports: Reports, store_id: str) -> bool:
+        """Return whether the node may start as a first member: of a new cluster, or late, of the one that answers."""
+        name = self._config.name
+        is_listed = name in self._config.members and not self.was_refused
+        awaits_cluster = self._has_heard_cluster and not _has_members(reports)
+        return is_listed and not awaits_cluster and not _rule_out(reports, name, store_id)
+
+
+def _has_members(reports: Reports) -> bool:
+    """Return whether a node answers that votes, or has a seat from a change of the members."""
+    return any(report.admitted or report.membership.number > 0 for report in reports)
 
 
 def _rule_out(reports: Reports, name: str, store_id: str) -> bool:

@@ -82,7 +82,7 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
 def test_founders_wait_beside_a_founded_cluster_and_for_the_one_whose_id_they_were_given(
     redis_server, tmp_path, cluster
 ):
-    """Waits until a cluster that has stopped counts as silent."""
+    """Starts nodes six times."""
     with (
         Cluster(redis_server, tmp_path, ("n1",), cluster.name) as first,
         Cluster(redis_server, tmp_path, ("m1",), cluster.name) as second,
@@ -92,6 +92,13 @@ def test_founders_wait_beside_a_founded_cluster_and_for_the_one_whose_id_they_we
         second.start()
         eventually(lambda: "m1 founds no cluster, because one with this name already runs on n1" in line(second))
         first.kill("n1")
+        second.kill("m1")
+        second.start()
+        eventually(lambda: "m1 founds no cluster, because it has heard one with this name" in line(second))
+        assert "stop all nodes and then empty their directories" in second.log("m1").read_text()
+        second.kill("m1")
+        shutil.rmtree(tmp_path / "m1")
+        second.start()
         assert id_of(second) != own
         second.kill("m1")
         second.start(options=["--cluster-id", own])

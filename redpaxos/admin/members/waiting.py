@@ -10,9 +10,10 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from redpaxos.actors.storage.base import StoreIdentity
+from redpaxos.admin.health import Health, Trouble
 from redpaxos.channels.names import Channels
 from redpaxos.client import Client, thread_of
-from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.errors import AFRESH_ADVICE, MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter, Secret
@@ -63,3 +64,17 @@ def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str
         if isinstance(answer, RegisterStore):
             found.setdefault(source, set()).add(answer.store_id)
     return dict(sorted(found.items()))
+
+
+def waiting_troubles(health: Health, waiting: Collection[str]) -> list[Trouble]:
+    """Warn of each waiting node that has a running member's name, or that waits while no founded cluster answers."""
+    running = [report.node for report in health.reports if report.has_acceptor]
+    namesake = (
+        "another node waits under its name, and takes its seat only after member replace: "
+        "stop that node, or give it another --cluster"
+    )
+    troubles = [Trouble(name, "namesake_waits", namesake) for name in waiting if name in running]
+    if not any(report.admitted for report in health.reports):
+        stranded = f"it waits for a cluster that does not answer, and founds no other: {AFRESH_ADVICE}"
+        troubles += [Trouble(name, "cluster_awaited", stranded) for name in waiting if name not in running]
+    return troubles

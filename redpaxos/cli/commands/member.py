@@ -45,7 +45,11 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     if as_json:
         print_json(_record(cluster, members) | {"states": states, "waiting": list(waiting)})
         return
+    running = [report.node for report in reports if report.has_acceptor]
     for name in waiting:
+        if name in states and name in running:
+            states[name] += "; another node waits under its name"
+            continue
         # A node that waits under a member's name has an empty disk, and can only take that member's place.
         verb = "replace" if name in states else "add"
         states[name] = f"waits for: member {verb} {name}"

@@ -14,7 +14,7 @@ from redpaxos.cli.output import Part, print_json, print_line
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 
 if TYPE_CHECKING:
-    from redpaxos.admin.health import Health
+    from redpaxos.admin.health import Health, Trouble
 
 # How long --check waits for the node itself.
 _CHECK_SECONDS = 3.0
@@ -67,12 +67,12 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     """Print every node and the verdict on the cluster, and return the exit code."""
     from redpaxos.admin.distance import priority_advice
     from redpaxos.admin.health import Health
-    from redpaxos.admin.members.waiting import waiting_stores
+    from redpaxos.admin.members.waiting import waiting_stores, waiting_troubles
 
     with cluster.connect() as client:
         health = Health(client.status(timeout=timeout))
-        # Listening takes time, and is worth it only to explain why a member is missing.
-        waiting = waiting_stores(client, _WAITING_SECONDS) if health.missing() else {}
+        waiting = waiting_stores(client, _WAITING_SECONDS)
+    of_waiting = waiting_troubles(health, waiting)
     advice = priority_advice(health)
     if as_json:
         print_json(
@@ -88,7 +88,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
                 "silent": [name for name in health.members if name not in health.nodes],
                 "missing": health.missing(waiting),
                 "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
-                "warnings": [trouble._asdict() for trouble in health.troubles()],
+                "warnings": [trouble._asdict() for trouble in health.troubles() + of_waiting],
                 "advice": advice,
                 "release": health.release if health.has_begun else None,
                 "nodes": [report.as_json() for report in health.reports],
@@ -105,6 +105,8 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         if advice:
             print_line(f"advice: {advice}")
         print_line((health.line, "green" if health.well else "red"))
+    if not as_json:
+        _print_warnings(of_waiting)
     is_verdict_printed = bool(health.reports) and not as_json
     if not health.well and not is_verdict_printed:
         say(f"cluster {cluster.name}: {health.line}")
@@ -154,6 +156,11 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
     return ExitCode.NOT_DONE if problem else ExitCode.DONE
 
 
+def _print_warnings(troubles: "list[Trouble]") -> None:
+    for trouble in troubles:
+        print_line((f"warning: {trouble.node}: {trouble.text}", "yellow"), err=True)
+
+
 def _print_table(health: "Health", names: list[str]) -> None:
     """Print one line for each of these nodes, and then their details.
 
@@ -175,8 +182,7 @@ def _print_table(health: "Health", names: list[str]) -> None:
         if report.refused:
             counts = ", ".join(f"{kind} {count}" for kind, count in sorted(report.refused.items()))
             print_line(f"{report.node} refused: {counts}")
-    for trouble in health.troubles():
-        print_line((f"warning: {trouble.node}: {trouble.text}", "yellow"), err=True)
+    _print_warnings(health.troubles())
     # The states of the Redis servers are shown only if a node has several, since a report proves that one works.
     if any(len(report.servers) > 1 for report in health.reports):
         for report in health.reports:

@@ -13,6 +13,8 @@ as that release. A *founder* starts a cluster of its own, under the same name.
 from collections.abc import Callable
 from functools import partial
 
+from msgspec.structs import replace
+
 from redpaxos.paxos.membership import first_members
 from redpaxos.paxos.storage.releases import LINEAGE_RELEASE, RELEASE, recorded_release
 from redpaxos.simulation.clients.client import SimulatedClient
@@ -153,3 +155,21 @@ class Copies:
             node.wipe()
             self._world.after(fault.seconds, node.start)
         self._begin_history()
+        if fault.amount:
+            self._world.after(fault.seconds + _LOOK_SECONDS, partial(self._watch_first_start, fault, set()))
+
+    def _watch_first_start(self, fault: Fault, admitted: set[str]) -> None:
+        """Empty all disks once more if a late frame keeps a member from founding, as its warning tells the operator.
+
+        `admitted` has the members that were seen to vote. A quorum of them founds the cluster, and invites the others.
+        """
+        quorum = self._cluster.quorum
+        running = [self._nodes[name] for name in sorted(quorum.members) if self._nodes[name].is_up]
+        admitted.update(node.name for node in running if node.is_admitted)
+        if quorum.accepted(admitted):
+            return
+        if any(node.founds_no_cluster for node in running):
+            self._world.fired["begun afresh"] += 1
+            self._empty(replace(fault, amount=0.0))
+        else:
+            self._world.after(_LOOK_SECONDS, partial(self._watch_first_start, fault, admitted))

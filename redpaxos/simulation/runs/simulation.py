@@ -152,7 +152,7 @@ class Simulation:
         """
         former = self.invariants
         self._watch()
-        self.invariants.former_ids = former.cluster_ids
+        self.invariants.former_ids = former.former_ids + former.cluster_ids
         # Those clients keep the former checkers, whose violations have to end this run too.
         former.fail = self.invariants.fail  # type: ignore[method-assign]
         # The prober begins only in the calm, so it belongs to the new cluster.

@@ -29,6 +29,7 @@ from tests.planted.catalogue import (
     steady,
     storage,
     truncation,
+    waiting,
 )
 from tests.planted.catalogue.equivalent import EQUIVALENT
 from tests.planted.catalogue.pairs import PAIRS
@@ -62,6 +63,7 @@ MISTAKES = (
     *steady.MISTAKES,
     *storage.MISTAKES,
     *truncation.MISTAKES,
+    *waiting.MISTAKES,
 )
 
 __all__ = ["BY_NAME", "EQUIVALENT", "MISTAKES", "PAIRS"]

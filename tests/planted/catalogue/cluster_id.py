@@ -16,8 +16,8 @@ MISTAKES = (
     Mistake(
         "a node listens to a node of another cluster",
         "Peers._check_other_id",
-        "not mine.known",
-        "True",
+        "if mine.expected",
+        "if mine.given",
         "two histories never mix",
         _TESTS + "test_a_node_of_another_cluster_is_ignored_and_one_without_an_id_is_not",
     ),
@@ -48,10 +48,10 @@ MISTAKES = (
     Mistake(
         "founders ignore a founded cluster",
         "Admission._is_admissible",
-        "not self._context.rivals",
+        "not self.awaits_rival",
         "True",
         "no cluster begins beside a founded one",
-        _TESTS + "test_founders_wait_until_a_founded_cluster_has_been_silent_for_a_while",
+        _TESTS + "test_a_store_that_has_heard_a_founded_cluster_founds_none_however_long_that_is_silent",
     ),
     Mistake(
         "empty disks found a cluster with a former one's id",

@@ -13,8 +13,9 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import FOUNDING, LOG
 from redpaxos.paxos.joining.admission import LISTEN, REGISTER_STORE, Admission
 from redpaxos.paxos.joining.changes import objection
-from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers, PeerStoreMismatchError
+from redpaxos.paxos.joining.facts import ADMITTED, StoreFacts
+from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers
+from redpaxos.paxos.membership import first_members
 from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.local import Deposed, Expired, IdDrawn, Propose, StartCampaign, Upgraded
@@ -31,7 +32,7 @@ from redpaxos.paxos.storage.cluster_id import (
 from redpaxos.paxos.storage.records import PeerStore, Voted
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
-from tests.unit.joining.test_peers import LATER, VOTE, answer, check
+from tests.unit.joining.test_peers import LATER, REJECTS_A1, VOTE, answer, check
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
 from tests.unit.replica.test_upgrade import ASKS, Leader
 
@@ -305,10 +306,25 @@ def test_an_actor_that_was_given_an_id_hears_only_that_cluster_and_its_own_node(
     assert node.cluster_id.known == OURS
 
 
-def test_a_first_member_that_has_begun_a_second_cluster_stops_when_it_hears_the_grown_one():
+def test_a_member_neither_stops_nor_follows_when_another_cluster_has_later_members():
     peers, _ = peers_with(known=OURS)
-    with pytest.raises(PeerStoreMismatchError, match=f"has begun a second cluster .* of cluster {THEIRS}"):
-        check(peers, "a2", Members(LATER), cluster_id=THEIRS, quorum="other")
+    assert answer(peers, "a2", Members(LATER), cluster_id=THEIRS, quorum="other") is None
+
+
+@pytest.mark.parametrize("other_id", [THEIRS, ""], ids=["founded", "being founded"])
+def test_a_member_is_not_stopped_by_the_refusals_of_another_cluster(other_id):
+    peers, _ = peers_with(known=OURS, records=(ADMISSION,))
+    for name in ("a2", "a3"):
+        check(peers, name, VOTE, cluster_id=OURS)
+    for name in ("a2", "a3"):
+        assert answer(peers, name, REJECTS_A1, store_id="younger", cluster_id=other_id) is None
+
+
+def test_a_member_refuses_a_new_disk_but_tells_no_member_of_another_cluster_to_stop():
+    peers, _ = peers_with(known=OURS, records=(ADMISSION,))
+    check(peers, "a2", VOTE, cluster_id=OURS)
+    assert answer(peers, "a2", VOTE, store_id="other", cluster_id=THEIRS) is None
+    assert answer(peers, "a2", RegisterStore("other"), store_id="other").message.found_store_id == "other"
 
 
 @pytest.mark.parametrize("known", ["", OURS])
@@ -336,9 +352,9 @@ def test_the_number_of_rivals_is_bounded():
 # ---- founders --------------------------------------------------------------------------------------------------------
 
 
-def registered(node):
+def registered(node, store=None):
     """Return the admission of a new store that all other members have registered, before it has listened."""
-    admission = Admission(node, MemoryStorage("demo", "a1", "store-1"), "store-1")
+    admission = Admission(node, store or MemoryStorage("demo", "a1", "store-1"), "store-1")
     for other in ("a2", "a3"):
         admission.handle(other, StoreRegistered("store-1"))
     return admission
@@ -351,17 +367,54 @@ def test_founders_listen_first():
     assert admission.is_admitted
 
 
-def test_founders_wait_until_a_founded_cluster_has_been_silent_for_a_while():
+def test_a_store_that_has_heard_a_founded_cluster_founds_none_however_long_that_is_silent():
     time = CycleTime()
     node = context("a1", time=time)
-    node.cluster_id.note_rival("m1", THEIRS, 0)
     admission = registered(node)
-    for time.milliseconds, timer in ((120, LISTEN), (3000, REGISTER_STORE)):
-        admission.handle("a1", Expired(timer))
-        assert not admission.is_admitted
-    time.milliseconds = 4000
+    assert admission.remember_rival() == ()
+    node.cluster_id.note_rival("m1", THEIRS, 0)
+    admission.handle("a1", Expired(LISTEN))
+    assert (len(admission.remember_rival()), admission.remember_rival()) == (1, ())
+    time.milliseconds = 10**9
     admission.handle("a1", Expired(REGISTER_STORE))
+    assert not admission.is_admitted
+
+
+def store_that_has_heard(cluster_id):
+    node, store = context("a1"), MemoryStorage("demo", "a1", "store-1")
+    store.write([StoreFacts(store).note_first_members(first_members(("a1", "typo")))], sync=True)
+    node.cluster_id.note_rival("m1", cluster_id, 0)
+    store.write(Admission(node, store, "store-1").remember_rival(), sync=True)
+    return store
+
+
+@pytest.mark.parametrize("cluster_id", [THEIRS, ""])
+def test_after_a_restart_such_a_store_neither_founds_nor_helps_others_to_but_follows_an_invitation(cluster_id):
+    node = context("a1")
+    admission = registered(node, store_that_has_heard(cluster_id))
+    admission.handle("a1", Expired(LISTEN))
+    assert not admission.is_admitted
+    assert admission.handle("a2", RegisterStore("store-2")) == NOTHING
+    node.cluster_id.adopt(THEIRS)
+    admission.handle("a2", StoreRegistered("store-1", is_founded=True))
     assert admission.is_admitted
+
+
+@pytest.mark.parametrize(("cluster_id", "is_admitted"), [(THEIRS, False), ("", True)])
+def test_corrected_members_let_a_store_forget_only_a_cluster_that_could_not_invite_it(cluster_id, is_admitted):
+    store = store_that_has_heard(cluster_id)
+    store.write([StoreFacts(store).note_first_members(first_members(MEMBERS))], sync=True)
+    admission = registered(context("a1"), store)
+    admission.handle("a1", Expired(LISTEN))
+    assert admission.is_admitted == is_admitted
+
+
+def test_a_store_forgets_the_namesake_that_it_waited_for_once_it_is_admitted():
+    store = MemoryStorage("demo", "a1", "store-of-a1")
+    store.write([StoreFacts(store).note_namesake()], sync=True)
+    assert StoreFacts(store).has_heard_namesake
+    store.write([ADMISSION], sync=True)
+    assert not StoreFacts(store).has_heard_namesake
 
 
 @pytest.mark.parametrize("how", ["known", "given"])

@@ -19,7 +19,6 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.context import RIVAL_TIMEOUTS
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import (
@@ -124,9 +123,9 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         seconds=chance.choice((0.0, 0.1)),
         amount=chance.choice((0.0, 1.0)),
     )
-    # A new node that hears a frame of the former cluster waits until that cluster has been silent for long, and then
-    # until it next asks to register its store. The calm has to last that much longer.
-    wait_seconds = RIVAL_TIMEOUTS * plan.settings.election_timeout_seconds + 2 * plan.settings.backoff_cap_seconds
+    # A new node that hears a frame of the former cluster founds none, so all disks are emptied again. Or the others
+    # found it, and invite the node when it next asks to register its store. The calm has to last that much longer.
+    wait_seconds = TURN_SECONDS + 2 * plan.settings.backoff_cap_seconds
     longer_seconds = (
         wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
     )

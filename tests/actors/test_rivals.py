@@ -1,0 +1,39 @@
+"""A new acceptor writes down that it has heard a founded cluster, however its run ends."""
+
+import pytest
+
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.joining.facts import StoreFacts
+from redpaxos.paxos.joining.peers import PeerStoreMismatchError
+from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.membership import StoreMismatch
+from redpaxos.paxos.messages.wire import AskReport
+from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage
+
+
+def new_acceptor_with(message, cluster_id="0123456789abcdef"):
+    stage = Stage(storage=JournalStorage("n1", [], is_admitted=False))
+    letters = (Letter(LOG, message),)
+    envelope = Envelope("demo", "n2", "acceptor", "store-of-n2", 1, 1, letters, FINGERPRINT, cluster_id=cluster_id)
+    stage.put_frame(CHANNELS.outgoing("n1", "n2"), CODEC.encode(envelope))
+    return stage
+
+
+def test_a_new_acceptor_writes_down_a_founded_cluster_and_warns_once_when_that_is_silent():
+    stage = new_acceptor_with(AskReport())
+    stage.drain()
+    assert StoreFacts(stage.storage).has_heard_cluster
+    assert not any("founds no other" in line for line in stage.lines)
+    for stage.milliseconds in (10**6, 10**7):
+        stage.drain()
+    assert sum("founds no other" in line for line in stage.lines) == 1
+
+
+@pytest.mark.parametrize("cluster_id", ["0123456789abcdef", ""])
+def test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops(cluster_id):
+    stage = new_acceptor_with(StoreMismatch("acceptor", "the member's", "store-of-n1"), cluster_id)
+    with pytest.raises(PeerStoreMismatchError) as raised:
+        stage.drain()
+    stage.actor.on_failure(raised.type, raised.value, None)
+    assert stage.failures == [raised.value]
+    assert StoreFacts(stage.storage).has_heard_cluster
