@@ -13,6 +13,7 @@ from redpaxos.simulation.runs.campaign import core_count
 from tests.nemesis.arena import Fault, Round
 from tests.nemesis.disk_faults import FAILURES, Position, calls_of_life, choose, positions, strike_afresh
 from tests.nemesis.kills import crowd_round, kill_round
+from tests.nemesis.namesakes import namesakes_round
 from tests.nemesis.network_faults import network_round
 from tests.nemesis.node_disks import failing_disk_round, full_disk_round
 from tests.nemesis.redis_faults import redis_round
@@ -99,5 +100,6 @@ ENGINES = {
         _on_cluster(lambda seed, _, *place: full_disk_round(seed, *place)), 1, "nodes whose disk fills up"
     ),
     "volumes": Engine(_on_cluster(volumes_round), 1, "times each that volumes are reverted, cloned, moved and emptied"),
+    "namesakes": Engine(_on_cluster(namesakes_round), 1, "times each that other nodes have the members' names"),
     "soak": Engine(_soak, 120, "minutes of five nodes under all faults but those of disks"),
 }

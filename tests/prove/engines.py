@@ -112,6 +112,7 @@ ENGINES = (
     _nemesis("disks", 20),
     _nemesis("full-disks", 20),
     _nemesis("volumes", 40),
+    _nemesis("namesakes", 10),
     _nemesis("redis", 100),
     _nemesis("network", 20),
     _nemesis("kills", 2_000),
