@@ -14,6 +14,7 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.channels.names import LEARNER_SUFFIX
 from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
+from redpaxos.paxos.consensus.upgrades import first_quota_bytes
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.effects import EVERYONE, LEARNERS, Effects
 from redpaxos.paxos.groups import LOG, decides_members
@@ -96,7 +97,17 @@ class LearnerActor(RoleActor):
             "classes": self._class_troubles(),
             "has_state": not replica.is_without_state,
             "is_half_restored": replica.executor.key_value is not None and replica.executor.key_value.is_restoring,
+            **self._quota_report(replica),
         }
+
+    def _quota_report(self, replica: Replica) -> dict[str, int]:
+        """Return the size of the state and its quota; nothing while the replica has no state."""
+        if replica.is_without_state:
+            return {}
+        quota = replica.executor.quota
+        # A new cluster shows its quota already before the first write, which sets it.
+        coming_bytes = 0 if replica.next_slot else first_quota_bytes(self._wiring.context.releases)
+        return {"state_bytes": quota.used_bytes, "quota_bytes": quota.limit_bytes or coming_bytes}
 
     def _class_troubles(self) -> dict[str, str]:
         handlers = [role for role in self._log.roles if isinstance(role, ClassHandler)]

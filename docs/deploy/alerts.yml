@@ -22,6 +22,16 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations: {summary: "A restore is not finished, so writes are rejected. If it has stopped, run `redpaxos restore` again."}
+      - alert: RedpaxosQuotaNear
+        expr: max by (job) (redpaxos_state_bytes / (redpaxos_quota_bytes > 0)) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The state has {{ $value | humanizePercentage }} of its quota. Delete keys, or run `redpaxos quota set SIZE`."}
+      - alert: RedpaxosQuotaReached
+        expr: max by (job) (redpaxos_state_bytes / (redpaxos_quota_bytes > 0)) >= 0.98
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Writes that grow the state are rejected, or soon will be. Delete keys, or run `redpaxos quota set SIZE`."}
       - alert: RedpaxosNodeNotReady
         expr: redpaxos_ready == 0
         for: 10m
@@ -47,7 +57,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} does not reach {{ $labels.server }}."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!="memory_low"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} warns of {{ $labels.kind }}. Its log says what to do."}

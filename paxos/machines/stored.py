@@ -43,7 +43,7 @@ OLD_STATE_ADVICE = (
 """What a node says when its version of a class does not fit the old state or the old calls."""
 
 # The first part of a snapshot of tables begins with this byte, with which no MessagePack of an old state begins.
-_OF_TABLES = b"\xc1"
+OF_TABLES = b"\xc1"
 # So much of the latest edits is kept. A runner that is further behind gets all tables.
 _RECENT_BYTES = 4 * 1024 * 1024
 # About what a kept edit takes in memory, and an entry in a snapshot, besides its own bytes.
@@ -264,13 +264,13 @@ class StoredClass:
         tables = self._copy_of_tables()
         entries, measured = tee((field, *entry) for field, table in tables.items() for entry in table.items())
         sizes = (_ENTRY_BYTES + len(field) + len(key) + len(value) for field, key, value in measured)
-        return chain([_OF_TABLES + encode(self._version)], split_into_parts(entries, sizes))
+        return chain([OF_TABLES + encode(self._version)], split_into_parts(entries, sizes))
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load tables, or an old state."""
         rest = iter(parts)
         first = next(rest, b"")
-        if first.startswith(_OF_TABLES):
+        if first.startswith(OF_TABLES):
             self._restore_tables(decode(first[1:], type=int), rest)
         elif first and self._old is not None:
             self._old.restore(chain([first], rest))

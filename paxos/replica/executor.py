@@ -15,7 +15,7 @@ A result is *settled* once its client has said that it has the result.
 import inspect
 import zlib
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import count, groupby, repeat
 
 import msgspec
@@ -322,11 +322,11 @@ class Executor:
             for body in bodies:
                 yield _encode(_Piece(name, body))
 
-    def restore(self, contents: Iterable[bytes]) -> None:
+    def restore(self, contents: Iterable[bytes], *, stand_ins: Collection[str] = ()) -> None:
         """Take over the state of a snapshot, before anything is executed.
 
         RestoreFailedError if a machine's state is not the saved one. If all replicas restored the same wrong state, no
-        consistency check would find it.
+        consistency check would find it. The machines in `stand_ins` are not the real ones, and may have any state.
         """
         rest = iter(contents)
         head = _head_decoder.decode(next(rest))
@@ -340,9 +340,10 @@ class Executor:
         self.sessions.clock = head.clock
         self.sessions.opened_count = head.opened_count
         self.use.missing = dict.fromkeys(head.missing_machines)
+        real = {name: machine for name, machine in self.machines.items() if name not in stand_ins}
         # A machine that the snapshot lacks was added since. It may begin with its first state only if the log had no
         # operation for it.
-        for name in self.machines.keys() - head.digests.keys():
+        for name in real.keys() - head.digests.keys():
             if self.use.has_missed(name):
                 raise RestoreFailedError(
                     f"the log has operations for state machine {name!r} from before this node had it"
@@ -355,7 +356,7 @@ class Executor:
                 self._loader.restore(piece.body for piece in pieces)
             elif not name:
                 self.sessions.restore(session for piece in pieces for session in _sessions_decoder.decode(piece.body))
-        _check_digests(head.digests, self.machines)
+        _check_digests(head.digests, real)
 
     def _upgrade(self, upgrade: Upgrade) -> None:
         """Turn to a later release. Only a new cluster gets a quota with it."""

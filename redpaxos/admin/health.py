@@ -12,12 +12,13 @@ from collections.abc import Collection, Iterable, Iterator
 from statistics import median
 from typing import NamedTuple
 
+from redpaxos.admin.quota import usage_in
 from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.errors import AFRESH_ADVICE
 from redpaxos.paxos.storage.cluster_id import ID_RELEASE
 
-TROUBLE_KINDS = ("disk_low", "memory_low", "sync_slow", "clock_apart", "redis_lost", "class_impaired")
+TROUBLE_KINDS = ("disk_low", "memory_low", "sync_slow", "clock_apart", "redis_lost", "class_impaired", "quota_near")
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads see a part: wait for it, or run redpaxos restore again"
 )
@@ -355,9 +356,15 @@ class Health:
     def troubles(self) -> list[Trouble]:
         """Return the early warnings: at most one of each kind for each node."""
         usual_time = median([report.time for report in self.reports if report.time is not None] or [0.0])
-        return [
+        of_nodes = [
             Trouble(report.node, kind, text) for report in self.reports for kind, text in _troubles(report, usual_time)
         ]
+        return of_nodes + self._quota_troubles()
+
+    def _quota_troubles(self) -> list[Trouble]:
+        """Return the warning of the quota, if there is one. All nodes have the same state, so one speaks for them."""
+        usage = usage_in(self.reports)
+        return [Trouble(usage.node, "quota_near", usage.warning)] if usage and usage.warning else []
 
 
 def _why_silent(name: str, others: list[Report]) -> str:

@@ -26,12 +26,12 @@ from redpaxos.cli.commands.decree import decree
 from redpaxos.cli.commands.elect import elect
 from redpaxos.cli.commands.health import doctor, health
 from redpaxos.cli.commands.kv import kv
-from redpaxos.cli.commands.lead import lead
 from redpaxos.cli.commands.lock import lock
 from redpaxos.cli.commands.log import log
-from redpaxos.cli.commands.member import member
+from redpaxos.cli.commands.member import lead, member
 from redpaxos.cli.commands.node import node
 from redpaxos.cli.commands.propose import decide, propose
+from redpaxos.cli.commands.quota import quota
 from redpaxos.cli.commands.show import demo as demo_command  # `demo` is the folder.
 from redpaxos.cli.commands.show import trace
 from redpaxos.cli.commands.sim import sim
@@ -79,7 +79,7 @@ def cli() -> None:
     """
 
 
-_FOR_OPERATORS = (doctor, status, health, member, lead, backup, restore)
+_FOR_OPERATORS = (doctor, status, health, member, lead, quota, backup, restore)
 for command in (demo_command, node, propose, decide, decree, kv, lock, elect, log, trace, *_FOR_OPERATORS, sim):
     cli.add_command(command)
 

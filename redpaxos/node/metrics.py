@@ -60,6 +60,8 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, st
     yield "admitted", report.admitted, "Whether the acceptor votes."
     yield "has_state", report.has_state, "Whether the replica has its state."
     yield "half_restored", report.is_half_restored, "Whether a restore has begun and is not finished."
+    yield "state_bytes", report.state_bytes, "What the keys and replicated classes count against the quota."
+    yield "quota_bytes", report.quota_bytes, "The cluster's quota, or 0 if it has none."
     yield "release", report.release, "The release of this node."
     yield "cluster_release", report.cluster_release, "The release as which the cluster runs."
     yield "disk_bytes", report.disk_bytes, "The size of the disk with the data directory."

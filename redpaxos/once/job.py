@@ -22,13 +22,16 @@ from functools import partial
 from logging import getLogger
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar, cast, get_args
 
+from msgspec.structs import replace
+
 from redpaxos.client import Client
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.once.exact import UnstorableError
 from redpaxos.once.keys import Key
 from redpaxos.once.note import LockedNote, Note
-from redpaxos.once.results import ResultCodec
+from redpaxos.once.results import WHY_AT_QUOTA, ResultCodec
 from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
+from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.rpc.futures import checked_seconds
 
 T = TypeVar("T")
@@ -238,17 +241,26 @@ class Job:
         self.has_finished = True
         if self._note.is_forked:
             return result  # The work has forked this process, and the parent stores the result.
+        is_at_quota = False
         for note in self._codec.notes_with(result, Note("done", self._note.token, message=self._message)):
             if not note.has_result:  # The last note has only the reason why the result is not stored.
-                _log.error(
-                    "%.200r is done, but other callers will not get its result: %s", self._key, note.why_not_stored
-                )
+                self._end_without_result(note, WHY_AT_QUOTA if is_at_quota else note.why_not_stored)
+                break
+            try:
                 self._end(note)
                 break
-            with suppress(RejectedError):  # The cluster finds the note too large, so try the next, shorter one.
-                self._end(note)
-                break
+            except RejectedError as error:  # The cluster finds the note too large, so try the next, shorter one.
+                is_at_quota = str(error).startswith(NO_ROOM)
         return result
+
+    def _end_without_result(self, note: Note, why: str) -> None:
+        """Note that the job is done, even at the cluster's quota. Otherwise the next caller would do it again."""
+        _log.error("%.200r is done, but other callers will not get its result: %s", self._key, why)
+        try:
+            self._end(replace(note, why_not_stored=why))
+        except RejectedError:
+            # This note is shorter than that of the start, which it replaces.
+            self._end(Note("done", note.token))
 
     def _fail(self) -> None:
         """Delete the note, so that the next caller tries again. An error here must not hide that of the work."""

@@ -23,6 +23,8 @@ from redpaxos.errors import RejectedError
 from redpaxos.once.exact import COLLECTIONS, ExactJson, UnstorableError, is_model
 from redpaxos.once.note import Note
 
+WHY_AT_QUOTA = "the cluster has reached its quota"
+"""Why a note has neither a result nor a reason: there was no room for them."""
 _NO_JSON = "JSON cannot hold it"
 _PRINTED_EXCEPTION = re.compile(r"\w+\(")  # Release 3 gave the repr of an exception as its reason.
 
@@ -68,7 +70,7 @@ class ResultCodec:
     def result_in(self, note: Note) -> Any:
         """Return the result of a job that is done. Raises UnstorableError if this process cannot have it."""
         if not note.has_result:
-            why_not = note.why_not_stored
+            why_not = note.why_not_stored or WHY_AT_QUOTA
             if _PRINTED_EXCEPTION.match(why_not):
                 why_not = f"{_NO_JSON}, or it is too large"
             raise UnstorableError(f"its result could not be stored: {why_not}")

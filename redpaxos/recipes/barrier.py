@@ -10,7 +10,7 @@ are beyond it anyway.
 
 from contextlib import suppress
 
-from redpaxos.errors import NotDoneError, OutcomeUnknownError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Condition, Delete, Found, Get, Item, KeyValueStore, Operation, Put, Range, Subject
 from redpaxos.locks.claims import Line
 from redpaxos.locks.holding import ROUND_TRIP_SECONDS, Holding
@@ -56,7 +56,10 @@ class Barrier:
             place.acquire(wait=0.0, timeout=deadline.answer_seconds())  # Writes the key, and waits for no other.
             has_passed = self._has_passed(place, deadline)
             self._tidy_up(place)
-        except (NotDoneError, OutcomeUnknownError) as error:
+        except (NotDoneError, OutcomeUnknownError, RejectedError) as error:
+            # The cluster's quota may reject the place, or later the gate. Others can have counted only a place.
+            if isinstance(error, RejectedError) and not place.token:
+                raise
             raise OutcomeUnknownError(
                 f"barrier {self.name!r} may have counted this caller, and may have opened: {error}", request_id=""
             ) from error

@@ -109,11 +109,18 @@ def test_prometheus_takes_the_alerts_and_the_queries_of_the_dashboard(tmp_path):
 @pytest.mark.needs("promtool")
 @pytest.mark.parametrize(
     ("third", "alerts"),
-    [({}, []), ({"ready": 0}, ["NodeNotReady", "NoReserve"]), ({"half_restored": 1}, ["RestoreUnfinished"])],
-    ids=["well", "not ready", "half restored"],
+    [
+        ({}, []),
+        ({"ready": 0}, ["NodeNotReady", "NoReserve"]),
+        ({"half_restored": 1}, ["RestoreUnfinished"]),
+        ({"state_bytes": 80}, ["QuotaNear"]),
+        ({"state_bytes": 99}, ["QuotaNear", "QuotaReached"]),
+        ({"state_bytes": 99, "quota_bytes": 0}, []),
+    ],
+    ids=["well", "not ready", "half restored", "near the quota", "at the quota", "no quota"],
 )
 def test_the_alerts_fire_for_what_the_verdict_names(tmp_path, third, alerts):
-    well = {"is_leader": 1, "members": 3, "admitted": 1, "ready": 1}
+    well = {"is_leader": 1, "members": 3, "admitted": 1, "ready": 1, "state_bytes": 79, "quota_bytes": 100}
     series = [
         {"series": f'redpaxos_{name}{{job="redpaxos",instance="{node}"}}', "values": f"{value}x15"}
         for node, metrics in (("n1", well), ("n2", well), ("n3", well | third))

@@ -38,6 +38,7 @@ def test_a_cluster_that_was_founded_with_a_member_of_release_4_turns_after_its_f
         eventually(lambda: Health(client.status()).release_line() == waiting)
         assert client.propose("first", timeout=20).slot == 0
         eventually(lambda: cluster_releases(client) == [RELEASE] * 6)
+        assert {report.quota_bytes for report in Health(client.status()).reports} == {0}
 
 
 @pytest.mark.slow

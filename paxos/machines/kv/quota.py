@@ -34,6 +34,9 @@ DEFAULT_QUOTA_BYTES = 1024**3
 SLOT_GROWTH_BYTES = 32 * 1024 * 1024
 """No command adds more, and no run of puts: they have come in one frame, and add little besides their own bytes."""
 
+NO_ROOM = "the write would grow the state beyond the cluster's quota"
+"""Begins the reason of a rejection. Clients recognize it, so it never changes."""
+
 _FREED_COUNT = 100
 
 
@@ -57,7 +60,7 @@ class Quota:
     def rejection(self) -> str:
         """What the caller of a rejected write is told."""
         return (
-            f"the write would grow the state beyond the cluster's quota of {self.limit_bytes:,} bytes, "
+            f"{NO_ROOM} of {self.limit_bytes:,} bytes, "
             "and was not done: delete what you no longer need, or raise the quota with `redpaxos quota set SIZE`"
         )
 

@@ -5,5 +5,6 @@ scratch      a directory for what is not finished, which no backup leaves behind
 saving       writes a replica's state as a backup, decides which file it may replace, and says what it lacks
 source       `redpaxos backup`: the state of a running cluster, or of one node without a quorum
 directories  `redpaxos backup --data-dir`: the state in the directories of stopped nodes
+stand_ins    follow the sizes of the users' machines that such a backup lacks
 restore      `redpaxos restore`
 """

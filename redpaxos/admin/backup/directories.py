@@ -17,7 +17,7 @@ import heapq
 import shutil
 import tempfile
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from itertools import combinations, groupby
 from pathlib import Path
@@ -31,13 +31,14 @@ from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.saving import State, save
 from redpaxos.admin.backup.scratch import scratch_in
+from redpaxos.admin.backup.stand_ins import StandIn
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.batch import decode_batch, encode_batch
 from redpaxos.paxos.context import Machines, NodeContext
 from redpaxos.paxos.errors import PaxosError
 from redpaxos.paxos.groups import LOG, decree_group, decree_name
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, QUOTA_RELEASE
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LoadPiece
 from redpaxos.paxos.machines.port import checked
@@ -239,20 +240,26 @@ class _Merged(State):
 
     def __init__(self, copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, machines: Machines) -> None:
         self._copies = copies
-        self._keys = KeyValue()
-        self._given = {name: checked(name, make()) for name, make in machines}
+        self._makers = dict(machines)
         # The names of the users' machines, also of those that this process does not have.
-        self._machines = set(self._given)
+        self._machines = set(self._makers)
         # Begin with the log that has learned the most, among those from which a state can be built.
         snapshots = {copy: _check_snapshot(copy.log) for copy in copies}
         usable = [copy for copy in copies if _has_state(copy.log, snapshots[copy])]
         newest = max(usable or copies, key=lambda copy: copy.end_slot)
         log = newest.log if usable else empty
         replica = Replica(LOG, log)
-        replica.executor = self._replay(log, snapshots[newest] if usable else Verdict())
+        snapshot = snapshots[newest] if usable else Verdict()
+        replica.executor = self._replay(log, snapshot)
         # Add the slots that only other stores have.
         self._go_on(replica, log)
         _check_nothing_dropped(replica.next_slot, snapshots)
+        # The loader restores machines, and is none of the users'. The empty name is that of keep-alives.
+        users_machines = self._machines - {KEY_VALUE, LOADER, ""}
+        lacking = users_machines - self._makers.keys()
+        if lacking and replica.executor.release >= QUOTA_RELEASE:
+            # Only now are the names known. Their machines may have filled the quota, so execute the log again.
+            replica.executor = self._replay(log, snapshot, stand_ins=lacking)
         # A running replica frees the leftovers of deleted keys bit by bit, and begins no backup until it has.
         self._keys.free_leftovers(self._keys.leftover_count())
         no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler asks no other node.
@@ -260,18 +267,19 @@ class _Merged(State):
         self._handler = BackupHandler(context, log, replica)
         self.stopped_nodes = tuple(sorted({copy.node for copy in copies}))
         super().__init__(newest.node, cluster_id, has_quorum=False)
-        # The loader restores machines, and is none of the users'. The empty name is that of keep-alives.
-        users_machines = self._machines - {KEY_VALUE, LOADER, ""}
         self.moment = replace(self.moment, machines=tuple(sorted(users_machines)))
 
-    def _replay(self, log: SqliteStorage, snapshot: Verdict) -> Executor:
+    def _replay(self, log: SqliteStorage, snapshot: Verdict, *, stand_ins: Collection[str] = ()) -> Executor:
         """Return an executor with the machines as of the log's end."""
-        executor = Executor(self._given | {KEY_VALUE: self._keys})
+        self._keys = KeyValue()
+        given = {name: checked(name, make()) for name, make in self._makers.items()}
+        executor = Executor({name: StandIn() for name in stand_ins} | given | {KEY_VALUE: self._keys})
         slot = snapshot.slot
         if snapshot.origin is not None:  # There is a usable snapshot, and its origin names the machines in it.
             self._machines.update(snapshot.origin.machines)
             # Only the last part has a digest. That part holds the origin, and no state.
-            executor.restore(part.content for part in log.snapshot_file.saved() if not part.digest)
+            contents = (part.content for part in log.snapshot_file.saved() if not part.digest)
+            executor.restore(contents, stand_ins=stand_ins)
         while page := log.learned(LOG, slot, _PAGE_BYTES):
             for learned in page:
                 executor.execute(learned.slot, self._executable(learned.value), is_replay=True)

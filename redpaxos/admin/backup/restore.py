@@ -22,7 +22,7 @@ from redpaxos.client import Client, thread_of
 from redpaxos.errors import CommandRaisedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.batch import action_size, in_pages, trimmed_value
 from redpaxos.paxos.groups import decree_group
-from redpaxos.paxos.machines.kv.messages import TTL_RELEASE, Restoration, Restore, SavedKey
+from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE, TTL_RELEASE, Restoration, Restore, SavedKey, SetQuota
 from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, LoadPiece
 from redpaxos.paxos.messages.backups import LoadLog
 from redpaxos.paxos.values import Command
@@ -137,6 +137,7 @@ class _Loader:
         for step, keys in enumerate(in_pages(pieces, _size_in_step, _STEP_BYTES), 1):
             if step >= done_count:
                 self._execute(Restore(checksum, step, keys))
+        self._load_quota()
         self._load_machines()
         self._load_log()
         self._load_decrees()
@@ -145,6 +146,12 @@ class _Loader:
 
     def _execute(self, step: Restore) -> None:
         self._client.kv.submit(step, timeout=self._timeout).result()
+
+    def _load_quota(self) -> None:
+        """Give the cluster the backup's quota or none, since the data may not fit the quota of a new cluster."""
+        # A cluster that runs as an earlier release has no quota, and cannot get one.
+        if self._client.kv.release >= QUOTA_RELEASE:
+            self._client.kv.call(SetQuota(self._backup.header.quota_bytes), self._timeout)
 
     def _load_machines(self) -> None:
         """Send every piece. Each replica skips those that it has, and compares the digest of the restored machine."""

@@ -154,6 +154,7 @@ def save(
         log_revision=moment.end_revision - 1,
         machines_left_out=tuple(name for name in moment.machines if name not in images),
         machines=tuple(images),
+        quota_bytes=moment.quota_bytes,
         cluster_id=state.cluster_id,
         stopped_nodes=state.stopped_nodes,
         unconfirmed_slot_count=state.unconfirmed_slot_count,

@@ -7,8 +7,8 @@ log      prints, follows and trims the log
 kv       the key-value store
 lock     runs a command under a lock, and lists locks
 elect    holds a lock as a leader, or prints who does
-lead     transfers leadership
-member   lists and changes the members
+member   lists and changes the members; `lead` transfers leadership
+quota    shows and changes how large the state may grow
 status   prints the reports of the nodes
 health   says in one line whether the cluster works; `doctor` tries its Redis
 backup   `backup` and `restore`

@@ -1,4 +1,4 @@
-"""`redpaxos member`: list and change the members of a cluster."""
+"""`redpaxos member`: list and change the members of a cluster. `redpaxos lead`: choose the one that leads."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -117,3 +117,22 @@ def _carry_out(
 def _record(cluster: Cluster, members: "Membership") -> dict[str, Any]:
     """Return the members for the output as JSON. `number` grows with each change of the members."""
     return {"cluster": cluster.name, "number": members.number, "members": members.members}
+
+
+@click.group()
+def lead() -> None:
+    """Choose which node leads the cluster."""
+
+
+@lead.command()
+@click.argument("node", type=Text())
+@client_options()
+def transfer(*, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Make NODE the leader, and return when it leads.
+
+    The leader first checks that NODE has every chosen value and reaches a quorum. If not, the leader stays, and the
+    exit code is 4. No request is lost or executed twice. Clients see a pause of some hundredths of a second.
+    """
+    with cluster.connect() as client:
+        client.transfer_lead(node, timeout=timeout)
+    print_result({"cluster": cluster.name, "leader": node}, f"{node} leads", as_json=as_json)

@@ -68,6 +68,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     from redpaxos.admin.distance import priority_advice
     from redpaxos.admin.health import Health
     from redpaxos.admin.members.waiting import waiting_stores, waiting_troubles
+    from redpaxos.admin.quota import usage_in
 
     with cluster.connect() as client:
         health = Health(client.status(timeout=timeout))
@@ -98,6 +99,8 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         _print_table(health, sorted({*health.members, *health.nodes}))
         if health.cluster_id:
             print_line(f"cluster id: {health.cluster_id}")
+        if usage := usage_in(health.reports):
+            print_line(usage.line)
         print_line("releases: " + ", ".join(f"{report.node} has {report.release}" for report in health.reports))
         print_line(health.release_line())
         for line in health.absences(waiting):

@@ -31,6 +31,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Get,
     Item,
     KeyValueResult,
+    Malformed,
     Put,
     Range,
     Refused,
@@ -260,6 +261,9 @@ def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
     if one.outcome in _WITHOUT_EFFECT:
         return
     result = decode_result(one.body) if one.outcome is OutcomeKind.DONE else None
+    if isinstance(result, Malformed):
+        # The store has rejected the command, as it does beyond its quota.
+        return
     # An answer that shows a key's content, such as its previous value, also counts as a get.
     match _asked(one):
         case Put(key, value, previous):

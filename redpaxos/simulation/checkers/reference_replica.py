@@ -25,6 +25,7 @@ from redpaxos.paxos.machines.kv.messages import (
     command_decoder,
     decode_result,
 )
+from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
 from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised
@@ -94,13 +95,12 @@ class EphemeralKeys:
         asked = command_decoder.decode(command)
         ttl = 0.0
         if isinstance(asked, Expiring):
-            # Release 1 knows no time to live, and must refuse the command. Later releases must not.
-            is_refused = isinstance(decode_result(body), Malformed)
+            # Release 1 knows no time to live, and must refuse the command. Later releases do so only for a quota.
+            told = decode_result(body)
+            is_refused = isinstance(told, Malformed) and not told.reason.startswith(NO_ROOM)
             must_be_refused = release == 1
             if is_refused != must_be_refused:
-                self.wrong_release = (
-                    f"{asked} has the result {decode_result(body)}, while the log names release {release}"
-                )
+                self.wrong_release = f"{asked} has the result {told}, while the log names release {release}"
             ttl = asked.ttl
             asked = asked.write
         # Simulated clients give PREFIX to all keys that may end by themselves, and to no others.

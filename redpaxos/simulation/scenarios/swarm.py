@@ -32,6 +32,7 @@ from redpaxos.simulation.scenarios.targeted.ephemeral_keys import with_ephemeral
 from redpaxos.simulation.scenarios.targeted.forgetting import with_forgetting, with_truncation
 from redpaxos.simulation.scenarios.targeted.members import with_replacements, with_seat_changes
 from redpaxos.simulation.scenarios.targeted.networks import with_several_servers, with_slow_links
+from redpaxos.simulation.scenarios.targeted.quotas import with_quotas
 from redpaxos.simulation.scenarios.targeted.sequential import (
     draw_copy_under_caller,
     draw_sequential_nodes,
@@ -71,6 +72,7 @@ _ADDITIONS = (
     with_contention,
     with_seat_changes,
     with_copies,
+    with_quotas,
 )
 
 

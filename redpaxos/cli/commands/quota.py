@@ -1,0 +1,119 @@
+"""`redpaxos quota`: show and change how large the cluster's state may grow."""
+
+import re
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from redpaxos.cli.commands import client_options
+from redpaxos.cli.exit_codes import say
+from redpaxos.cli.options import Cluster
+from redpaxos.cli.output import print_result
+
+if TYPE_CHECKING:
+    from redpaxos.admin.quota import Usage
+    from redpaxos.client import Client
+
+_SIZE = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,20})?) ?(?:([kmgt])(i?))?b?", re.IGNORECASE | re.ASCII)
+_PREFIXES = "kmgt"
+# A smaller number is far more likely to lack its unit than to be meant.
+_LEAST_BYTES = 1000
+_MOST_BYTES = 1024**5
+_REPORT_SECONDS = 2.0
+
+
+class Size(click.types.IntParamType):
+    """A number of bytes, perhaps with a unit."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the bytes. KB, MB and so on count in thousands; KiB, MiB and so on in 1024s."""
+        found = _SIZE.fullmatch(str(value).strip())
+        if found is None:
+            self.fail(f"expected a size such as 500MB or 2GiB, found {value!r:.40}", param, ctx)
+        number, prefix, binary = found.groups()
+        base = 1024 if binary else 1000
+        exponent = _PREFIXES.index(prefix.lower()) + 1 if prefix else 0
+        size_bytes = int(Decimal(number) * base**exponent)
+        if not _LEAST_BYTES <= size_bytes <= _MOST_BYTES:
+            advice = "add a unit such as MiB, or remove the quota with `redpaxos quota off`"
+            self.fail(f"a quota is from 1KB to 1024TiB, found {value!r}: {advice}", param, ctx)
+        return size_bytes
+
+
+@click.group()
+def quota() -> None:
+    """Show or change how large the state may grow.
+
+    Keys and the fields of replicated classes count. Beyond the quota, writes that grow them are rejected. Reads,
+    removals and locks go on.
+    """
+
+
+@quota.command()
+@client_options()
+def show(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Print the size of the state, and its quota."""
+    with cluster.connect() as client:
+        # This read returns once the leader has executed every write that is done.
+        client.kv.ls(limit=0, timeout=timeout)
+        usage = _usage(client, timeout)
+    record = {"cluster": cluster.name, "state_bytes": usage.state_bytes, "quota_bytes": usage.quota_bytes}
+    print_result(record, usage.line, as_json=as_json)
+
+
+@quota.command("set")
+@click.argument("size", type=Size())
+@client_options()
+def set_quota(*, size: int, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Give the whole cluster the quota SIZE, such as 500MB or 2GiB.
+
+    It holds at once. A quota below the present size deletes nothing, and rejects every write that grows the state.
+    """
+    _change(cluster, size, timeout, as_json=as_json)
+
+
+@quota.command()
+@client_options()
+def off(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Remove the quota, so that only the nodes' memory limits the state."""
+    _change(cluster, 0, timeout, as_json=as_json)
+
+
+def _change(cluster: Cluster, quota_bytes: int, timeout: float, *, as_json: bool) -> None:
+    """Have the log decide the quota, and warn if the state is near it already."""
+    from redpaxos.admin.quota import size_text
+    from redpaxos.client import thread_of
+    from redpaxos.errors import RedpaxosError
+    from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE, SetQuota
+
+    with cluster.connect() as client:
+        thread_of(client).require_release(QUOTA_RELEASE, "a quota", timeout)
+        client.kv.call(SetQuota(quota_bytes), timeout)
+        try:
+            warning = _usage(client, timeout).warning
+        except RedpaxosError:
+            warning = ""  # The quota is set, so the command must not fail.
+    if warning:
+        say(warning)
+    text = f"the quota is {size_text(quota_bytes)}" if quota_bytes else "the cluster has no quota"
+    print_result({"cluster": cluster.name, "quota_bytes": quota_bytes}, text, as_json=as_json)
+
+
+def _usage(client: "Client", timeout: float) -> "Usage":
+    """Return the figures in the leader's report."""
+    from redpaxos.admin.quota import usage_in
+    from redpaxos.admin.report import read_reports
+    from redpaxos.errors import NotDoneError, RejectedError
+
+    for answer in client.reports(timeout=min(timeout, _REPORT_SECONDS)):
+        for report in read_reports([answer]):
+            if not report.leads:
+                continue
+            usage = usage_in([report])
+            if usage is None:
+                raise RejectedError(f"the leader {report.node} is of a release that knows no quota: upgrade the nodes")
+            return usage
+    raise NotDoneError("no leader has reported in time: redpaxos status shows which nodes answer")

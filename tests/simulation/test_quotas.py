@@ -1,0 +1,33 @@
+"""Simulated clusters with faults meet small quotas, and all replicas reject the same writes."""
+
+from itertools import islice
+
+import pytest
+
+from redpaxos.paxos.machines.kv.quota import Quota
+from redpaxos.simulation.runs.simulation import Simulation
+from redpaxos.simulation.scenarios.swarm import draw
+from tests.planted.catalogue.all import BY_NAME
+from tests.planted.planting import planted
+
+
+def results_with_quotas(count):
+    plans = (plan for plan in map(draw, range(5000)) if any(client.name == "quota" for client in plan.clients))
+    return (Simulation(plan).run() for plan in islice(plans, count))
+
+
+def test_writes_that_a_quota_rejects_break_no_promise(monkeypatch):
+    decisions = []
+    admits = Quota.admits
+    monkeypatch.setattr(Quota, "admits", lambda *arguments: decisions.append(admits(*arguments)) or decisions[-1])
+    for result in results_with_quotas(20):
+        assert result.violation is None, result.report()
+        if not all(decisions):
+            break
+    assert not all(decisions)
+
+
+@pytest.mark.slow
+def test_the_simulator_finds_puts_that_pass_the_quota():
+    with planted(BY_NAME["puts that are executed together pass the quota"]):
+        assert any(result.violation for result in results_with_quotas(60))
