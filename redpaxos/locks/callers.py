@@ -3,6 +3,10 @@
 The current thread identifies no caller, because tasks share a thread, and pools and generators move work between
 threads. So a caller is known by its *flow*, which stands for its `contextvars` context.
 
+A caller also knows the flows that its context was copied from. There may be any number of those: asgiref's
+`sync_to_async` copies the context for each call and carries the copy's values back, and each task may start the next
+for ever. So a new flow keeps exactly those that a lock may still ask for.
+
 Python does not tell `__exit__` which `with` ends. But each `with` fetches `__exit__` just before it calls `__enter__`,
 and drops it when the statement is over. `ends_block` uses this: each fetch makes a Block, which `__enter__` fills and
 `__exit__` gets as an argument.
@@ -21,21 +25,30 @@ from msgspec import Struct
 F = TypeVar("F", bound=Callable[..., Any])
 S = TypeVar("S", bound=Any)
 
-_FLOW_COUNT = 8
-"""A flow knows only this many of the flows that it comes from, since each task may start the next for ever."""
-
 
 class Flow:
     """One flow of control, which is one `contextvars` context. A copy of the context is another flow."""
 
-    __slots__ = ("__weakref__",)
+    __slots__ = ("__weakref__", "askers")
+
+    def __init__(self) -> None:
+        self.askers: dict[int, ref[object]] = {}  # By id, the living objects that were passed to keep_for().
+
+    def keep_for(self, *askers: object) -> None:
+        """Let the flows that come from this one know it, for as long as one of these objects lives.
+
+        If several flows are kept for one object, a caller that comes from them all knows only the nearest.
+        """
+        for asker in askers:
+            # The callback gets the reference as an argument, which pop() takes as its default.
+            self.askers[id(asker)] = ref(asker, partial(self.askers.pop, id(asker)))
 
 
-class Caller(Struct, frozen=True):
-    """Who calls."""
+class Caller(Struct, frozen=True, weakref=True):
+    """Who calls. Each call has an object of its own."""
 
     runner: Hashable  # The thread or task.
-    flows: tuple[Flow, ...]  # The caller's own flow, and then the flows from whose contexts it was copied.
+    flows: tuple[Flow, ...]  # The caller's own flow, and then those that it comes from, the nearest first.
 
 
 class Callers:
@@ -70,8 +83,20 @@ def begin_flow() -> None:
         tokens[0] = _probe.set(None)  # A token works only once.
     except (IndexError, ValueError, RuntimeError):
         # There is no token, or it belongs to the context from which this one was copied, or it is used up.
-        own_flows = (Flow(), *flows[:_FLOW_COUNT])
+        own_flows = (Flow(), *_still_needed(flows))
         _flows.set((own_flows, [_probe.set(None)]))
+
+
+def _still_needed(flows: tuple[Flow, ...]) -> list[Flow]:
+    """Return each of these flows that is the nearest one for some asker; see Flow.keep_for()."""
+    needed = []
+    answered: set[int] = set()
+    for flow in flows:
+        count_before = len(answered)
+        answered.update(flow.askers)  # One step, because askers come and go on other threads.
+        if len(answered) > count_before:
+            needed.append(flow)
+    return needed
 
 
 def current_flows() -> tuple[Flow, ...]:

@@ -78,6 +78,7 @@ class Lock(ClaimQueue):
     """
 
     IS_COUNTED = False  # Whether one caller may hold it several times, each time with a claim of its own.
+    _IS_SHARED = False  # Whether several callers may hold it at a time.
     callers = Callers()
     _assigned_token: int | None = None  # Programs' tests patch `token`. That changes only what it reads.
 
@@ -222,7 +223,7 @@ class Lock(ClaimQueue):
         """Release the lock. Even if this fails, the lock is free after its `ttl` at the latest.
 
         - Any caller may release a lock that is not reentrant. If it has not acquired the lock, it releases the oldest
-          acquisition.
+          acquisition. Of a semaphore or a read lock, it first takes those without a `with`, and of these its thread's.
         - With `confirm_release=False` this returns at once, unless `lost` is set.
         - It also returns at once where no answer can arrive, as in some finalizers.
 
@@ -234,7 +235,7 @@ class Lock(ClaimQueue):
         - RejectedError if the lock was not acquired, or if a caller whose acquire() has failed would end the `with` of
           another.
         """
-        self._release(self._releasable(), self._store.seconds(timeout))
+        self._release(self._releasable(self.callers.current()), self._store.seconds(timeout))
 
     def release_nowait(self) -> None:
         """Release the lock if this caller has acquired it, without waiting for an answer.
@@ -291,9 +292,10 @@ class Lock(ClaimQueue):
         # The collector may close a generator while any other caller runs. `mine` is then the holding of the caller
         # that began the `with`, and not of the caller that happens to run.
         is_collected = isinstance(error, GeneratorExit)
-        mine = self._own(block.caller if is_collected and block.caller else self.callers.current())
+        caller = block.caller if is_collected and block.caller else self.callers.current()
+        mine = self._own(caller)
         if block.held is None:
-            holding = mine or self._releasable()
+            holding = self._releasable(caller)
         elif block.held.is_over:
             holding = mine  # The body has released, and may have acquired again. Another caller's holding must stay.
         else:
@@ -367,19 +369,24 @@ class Lock(ClaimQueue):
             raise RejectedError(f"{problem}: read token, guard and lost where it was acquired, and pass those on")
         return next(iter(owners), self._latest)
 
-    def _releasable(self) -> Holding | None:
+    def _releasable(self, caller: Caller) -> Holding | None:
         """Return the holding that release() ends for this caller, or None if the caller may end none.
 
         That is the caller's own holding. A caller without one may release for another, as with `threading.Lock`: first
-        for a holder that the caller works for, and else for the oldest holder. A reentrant lock stays with its thread.
+        for a holder that the caller works for, and else for any holder. A reentrant lock stays with its thread.
         """
-        caller = self.callers.current()
         if (mine := self._own(caller)) is not None:
             return mine
         if self._is_reentrant:
             return next((held for held, owner in self._owners().items() if owner.runner == caller.runner), None)
-        inherited = [held for held, owner in self._owners().items() if owner.flows[0] in caller.flows]
-        candidates = [*inherited, *self._unreleased()]
+        owners = self._owners()
+        inherited = [held for flow in caller.flows for held, owner in owners.items() if owner.flows[0] is flow]
+        others = list(owners)  # The oldest first: of a lock with one holder, those are the lost ones.
+        if self._IS_SHARED:
+            # The caller may have acquired in a copy of its context that is gone, as after a cancelled `sync_to_async`.
+            # That was not in a `with`, which releases for itself, and it was most likely on this thread.
+            others.sort(key=lambda held: (held.is_in_block, owners[held].runner != caller.runner))
+        candidates = [*inherited, *others]
         if candidates and self._has_failed_to_acquire(caller):
             # This may be a `finally` after the failed acquire(), which must not end another caller's `with`. But a
             # thread of a pool may also release on purpose, for a holder without a `with`.
@@ -394,7 +401,7 @@ class Lock(ClaimQueue):
 
     def _has_failed_to_acquire(self, caller: Caller) -> bool:
         """Return whether the caller's last acquire() of this object has not got the lock."""
-        last = self._last.get(caller.flows[0]) if caller.flows else None
+        last = next((self._last[flow] for flow in caller.flows if flow in self._last), None)
         # A holding has a `claim` from the moment at which it gets the lock, and keeps it after the release.
         return last is not None and last.claim is None
 
@@ -403,11 +410,15 @@ class Lock(ClaimQueue):
     def _acquire_anew(self, caller: Caller, wait: float, timeout: float) -> bool:
         """Queue for the lock with a new holding, and return whether the caller has got the lock."""
         holding = Holding(self._store.session, self.line, self._what)
-        self._last[caller.flows[0]] = holding
+        flow = caller.flows[0]
+        self._last[flow] = holding
+        # `caller` lives as the holding's owner until the release. No other flow has it, so none takes this one's place.
+        flow.keep_for(self._last, caller)
         try:
             if not holding.acquire(wait, timeout):
                 return False
-            self._losses.settle(holding)  # An event that `lost` has returned before now follows this holding.
+            if self._losses.early:  # An event that `lost` has returned before now follows this holding.
+                self._losses.settle(holding)
             holding.owner = caller
             holding.table = self._holdings  # The client refers to a reentrant table only weakly.
             self._holdings[holding] = None  # After the owner is set, because other threads see the holding from now on.
@@ -421,7 +432,9 @@ class Lock(ClaimQueue):
         """Let the holder of a reentrant lock acquire it once more. Raises LockLostError if the lock is lost."""
         if holding.is_set():
             raise LockLostError(f"{self._what} was lost while it was needed: release it before you acquire it again")
-        self._last[caller.flows[0]] = holding
+        flow = caller.flows[0]
+        self._last[flow] = holding
+        flow.keep_for(self._last)
         self._enter(holding)
 
     def _enter(self, holding: Holding) -> None:

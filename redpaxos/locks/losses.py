@@ -25,7 +25,7 @@ class Losses:
 
     def __init__(self) -> None:
         # The early event, if a program has one. It is in a list because pop() is one step, so only one thread takes it.
-        self._early: list[_EarlyEvent] = []
+        self.early: list[_EarlyEvent] = []
 
     def of(self, holding: Holding | None) -> Event:
         """Return the event of this holding while it is held, or if it was lost. Otherwise return an early event."""
@@ -36,18 +36,18 @@ class Losses:
                 # watch() returns the holding, and has it set at a loss. A program that has an early event keeps it.
                 return holding.watch() if holding.early_event is None else holding.early_event
         try:
-            return self._early[0]  # One step, because another thread may take the event meanwhile.
+            return self.early[0]  # One step, because another thread may take the event meanwhile.
         except IndexError:
             event = _EarlyEvent()
-            self._early = [event]
+            self.early = [event]
             return event
 
     def settle(self, acquired: Holding) -> None:
         """Let the early event, if a program has one, tell of the loss of this new holding."""
-        if not self._early:
+        if not self.early:
             return
         try:
-            event = self._early.pop()
+            event = self.early.pop()
         except IndexError:
             return  # Another thread has just taken the event.
         event.holding = acquired

@@ -56,6 +56,7 @@ class ReadLock(_Side):
 
     NOUN = "read lock"
     MODE = b"read "
+    _IS_SHARED = True
 
 
 class WriteLock(_Side):

@@ -34,6 +34,7 @@ class Semaphore(Lock):
     ROOT = "semaphore/"
     NOUN = "semaphore"
     IS_COUNTED = True
+    _IS_SHARED = True
 
     def __init__(
         self, store: KeyValueStore, name: str, permits: int, holder: str = "", **options: Unpack[LockOptions]

@@ -44,6 +44,7 @@ class Acquisition:
         self.token = token
         # The reference is weak, so that the acquisition is dropped with its caller.
         self.caller = None if flow is None else ref(flow)
+        self.runner: ref[object] | None = None  # The task or thread that has acquired the lock.
         self.client: Client | None = None  # This reference keeps a shared client open.
         self.login: Hashable = None  # The address and login with which `client` was made.
         self.holding: Holding | None = None

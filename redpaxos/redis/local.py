@@ -12,7 +12,7 @@ import asyncio
 import threading
 from contextlib import suppress
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from redpaxos.locks.callers import current_flows
 from redpaxos.redis.acquisition import Acquisition, to_bytes
@@ -24,6 +24,8 @@ class Local:
     def __init__(self) -> None:
         # By flow. A token that the program has set is under the task or thread instead.
         self._last: WeakKeyDictionary[object, Acquisition] = WeakKeyDictionary()
+        # The successful acquisitions that a caller or a `with` still has.
+        self._known: WeakKeyDictionary[Acquisition, None] = WeakKeyDictionary()
         self._latest: Acquisition | None = None  # The last successful acquisition of any caller.
         self._overtaken: Acquisition | None = None  # The one before the latest, if another caller has made it.
 
@@ -44,22 +46,29 @@ class Local:
         acquisition = self.with_token(token)
         # A finalizer may set the token, and no flow can begin there. So the key is the task or thread.
         self._last[_task_or_thread()] = acquisition
+        self._known[acquisition] = None
         self._latest = acquisition
 
     def add(self, acquisition: Acquisition) -> None:
         """Note how the caller's attempt has ended. A failed attempt does not replace what the caller holds."""
         flow = current_flows()[0]
+        runner = _task_or_thread()
+        former = self._last.get(runner) or self._last.get(flow) or self._made_by(runner)
         if acquisition.is_open:
             # A token that this caller has set is dropped, because own() would prefer it to the new acquisition.
-            former = self._last.pop(_task_or_thread(), None) or self._last.get(flow)
+            self._last.pop(runner, None)
+            if former is not None and not former.is_in_block:
+                self._known.pop(former, None)
             # Another caller's acquisition is kept, because it may still be open after that caller's flow has gone.
             self._overtaken = None if self._latest is former else self._latest
-            self._last[flow] = acquisition
-            self._latest = acquisition
+            acquisition.runner = ref(runner)
+            self._known[acquisition] = None
+        elif former is not None and former.is_open:
             return
-        former = self._last.get(_task_or_thread()) or self._last.get(flow)
-        if former is None or not former.is_open:
-            self._last[flow] = acquisition
+        self._last[flow] = acquisition
+        flow.keep_for(self._last)
+        if acquisition.is_open:
+            self._latest = acquisition
 
     def own(self) -> Acquisition | None:
         """Return the last acquisition of the caller, or else of a caller that started it, even if that is not open."""
@@ -106,10 +115,16 @@ class Local:
                 return known
         return Acquisition(token)
 
+    def _made_by(self, runner: object) -> Acquisition | None:
+        """Return own() if this task or thread has made it. Under `sync_to_async` each of its calls has another flow."""
+        own = self.own()
+        is_its_own = own is not None and own.runner == ref(runner)
+        return own if is_its_own else None
+
     def _rivals(self) -> list[Acquisition]:
         """Return the acquisitions before the latest that their callers have not released."""
         # The references are copied at once, because other threads acquire meanwhile.
-        known = [self._last.get(key) for reference in self._last.keyrefs() if (key := reference()) is not None]
+        known = [reference() for reference in self._known.keyrefs()]
         earlier = [each for each in (self._overtaken, *known) if each is not None and each is not self._latest]
         return [each for each in earlier if each.is_open]
 

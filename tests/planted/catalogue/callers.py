@@ -3,6 +3,7 @@
 from tests.planted.planting import Mistake
 
 SCENES = "tests/simulation/test_scenes.py::"
+FLOWS = "tests/locks/test_flows.py::"
 
 MISTAKES = (
     Mistake(
@@ -52,6 +53,22 @@ MISTAKES = (
         "False",
         "no caller reads a token that was given to another",
         SCENES + "test_a_flow_that_has_released_does_not_get_the_token_of_its_successor",
+    ),
+    Mistake(
+        "a caller knows only the last eight flows that it comes from",
+        "begin_flow",
+        "_still_needed(flows)",
+        "flows[:8]",
+        "no fixed number decides who holds what",
+        FLOWS + "test_a_request_releases_its_own_permit_after_any_number_of_other_locks",
+    ),
+    Mistake(
+        "a later acquisition of an object hides an earlier one that is still held",
+        "Lock._acquire_anew",
+        "flow.keep_for(self._last, caller)",
+        "flow.keep_for(self._last)",
+        "a holder is known until it releases",
+        FLOWS + "test_a_request_keeps_its_first_permit_while_it_takes_and_returns_others",
     ),
     Mistake(
         "a caller that is interrupted leaves its claim behind",
