@@ -470,7 +470,7 @@ class Node:
     def _open_store_for_seat(self, name: str) -> Storage:
         """Open a store for the search for a seat. That ends a failure, because the search may take for ever."""
         store = self._open_store(name)
-        self._end_failure("looks for its seat")
+        self._end_failure("starts again")
         return store
 
     def _start_incarnation(self, membership: Membership | None) -> None:

@@ -94,10 +94,10 @@ def with_uwsgi(row, id):
 
 TABLE = [
     pytest.param(Row(f"{GUNICORN} --workers=2", WSGI, 3), id="gunicorn"),
-    pytest.param(Row(f"{GUNICORN} --preload", WSGI, 10, loads_new_code=False), id="gunicorn --preload"),
+    pytest.param(Row(f"{GUNICORN} --preload", WSGI, 6, loads_new_code=False), id="gunicorn --preload"),
     pytest.param(Row(f"{UVICORN} --workers=2", FASTAPI, 3), id="uvicorn"),
     with_uwsgi(Row(f"{UWSGI_MASTER} --processes=2 --lazy-apps", WSGI, 3), id="uWSGI --lazy-apps"),
-    with_uwsgi(Row(UWSGI_MASTER, AFTER_FORK, 4), id="uWSGI, after each fork"),
+    with_uwsgi(Row(UWSGI_MASTER, AFTER_FORK, 3), id="uWSGI, after each fork"),
     pytest.param(Row("{python} shop.py", FLASK, 1, reload=None), id="Flask's reloader"),
 ]
 
