@@ -26,7 +26,7 @@ from msgspec import Struct
 
 from redpaxos.errors import HistoryLostError, RejectedError
 from redpaxos.paxos.machines.kv.messages import (
-    CLAIM_RELEASE,
+    KEEP_RELEASE,
     KEY_VALUE,
     OPERATION_COUNT,
     PAGE_COUNT,
@@ -42,7 +42,9 @@ from redpaxos.paxos.machines.kv.messages import (
     Expiring,
     Found,
     Get,
+    GetTtl,
     Item,
+    KeepTtl,
     KeyValueCommand,
     KeyValueQuestion,
     KeyValueResult,
@@ -51,6 +53,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Range,
     Refused,
     Subject,
+    TimeLeft,
     Transaction,
     Written,
     appended_key,
@@ -67,6 +70,7 @@ from redpaxos.rpc.kv_messages import (
     expect,
     is_ephemeral,
     needed_release,
+    with_kept_ttl,
     with_ttl,
 )
 from redpaxos.rpc.reads import Consistency
@@ -84,13 +88,16 @@ __all__ = [
     "Expiring",
     "Found",
     "Get",
+    "GetTtl",
     "Item",
+    "KeepTtl",
     "KeyValueStore",
     "Operation",
     "Put",
     "Range",
     "Subject",
     "Swap",
+    "TimeLeft",
     "Transaction",
     "Written",
     "appended_key",
@@ -111,6 +118,7 @@ _METHODS = {
     "setnx": "cas(key, value, revision=0)",
     "getset": "put(key, value, previous=True)",
     "expire": "cas(key, item.value, revision=item.revision, ttl=SECONDS), with the item that get(key) returns",
+    "pttl": "ttl(key), which returns seconds as a float",
     "exists": "get(key) is not None",
     "keys": "items(prefix)",
     "scan_iter": "items(prefix)",
@@ -120,6 +128,7 @@ _METHODS = {
 _ARGUMENTS = {
     **dict.fromkeys(("ex", "expire", "expires", "lease"), "ttl=SECONDS"),
     **dict.fromkeys(("exat", "pxat"), "ttl=SECONDS, counted from now"),
+    **dict.fromkeys(("keepttl", "ignore_lease"), "keep_ttl=True"),
     "px": "ttl=SECONDS, such as ttl=0.5 for 500 milliseconds",
     "nx": "cas(key, value, revision=0)",
     "xx": "cas(key, value, revision=item.revision), with the item that get(key) returns",
@@ -187,6 +196,7 @@ class KeyValueStore(AdvisesOnNames):
         previous: bool = False,
         ephemeral: bool = False,
         ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
         timeout: float = CLIENT_TIMEOUT,
     ) -> Written:
         """Write a value, and return the revision of the write.
@@ -195,9 +205,11 @@ class KeyValueStore(AdvisesOnNames):
 
         An `ephemeral` key is removed when the client that wrote it last is closed, or has not been heard from for a
         minute. With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's
-        time to live, or takes it away.
+        time to live, or takes it away, unless it has `keep_ttl`.
         """
         command = Put(checked_key(key), checked_value(value), previous, ephemeral)
+        if keep_ttl:
+            return expect(self.call(with_kept_ttl(command, ttl, keep_ttl), timeout), Written)
         return expect(self.call(command if ttl is None else with_ttl(command, ttl), timeout), Written)
 
     def delete(self, key: str, *, previous: bool = False, timeout: float = CLIENT_TIMEOUT) -> Deleted:
@@ -220,18 +232,24 @@ class KeyValueStore(AdvisesOnNames):
         revision: int,
         ephemeral: bool = False,
         ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
         timeout: float = CLIENT_TIMEOUT,
     ) -> Swap:
         """Write a value if the key was last written at `revision`; 0 means that the key does not exist.
 
-        If the value is None, delete the key instead. `ephemeral` and `ttl` are as in put().
+        If the value is None, delete the key instead. `ephemeral`, `ttl` and `keep_ttl` are as in put().
         """
         check_type("revision", revision, int)
         if revision < 0:
             raise RejectedError(f"a key's revision must be at least 0, found {revision}")
         command = CompareAndSet(checked_key(key), revision, None if value is None else checked_value(value), ephemeral)
+        timed: KeyValueCommand = command
+        if keep_ttl:
+            timed = with_kept_ttl(command, ttl, keep_ttl)
+        elif ttl is not None:
+            timed = with_ttl(command, ttl)
         # The store answers Refused if the comparison fails, and otherwise as it does for a put or a delete.
-        match self.call(command if ttl is None else with_ttl(command, ttl), timeout):
+        match self.call(timed, timeout):
             case Refused(current):
                 return Swap(succeeded=False, revision=0, current=current)
             case Written(written):
@@ -251,6 +269,7 @@ class KeyValueStore(AdvisesOnNames):
 
         Each list has at most 128 entries. A transaction reads at most 2 MiB: a result beyond that has no items, and
         `more` is true. `Expiring(Put(key, value), ttl=30)` writes a key with a time to live, here and in submit().
+        `KeepTtl(Put(key, value))` keeps the time that the key has, and `GetTtl(key)` reads it.
         """
         for name, entries in (("conditions", conditions), ("then", then), ("otherwise", otherwise)):
             if not isinstance(entries, Sized):
@@ -328,6 +347,19 @@ class KeyValueStore(AdvisesOnNames):
         """
         found = expect(self._ask(Get(checked_key(key)), consistency, node, timeout), Found)
         return found.items[0] if found.items else None
+
+    def ttl(self, key: str, *, timeout: float = CLIENT_TIMEOUT) -> float | None:
+        """Return the seconds that a key has left: `math.inf` without a time to live, and None if it does not exist.
+
+        Unless it is written, the key lasts at least that long from the start of this call. The read is linearizable.
+        """
+        return self._time_left(key, timeout).ttl
+
+    def _time_left(self, key: str, timeout: float) -> TimeLeft:
+        """Read a key's item and its time left at the leader, which alone knows the log's clock between two slots."""
+        question = GetTtl(checked_key(key))
+        seconds = self._await_release(question, self.seconds(timeout))
+        return expect(self._ask(question, "linearizable", "", seconds), TimeLeft)
 
     def ls(
         self,
@@ -442,17 +474,21 @@ class KeyValueStore(AdvisesOnNames):
     def _start(self, command: KeyValueCommand, seconds: float, reply: R) -> R:
         """Start a command, whose outcome `reply` gets. First wait until the cluster runs a version that has it."""
         body = encode_command(command)
-        thread = self.session.thread
-        release = thread.engine.connection.release
-        if release < CLAIM_RELEASE:  # From that release on, the cluster has every command.
-            needed, feature = needed_release(command)
-            if needed > release:
-                began = time.monotonic()
-                thread.require_release(needed, feature, seconds)
-                waited_seconds = time.monotonic() - began
-                seconds = max(0.0, round(seconds - waited_seconds, 1))
+        # From that release on, the cluster has every command.
+        if self.session.thread.engine.connection.release < KEEP_RELEASE:
+            seconds = self._await_release(command, seconds)
         self.session.submit(PendingOperation(KEY_VALUE, body, decode_answer, reply, seconds, is_ephemeral(command)))
         return reply
+
+    def _await_release(self, command: KeyValueCommand, seconds: float) -> float:
+        """Wait until the cluster runs as a release that has the command, and return what is left of the seconds."""
+        needed, feature = needed_release(command)
+        if needed <= self.release:
+            return seconds
+        began = time.monotonic()
+        self.session.thread.require_release(needed, feature, seconds)
+        waited_seconds = time.monotonic() - began
+        return max(0.0, round(seconds - waited_seconds, 1))
 
     def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float) -> KeyValueResult:
         body = self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout)

@@ -186,6 +186,8 @@ class Executor:
         # The ticks that were executed since the start.
         self.tick_count = 0
         self.sessions = Sessions(self._session_ended)
+        if self.key_value is not None:
+            self.key_value.log_clock = lambda: self.sessions.clock
         # The highest ballot that proposed any batch so far. A batch of a lower ballot is from a deposed leader that did
         # not know it: its clock went on, but clients renewed their sessions at the new leader.
         self.leader_ballot: Ballot = ZERO

@@ -429,7 +429,18 @@ class QueryHandler:
         machine = self._executor.machines.get(read.machine)
         if machine is None:
             return no_such_machine(read)
-        return self._answers.ask_machine(read.number, partial(machine.query, read.question))
+        store = self._executor.key_value
+        if machine is not store:
+            return self._answers.ask_machine(read.number, partial(machine.query, read.question))
+        answer = self._answers.ask_machine(read.number, partial(store.query, read.question, self._present_clock))
+        # Without a body, the question needs the leader's clock, so the client has to ask the leader.
+        return answer if answer.body else Answer(read.number, known=False, body=b"")
+
+    def _present_clock(self) -> int | None:
+        """Return the log's clock as of now, or None if this node does not lead. The last slot may be a minute old."""
+        if self._proposer is None or self._ballot == ZERO:
+            return None
+        return self._proposer.advance_clock()
 
 
 class Demand:

@@ -56,6 +56,7 @@ class KeyValueStore(AsyncWrapper[kv.KeyValueStore], kv.AdvisesOnNames):
     cas = AsyncMethod(kv.KeyValueStore.cas)
     txn = AsyncMethod(kv.KeyValueStore.txn)
     get = AsyncMethod(kv.KeyValueStore.get)
+    ttl = AsyncMethod(kv.KeyValueStore.ttl)
     ls = AsyncMethod(kv.KeyValueStore.ls)
     items = AsyncIteration(kv.KeyValueStore.items)
     _watch = AsyncIteration(kv.KeyValueStore.watch)

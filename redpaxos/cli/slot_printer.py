@@ -184,6 +184,8 @@ def _key_value_command(command: kv.KeyValueCommand) -> Any:
             return [verb, key, revision, None if value is None else _text_or_base64(value)]
         case kv.Expiring(write, ttl):
             return [*_key_value_command(write), {"ttl": int(ttl) if ttl.is_integer() else ttl}]
+        case kv.KeepTtl(write):
+            return [*_key_value_command(write), {"keep_ttl": True}]
         case kv.Restore(backup, step, keys):
             return ["restore", {"backup": backup, "step": step, "keys": len(keys)}]
         case kv.SetQuota(limit_bytes):
@@ -193,8 +195,8 @@ def _key_value_command(command: kv.KeyValueCommand) -> Any:
         case kv.ClaimFree(kv.Free(first, end, limit), holder):
             bounds = [first] if end is None else [first, end]
             return ["claim", *bounds, {"limit": limit, "holder": _text_or_base64(holder)}]
-        case kv.Get(key):
-            return ["get", key]
+        case kv.Get(key) | kv.GetTtl(key):
+            return ["get" if isinstance(command, kv.Get) else "ttl", key]
         case kv.Range(first, end):
             return ["ls", first] if end is None else ["range", first, end]
         case kv.Transaction(conditions, then, otherwise):

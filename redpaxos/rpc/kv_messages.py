@@ -12,6 +12,7 @@ from redpaxos.invalid import why_invalid
 from redpaxos.paxos.json_channels import why_not_text
 from redpaxos.paxos.machines.kv.messages import (
     CLAIM_RELEASE,
+    KEEP_RELEASE,
     LONGEST_TTL_SECONDS,
     TTL_RELEASE,
     Add,
@@ -20,6 +21,8 @@ from redpaxos.paxos.machines.kv.messages import (
     CompareAndSet,
     Condition,
     Expiring,
+    GetTtl,
+    KeepTtl,
     KeyValueCommand,
     KeyValueQuestion,
     KeyValueResult,
@@ -31,7 +34,7 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
     encode,
 )
-from redpaxos.rpc.arguments import WrongTypeError
+from redpaxos.rpc.arguments import WrongTypeError, check_type
 
 KEY_LENGTH = 1024
 
@@ -82,6 +85,14 @@ def with_ttl(write: Put | Append | CompareAndSet, ttl: object, argument: str = "
     raise RejectedError(f"{argument} must be a number of seconds above 0, at most 100 years, found {reprlib.repr(ttl)}")
 
 
+def with_kept_ttl(write: Put | CompareAndSet, ttl: object, keep_ttl: object) -> KeepTtl:
+    """Return the write as one that keeps its key's time to live. Raises RejectedError if it is to get another one."""
+    check_type("keep_ttl", keep_ttl, bool)
+    if ttl is not None:
+        raise RejectedError("use either ttl or keep_ttl")
+    return KeepTtl(write)
+
+
 def encode_query(message: KeyValueCommand | KeyValueQuestion) -> bytes:
     """Return a command or query as bytes. Raises RejectedError if that is impossible."""
     try:
@@ -119,7 +130,7 @@ def _with_bytes(command: KeyValueCommand) -> KeyValueCommand:
     """Return the same command, with text values as UTF-8."""
     if isinstance(command, Put | Append | CompareAndSet) and command.value is not None:
         return replace(command, value=checked_value(command.value))
-    if isinstance(command, Expiring):
+    if isinstance(command, Expiring | KeepTtl):
         return replace(command, write=_with_bytes(command.write))
     # A transaction whose parts are no lists stays as it is, and the caller then reports it as invalid.
     if isinstance(command, Transaction) and all(isinstance(part, list | tuple) for part in astuple(command)):
@@ -156,14 +167,17 @@ def needed_release(command: KeyValueCommand) -> tuple[int, str]:
     if isinstance(command, Add | ClaimFree):
         return CLAIM_RELEASE, f"the command {type(command).__name__}"
     operations = (*command.then, *command.otherwise) if type(command) is Transaction else (command,)
-    return (TTL_RELEASE, "a time to live") if Expiring in map(type, operations) else (1, "")
+    kinds = set(map(type, operations))
+    if GetTtl in kinds or KeepTtl in kinds:
+        return KEEP_RELEASE, "reading or keeping a key's time to live"
+    return (TTL_RELEASE, "a time to live") if Expiring in kinds else (1, "")
 
 
 def is_ephemeral(command: KeyValueCommand) -> bool:
     """Return whether the command may write a key that ends with its session."""
     if type(command) is Transaction:
         return any(map(is_ephemeral, (*command.then, *command.otherwise)))
-    if type(command) is Expiring:
+    if type(command) is Expiring or type(command) is KeepTtl:
         return is_ephemeral(command.write)
     # ClaimFree always writes such keys. The other commands do so if their field says it.
     return type(command) is ClaimFree or getattr(command, "ephemeral", False)

@@ -119,6 +119,18 @@ def test_a_malformed_transaction_is_a_usage_error(cluster: Redpaxos, text: str) 
     assert ("lists of lists of words" in said(result)) == (text == "[]")
 
 
+def test_a_transaction_reads_and_keeps_the_time_of_a_key(cluster: Redpaxos) -> None:
+    writes = [["put", "t/a", "1", {"ttl": 600}], ["put", "t/a", "2", {"keep_ttl": True}], ["put", "t/b", "3"]]
+    text = json.dumps({"then": [*writes, ["ttl", "t/a"], ["ttl", "t/b"], ["ttl", "t/c"]]})
+    lines = cluster("kv", "txn", text).stdout.splitlines()
+    assert lines[-3:] == ["600.000 s left: t/a", "no time to live: t/b", "there is no key t/c"]
+    results = lines_of(cluster("kv", "txn", text, "-o", "json"))[0]["results"][-3:]
+    told = [(result["ttl"], [item["value"] for item in result["items"]]) for result in results]
+    assert told == [(600, ["2"]), (None, ["3"]), (None, [])]
+    for wrong in ({"ttl": True}, {"keep_ttl": 1}, {"keep_ttl": True, "ttl": 5}):
+        assert cluster("kv", "txn", json.dumps({"then": [["put", "t/a", "4", wrong]]})).exit_code == 2
+
+
 def test_every_operation_of_a_transaction_prints_its_result(cluster: Redpaxos) -> None:
     operations = [
         ["put", "line/a", "1"],

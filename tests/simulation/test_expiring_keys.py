@@ -6,13 +6,15 @@ import pytest
 
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
-from redpaxos.simulation.scenarios.targeted.ephemeral_keys import expiring
+from redpaxos.simulation.scenarios.targeted.ephemeral_keys import expiring, keeping
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
 from tests.planted.catalogue.all import BY_NAME
 from tests.planted.planting import planted
 
 # Few runs last until a key ends. The run of this seed does, so a search that needs one begins there.
 A_KEY_ENDS = 31
+# In the run of this seed, a write keeps a time that has started.
+A_TIME_IS_KEPT = 4
 
 
 def runs(first):
@@ -41,3 +43,23 @@ def test_a_planted_mistake_is_found(mistake, invariant, first):
     """Runs clusters until one shows it."""
     with planted(BY_NAME[mistake]):
         assert next(result.violation for result in runs(first) if result.violation).invariant == invariant
+
+
+def keeping_runs(first):
+    for seed in range(first, first + 200):
+        chance = Random(seed)
+        plan = keeping(expiring(draw_any(Random(seed), seed), chance), chance)
+        yield run(plan=upgraded(plan) if seed % 2 else upgrading(plan, Random(seed)))
+
+
+@pytest.mark.prove
+def test_times_are_kept_and_told_truly():
+    for result in keeping_runs(0):
+        assert result.violation is None, result.report()
+
+
+def test_a_time_that_is_not_kept_is_found():
+    """Runs clusters until one shows it."""
+    with planted(BY_NAME["a write that is to keep its key's time starts it again"]):
+        violation = next(result.violation for result in keeping_runs(A_TIME_IS_KEPT) if result.violation)
+    assert violation.invariant in ("leases", "ephemeral")

@@ -11,6 +11,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Condition,
     Expiring,
     Item,
+    KeepTtl,
     Operation,
     Relation,
     Subject,
@@ -57,8 +58,8 @@ def problem_of(operations: Sequence[Operation]) -> str:
     """Return why a transaction cannot have these operations, or an empty string."""
     prefixes: list[str] = []
     for operation in operations:
-        write = operation.write if type(operation) is Expiring else operation
-        # The decoder admits a compare-and-set here only inside an Expiring, but a transaction may have none.
+        write = operation.write if type(operation) is Expiring or type(operation) is KeepTtl else operation
+        # The decoder admits a compare-and-set here only inside an Expiring or a KeepTtl, but a transaction has none.
         if type(write) is CompareAndSet:
             return NO_WRITE
         if type(write) is Append:

@@ -6,6 +6,7 @@ tick to start it, and a later tick ends it. A *place* is a key behind a number, 
 The *log's clock* counts the milliseconds for which any node has led, and is the same on every replica.
 """
 
+import math
 from collections.abc import Container, Iterable
 from itertools import filterfalse, islice
 
@@ -28,6 +29,11 @@ class Lifetime(Struct, frozen=True, array_like=True, gc=False):
     revision: int
     milliseconds: int
     ends_at: int = 0
+
+    def milliseconds_left(self, clock: int) -> int:
+        """Return how long the key lasts at least, from this time of the log's clock."""
+        # `ends_at` includes one extra millisecond, because the clock counts whole ones.
+        return max(0, self.ends_at - 1 - clock) if self.ends_at else self.milliseconds
 
 
 class Lifetimes:
@@ -69,6 +75,11 @@ class Lifetimes:
         for key in orphans:
             self.remove(key)
         return len(orphans) < _ORPHAN_COUNT
+
+    def seconds_left(self, key: str, clock: int) -> float:
+        """Return how long a key that exists lasts at least, from this time of the log's clock."""
+        lifetime = self.by_key.get(key)
+        return math.inf if lifetime is None else lifetime.milliseconds_left(clock) / 1000
 
     def due_at(self) -> int:
         """Return when the next tick has something to do, by the log's clock. There has to be a lifetime."""

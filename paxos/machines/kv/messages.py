@@ -32,6 +32,8 @@ CLAIM_RELEASE = 4
 """The release that brought Add, ClaimFree and Free."""
 QUOTA_RELEASE = 5
 """The release that brought SetQuota."""
+KEEP_RELEASE = 5
+"""The release that brought KeepTtl and GetTtl."""
 LOCK_MARK = "/#"
 """A claim to a lock is a key that ends with this text and a revision."""
 CLAIM_MARK = "/claim/"
@@ -140,6 +142,19 @@ class Expiring(Struct, frozen=True, array_like=True, tag=9, forbid_unknown_field
     ttl: Annotated[float, Meta(gt=0, le=LONGEST_TTL_SECONDS)]
 
 
+class KeepTtl(Struct, frozen=True, array_like=True, tag=15, forbid_unknown_fields=True, gc=False):
+    """Carry out a write, and let its key end when it would have ended without the write.
+
+    A key that is missing, or has no time to live, gets none. In a transaction the write is a Put.
+
+    >>> _ = cluster.kv.put("offer", "5 %", ttl=3600)
+    >>> cluster.kv.txn([], [KeepTtl(Put("offer", b"7 %")), GetTtl("offer")]).results[1].ttl <= 3600
+    True
+    """
+
+    write: Put | CompareAndSet
+
+
 class Subject(IntEnum):
     """The property of a key that a condition compares."""
 
@@ -177,6 +192,16 @@ class Get(Struct, frozen=True, array_like=True, tag=4, forbid_unknown_fields=Tru
     key: Key
 
 
+class GetTtl(Struct, frozen=True, array_like=True, tag=16, forbid_unknown_fields=True, gc=False):
+    """Read a key, and the time that it has left.
+
+    >>> cluster.kv.submit(GetTtl("offer")).result()
+    TimeLeft(items=(), revision=0, more=False, ttl=None)
+    """
+
+    key: Key
+
+
 class Range(Struct, frozen=True, array_like=True, tag=5, forbid_unknown_fields=True, gc=False):
     """Read at most `limit` keys from `first` up to, not including, `end`.
 
@@ -195,7 +220,7 @@ class Range(Struct, frozen=True, array_like=True, tag=5, forbid_unknown_fields=T
     descending: bool = False
 
 
-Operation = Put | Append | Delete | Get | Range | Expiring
+Operation = Put | Append | Delete | Get | Range | Expiring | KeepTtl | GetTtl
 """The operations that a transaction may have."""
 Operations = Annotated[tuple[Operation, ...], Meta(max_length=OPERATION_COUNT)]
 
@@ -307,10 +332,8 @@ class Restoration(Struct, frozen=True, array_like=True, gc=False):
     is_done: bool = False
 
 
-KeyValueCommand = (
-    Put | Append | Delete | CompareAndSet | Get | Range | Transaction | Expiring | Restore | Add | ClaimFree | SetQuota
-)
-KeyValueQuestion = Get | Range | Changes | Free
+KeyValueCommand = Operation | CompareAndSet | Transaction | Restore | Add | ClaimFree | SetQuota
+KeyValueQuestion = Get | GetTtl | Range | Changes | Free
 
 # ---- results ---------------------------------------------------------------------------------------------------------
 
@@ -355,12 +378,24 @@ class Found(Struct, frozen=True, array_like=True, tag=4, gc=False):
     more: bool = False
 
 
+class TimeLeft(Found, frozen=True, tag=9):
+    """A key's item, and the seconds that the key lasts at least, counted from when the request was sent.
+
+    `ttl` is None if the key is missing, `math.inf` if it has no time to live, and 0 if it is about to be removed.
+
+    >>> cluster.kv.txn([], [Expiring(Put("offer", b"5 %"), ttl=60), GetTtl("offer")]).results[1].ttl
+    60.0
+    """
+
+    ttl: float | None = None
+
+
 class Branch(Struct, frozen=True, array_like=True, tag=5, gc=False):
     """Whether the conditions of a transaction held, and the result of each operation that was carried out."""
 
     succeeded: bool
     revision: int
-    results: tuple["Written | Deleted | Found", ...]
+    results: tuple["Written | Deleted | Found | TimeLeft", ...]
 
 
 class Change(Struct, frozen=True, array_like=True, gc=False):
@@ -411,7 +446,7 @@ class Malformed(Struct, frozen=True, array_like=True, tag=7, gc=False):
     reason: str
 
 
-KeyValueResult = Written | Deleted | Refused | Found | Branch | Changed | Claimed | Malformed
+KeyValueResult = Written | Deleted | Refused | Found | TimeLeft | Branch | Changed | Claimed | Malformed
 
 encode = msgspec.msgpack.Encoder().encode
 command_decoder: msgspec.msgpack.Decoder[KeyValueCommand] = msgspec.msgpack.Decoder(KeyValueCommand)
@@ -443,5 +478,5 @@ def written_bytes(body: bytes) -> int:
 def _written_bytes(command: object) -> int:
     if isinstance(command, Transaction):
         return sum(map(_written_bytes, (*command.then, *command.otherwise)))
-    write = command.write if isinstance(command, Expiring) else command
+    write = command.write if isinstance(command, Expiring | KeepTtl) else command
     return len(write.value or b"") if isinstance(write, Put | Append | CompareAndSet) else 0

@@ -22,6 +22,7 @@ from redpaxos.paxos.machines.kv.messages import (
     CompareAndSet,
     Delete,
     Expiring,
+    KeepTtl,
     KeyValueCommand,
     Put,
     Transaction,
@@ -106,7 +107,7 @@ class Quota:
             case Transaction(_, then, otherwise):
                 chosen = then if all_hold(command, self.items) else otherwise
                 return [step for operation in chosen for step in self._steps_of(operation)]
-            case Expiring(write):
+            case Expiring(write) | KeepTtl(write):
                 return self._steps_of(write)
             case CompareAndSet(key, revision, value):
                 current = self.items.find(key)

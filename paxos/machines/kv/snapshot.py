@@ -125,8 +125,7 @@ class FrozenKeys(Struct, frozen=True):
         """Return the time that the key has left: at least 1, or 0 if the key has no time to live."""
         if (lifetime := self.lifetimes.get(key)) is None:
             return 0
-        # `ends_at` is 0 until the time has started, and then includes one extra millisecond (lifetimes.py).
-        return max(1, lifetime.ends_at - 1 - self.clock) if lifetime.ends_at else lifetime.milliseconds
+        return max(1, lifetime.milliseconds_left(self.clock))
 
 
 def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> None:

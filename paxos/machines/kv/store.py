@@ -15,7 +15,7 @@
 import operator
 import re
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
 from math import ceil
@@ -33,9 +33,6 @@ from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.lifetimes import Lifetime, Lifetimes
 from redpaxos.paxos.machines.kv.messages import (
     CLAIM_MARK,
-    CLAIM_RELEASE,
-    QUOTA_RELEASE,
-    TTL_RELEASE,
     Add,
     Append,
     Branch,
@@ -51,7 +48,9 @@ from redpaxos.paxos.machines.kv.messages import (
     Found,
     Free,
     Get,
+    GetTtl,
     Item,
+    KeepTtl,
     KeyValueCommand,
     KeyValueResult,
     Malformed,
@@ -62,6 +61,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Restoration,
     Restore,
     SetQuota,
+    TimeLeft,
     Transaction,
     Written,
     appended_key,
@@ -70,6 +70,7 @@ from redpaxos.paxos.machines.kv.messages import (
     question_decoder,
 )
 from redpaxos.paxos.machines.kv.quota import Quota
+from redpaxos.paxos.machines.kv.releases import FIRST_RELEASES, kinds_in
 from redpaxos.paxos.machines.kv.snapshot import FrozenKeys, StoreState, from_parts, load_keys, to_parts
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
 
@@ -90,13 +91,6 @@ _RESTORING = "a backup is being restored into this cluster: wait until redpaxos 
 _OTHER_DATA = "the cluster has other data than the earlier steps of this restore"
 # Every Python converts 640 digits, however it is set up.
 _NUMBER = re.compile(rb"-?[0-9]{1,600}")
-_RELEASES: dict[type, int] = {
-    Expiring: TTL_RELEASE,
-    Restore: TTL_RELEASE,
-    Add: CLAIM_RELEASE,
-    ClaimFree: CLAIM_RELEASE,
-    SetQuota: QUOTA_RELEASE,
-}
 
 
 class KeyValue:
@@ -121,8 +115,10 @@ class KeyValue:
         # The same revision, or the next one once the present command has changed something.
         self._latest_revision = 0
         # The kinds of command that the cluster's release lacks.
-        self._later_kinds = set(_RELEASES)
+        self._later_kinds = set(FIRST_RELEASES)
         self.lifetimes = Lifetimes()
+        # Returns the log's clock at the slot that is executed. The executor of the log sets it.
+        self.log_clock: Callable[[], int] = lambda: 0
         # The backup that was loaded into this store.
         self.restoration: Restoration | None = None
         # Whether steps of that backup are still missing.
@@ -135,7 +131,7 @@ class KeyValue:
 
     def turn_to(self, release: int) -> None:
         """Execute the commands of this release from now on."""
-        self._later_kinds = {kind for kind, first_release in _RELEASES.items() if release < first_release}
+        self._later_kinds = {kind for kind, first_release in FIRST_RELEASES.items() if release < first_release}
 
     def execute(self, command: bytes) -> bytes:
         """Execute one command and return its KeyValueResult."""
@@ -213,8 +209,11 @@ class KeyValue:
         """Free at most `count` items of removed keys."""
         self._items.free_leftovers(count)
 
-    def query(self, question: bytes) -> bytes:
-        """Answer a KeyValueQuestion."""
+    def query(self, question: bytes, present_clock: Callable[[], int | None] = lambda: None) -> bytes:
+        """Answer a KeyValueQuestion.
+
+        Between two slots only the leader knows the log's clock. Without it, a question for a time left gets b"".
+        """
         try:
             decoded = question_decoder.decode(question)
         except _DECODING_ERRORS as error:
@@ -222,6 +221,9 @@ class KeyValue:
         match decoded:
             case Get() | Range():
                 return encode(self._items.read(decoded, self._revision))
+            case GetTtl(key):
+                clock = present_clock()
+                return b"" if clock is None else encode(self._time_left(key, clock))
             case Changes():
                 return encode(self._history.page(decoded))
             case Free():
@@ -303,7 +305,7 @@ class KeyValue:
 
         A command of a later release than the cluster's is refused like bytes that are none, as older replicas would do.
         """
-        is_too_new = self._later_kinds and not self._later_kinds.isdisjoint(_kinds_in(command))
+        is_too_new = self._later_kinds and not self._later_kinds.isdisjoint(kinds_in(command))
         if command is None or is_too_new:
             # Not the decoder's own message, which may differ between replicas.
             return encode(Malformed(_NO_COMMAND))
@@ -329,7 +331,7 @@ class KeyValue:
                 return Found((), self._revision)
             case _ if self.is_restoring:
                 return Malformed(_RESTORING)
-            case Put() | Append() | Delete() | Get() | Range():
+            case Put() | Append() | Delete() | Get() | GetTtl() | Range():
                 return self._operate(command)
             case CompareAndSet():
                 return self._compare_and_set(command)
@@ -339,6 +341,8 @@ class KeyValue:
             case Expiring(write):
                 # A compare-and-set without a value deletes its key, so no key is left to get the time.
                 return Malformed(NO_WRITE) if write.value is None else self._write_expiring(command)
+            case KeepTtl(write):
+                return Malformed(NO_WRITE) if write.value is None else self._write_keeping(write)
             case Add():
                 return self._add(command)
             case ClaimFree():
@@ -361,8 +365,29 @@ class KeyValue:
                 # Only a transaction comes here, and its write is a put or an append, which cannot be refused.
                 self._write_expiring(operation)
                 return Written(self._latest_revision)
+            case KeepTtl(write):
+                self._write_keeping(write)  # As above, this is a put.
+                return Written(self._latest_revision)
+            case GetTtl(key):
+                return self._time_left(key, self.log_clock())
             case _:
                 assert_never(operation)
+
+    def _time_left(self, key: str, clock: int) -> TimeLeft:
+        """Return a key's item, and its time left at this time of the log's clock."""
+        item = self._items.find(key)
+        if item is None:
+            return TimeLeft((), self._revision)
+        return TimeLeft((item,), self._revision, ttl=self.lifetimes.seconds_left(key, clock))
+
+    def _write_keeping(self, write: Put | CompareAndSet) -> KeyValueResult:
+        """Carry out a write and, if it succeeds, give its key the lifetime back that the write has ended."""
+        # The lifetime of a missing key is an orphan, which must not end the new key.
+        kept = self.lifetimes.by_key.get(write.key) if self._items.find(write.key) else None
+        result = self._execute(write)
+        if kept is not None and isinstance(result, Written):
+            self.lifetimes.add(kept)
+        return result
 
     def _write_expiring(self, command: Expiring) -> KeyValueResult:
         """Carry out a write and, if it succeeds, give its key the time to live."""
@@ -413,9 +438,9 @@ class KeyValue:
                     results.append(Written(revision))
                 case Deleted(revision, count):
                     results.append(Deleted(revision, count))
-                case Found(items, revision):
+                case Found(items):
                     budget -= sum(map(item_bytes, items))
-                    results.append(result if budget >= 0 else Found((), revision, more=True))
+                    results.append(result if budget >= 0 else replace(result, items=(), more=True))
                 case _:
                     assert_never(result)
         return Branch(succeeded, self._latest_revision, tuple(results))
@@ -559,11 +584,6 @@ class KeyValue:
         """Add the deletions that the history lacks. There must be some."""
         self._history.note_deletions(self._latest_revision, self._unnoted)
         self._unnoted = Runs()
-
-
-def _kinds_in(command: KeyValueCommand | None) -> Iterable[type]:
-    """Return the type of the command, or the types of a transaction's operations."""
-    return map(type, command.then + command.otherwise) if type(command) is Transaction else (type(command),)
 
 
 def _decoded(command: bytes) -> KeyValueCommand | None:

@@ -1,6 +1,7 @@
 """`redpaxos kv`: the replicated key-value store."""
 
 import base64
+import math
 import re
 import sys
 from contextlib import suppress
@@ -53,9 +54,10 @@ A condition compares a key's value (text), revision or version (the number of wr
 !=, < or >. A key that does not exist has the value "", revision 0 and version 0.
 
 The operations are put KEY VALUE, append PREFIX VALUE (which writes to a new key made of PREFIX and the revision), get
-KEY, delete KEY, delete-prefix PREFIX and ls PREFIX. A put or append may end with a time to live in seconds: ["put",
-"cart/7", "42", {"ttl": 60}]. Each list has at most 128 entries. A transaction reads at most 2 MiB, and names the
-reads that it has left out. Exits with 3 if a condition did not hold.
+KEY, ttl KEY (which reads the seconds that the key has left), delete KEY, delete-prefix PREFIX and ls PREFIX. A put or
+append may end with a time to live in seconds: ["put", "cart/7", "42", {"ttl": 60}]. A put that ends with {"keep_ttl":
+true} keeps the key's time. Each list has at most 128 entries. A transaction reads at most 2 MiB, and names the reads
+that it has left out. Exits with 3 if a condition did not hold.
 """
 
 _node_option = click.option(
@@ -304,7 +306,7 @@ def _parse(text: bytes) -> "tuple[list[Condition], list[Operation], list[Operati
         if not text or text.isspace():
             raise ValueError("it is empty: check the file or variable that it comes from")
         _check_extent(text)
-        found = msgspec.json.decode(text, type=dict[str, list[list[str | int | dict[str, float]]]])
+        found = msgspec.json.decode(text, type=dict[str, list[list[str | int | dict[str, float | bool]]]])
         if unknown := set(found) - {"if", "then", "else"}:
             raise ValueError(f"unknown key {shortened(', '.join(sorted(unknown)))}: the keys are if, then and else")
         for name, entries in found.items():
@@ -358,7 +360,7 @@ def _condition(*words: Any) -> "Condition":
 
 def _operation(*words: object) -> "Operation":
     """Return the operation that words such as ["put", "key", "value"] stand for."""
-    from redpaxos.kv import Append, Delete, Expiring, Get, Put, Range
+    from redpaxos.kv import Append, Delete, Expiring, Get, GetTtl, KeepTtl, Put, Range
 
     match words:
         case ["put", str(key), str(value)]:
@@ -368,6 +370,10 @@ def _operation(*words: object) -> "Operation":
         case ["put" | "append" as verb, str(key), str(value), {"ttl": float(ttl), **others}] if ttl > 0 and not others:
             write = Put if verb == "put" else Append
             return Expiring(write(key, value.encode()), ttl)
+        case ["put", str(key), str(value), {"keep_ttl": True, **others}] if not others:
+            return KeepTtl(Put(key, value.encode()))
+        case ["ttl", str(key)]:
+            return GetTtl(key)
         case ["get", str(key)]:
             return Get(key)
         case ["delete", str(key)]:
@@ -377,8 +383,8 @@ def _operation(*words: object) -> "Operation":
         case ["ls", str(prefix)]:
             return Range(prefix)
         case _:
-            known = "put KEY VALUE, append PREFIX VALUE, get KEY, delete KEY, delete-prefix PREFIX, ls PREFIX"
-            ttl_hint = 'put and append may end with {"ttl": SECONDS above 0}'
+            known = "put KEY VALUE, append PREFIX VALUE, get KEY, ttl KEY, delete KEY, delete-prefix PREFIX, ls PREFIX"
+            ttl_hint = 'put and append may end with {"ttl": SECONDS above 0}, and put with {"keep_ttl": true}'
             raise ValueError(f"{shortened(str(list(words)))} is not an operation; use {known}; {ttl_hint}")
 
 
@@ -427,10 +433,10 @@ def _print_branch(branch: "Branch", operations: "list[Operation]", *, as_json: b
 
 def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") -> None:
     """Print at least one line for each operation, so that people can match results and operations."""
-    from redpaxos.kv import Append, Delete, Deleted, Expiring, Found, Range, appended_key
+    from redpaxos.kv import Append, Delete, Deleted, Expiring, Found, KeepTtl, Range, TimeLeft, appended_key
 
-    # First find the key, or the prefix, that the line names. An Expiring only wraps a write to give it a ttl.
-    plain = operation.write if isinstance(operation, Expiring) else operation
+    # First find the key, or the prefix, that the line names. Expiring and KeepTtl only wrap a write.
+    plain = operation.write if isinstance(operation, Expiring | KeepTtl) else operation
     match plain:
         case Range(key):
             pass
@@ -439,6 +445,10 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
         case _:
             key = plain.key
     match operation, result:
+        case _, TimeLeft(ttl=math.inf):
+            print_line(f"no time to live: {key}")
+        case _, TimeLeft(ttl=float(seconds)):
+            print_line(f"{seconds:.3f} s left: {key}")
         case Range(), Found(items=(), more=True):
             print_line(f"left out, {_BEYOND_LIMIT}: the keys that begin with {key}; read them with kv ls")
         case _, Found(items=(), more=True):
@@ -460,10 +470,13 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
 
 def _result_record(result: "Written | Deleted | Found") -> dict[str, Any]:
     """Return the result of one operation of a transaction, for the output as JSON."""
-    from redpaxos.kv import Deleted, Found
+    from redpaxos.kv import Deleted, Found, TimeLeft
 
     if isinstance(result, Found):
-        return {"items": [_record(item) for item in result.items], "more": result.more}
+        record: dict[str, Any] = {"items": [_record(item) for item in result.items], "more": result.more}
+        if isinstance(result, TimeLeft):
+            record["ttl"] = None if result.ttl == math.inf else result.ttl  # JSON has no infinity.
+        return record
     return {"count": result.count} if isinstance(result, Deleted) else {"revision": result.revision}
 
 

@@ -335,6 +335,8 @@ class Invariants:
             self.fail("leases", inconsistency)
         if inconsistency := group.reference.ephemeral.wrong_release:
             self.fail("releases", inconsistency)
+        if inconsistency := group.reference.ephemeral.wrong_time:
+            self.fail("leases", inconsistency)
         self.requests.check_executed(group, entries, operations)
 
     def _round_used(self, disk: Disk, record: RoundUsed) -> None:

@@ -7,13 +7,17 @@ The log has the order of all commands, so it shows whether answers are lineariza
 
 A read of a replicated class may draw random numbers, and nodes may have other code than the reference replica. So its
 answer is also right after a slot if a node's runner gave that answer on the version of the state after that slot.
+
+The leader's clock runs on after a slot, so it may tell less time left than a key had at that slot, but never more.
 """
 
 import contextlib
+import math
 from collections import Counter
 from collections.abc import Iterator
 
 import msgspec
+from msgspec.structs import replace
 
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.machines.kv.messages import (
@@ -29,18 +33,21 @@ from redpaxos.paxos.machines.kv.messages import (
     Deleted,
     Found,
     Get,
+    GetTtl,
     Item,
     KeyValueResult,
     Malformed,
     Put,
     Range,
     Refused,
+    TimeLeft,
     Transaction,
     Written,
     command_decoder,
     decode_result,
     question_decoder,
 )
+from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.checkers.facts import Group
@@ -79,7 +86,7 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
         if one.request.verb == "ask":
             least = max((end for when, end in known if when < one.invoked), default=0)
         answers = states[one.request.key, one.request.value]
-        right = [end for end in range(least, one.chosen_through + 1) if one.body in answers[end]]
+        right = [end for end in range(least, one.chosen_through + 1) if _is_among(one, answers[end])]
         if not right:
             return Inconsistency(
                 f"{one.client} {_describe_answer(one)}, which is right after no slot from {least} on", one
@@ -88,6 +95,19 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
             # The client has now seen at least the earliest state that explains this answer.
             known.append((one.responded, right[0]))
     return _wrong_watch(queries, log)
+
+
+def _is_among(one: RecordedRequest, answers: set[bytes]) -> bool:
+    """Return whether a query's answer is one of these, or tells a shorter time left and is otherwise the same."""
+    if one.body in answers:
+        return True
+    if one.request.key != KEY_VALUE or not isinstance(_asked(one), GetTtl):
+        return False
+    told = decode_result(one.body)
+    (right,) = map(decode_result, answers)
+    if not isinstance(told, TimeLeft) or not isinstance(right, TimeLeft) or told.ttl is None or right.ttl is None:
+        return False
+    return replace(told, ttl=right.ttl) == right and 0 <= told.ttl < right.ttl < math.inf
 
 
 def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) -> Inconsistency | None:
@@ -138,6 +158,8 @@ def _answers_over_time(
 def _right_answers(reference: ReferenceReplica, name: str, query: bytes, log: Group) -> set[bytes]:
     """Return the answers that a query may get in the present state of the reference replica."""
     machine = reference.machines[name]
+    if isinstance(machine, KeyValue):
+        return {machine.query(query, machine.log_clock)}
     answers = {machine.query(query)}
     if isinstance(machine, StoredClass):
         answers |= log.runner_answers.get((name, machine.version, query), set())

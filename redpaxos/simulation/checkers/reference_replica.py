@@ -4,23 +4,30 @@ This module shares no code with paxos/replica/sessions.py and paxos/replica/exec
 same state machines, so the histories of clients check those.
 """
 
+import math
 import zlib
 from collections.abc import Callable, Iterable, Mapping
 from operator import itemgetter
 from typing import cast
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.machines.changes import decode_outcome
 from redpaxos.paxos.machines.kv.messages import (
+    KEEP_RELEASE,
     KEY_VALUE,
+    TTL_RELEASE,
     CompareAndSet,
     Delete,
     Deleted,
     Expiring,
+    GetTtl,
+    KeepTtl,
     Malformed,
     Put,
+    TimeLeft,
     Written,
     command_decoder,
     decode_result,
@@ -59,7 +66,8 @@ def raised_body(type_name: str) -> bytes:
 class Write(Struct):
     """The last write to a key.
 
-    `session` is 0 unless the key is ephemeral, and `ttl` is 0 unless it has a time to live.
+    `session` is 0 unless the key is ephemeral, and `ttl` is 0 unless it has a time to live. A write that keeps the
+    key's time changes only `session`.
     """
 
     command: bytes
@@ -82,27 +90,32 @@ class EphemeralKeys:
         self.expired_count = 0
         # What is wrong with a command that was executed as in another release than the log named; empty if none was.
         self.wrong_release = ""
+        # What is wrong with a time left that a command was told; empty if nothing was.
+        self.wrong_time = ""
 
     @property
     def names(self) -> tuple[str, ...]:
         """Return all these keys, sorted."""
         return tuple(sorted(self._writes))
 
-    def note(self, session: int, machine: str, command: bytes, body: bytes, release: int) -> None:
-        """Record a command that a session had executed while the log named this release, and its result."""
+    def note(self, session: int, machine: str, command: bytes, body: bytes, *, release: int, clock: int) -> None:
+        """Record a command that a session had executed in this release and at this time, and its result."""
         if machine != KEY_VALUE:
             return
         asked = command_decoder.decode(command)
         ttl = 0.0
+        kept = None
         if isinstance(asked, Expiring):
-            # Release 1 knows no time to live, and must refuse the command. Later releases do so only for a quota.
-            told = decode_result(body)
-            is_refused = isinstance(told, Malformed) and not told.reason.startswith(NO_ROOM)
-            must_be_refused = release == 1
-            if is_refused != must_be_refused:
-                self.wrong_release = f"{asked} has the result {told}, while the log names release {release}"
+            self._check_release(asked, body, release, TTL_RELEASE)
             ttl = asked.ttl
             asked = asked.write
+        elif isinstance(asked, KeepTtl):
+            self._check_release(asked, body, release, KEEP_RELEASE)
+            kept = self._writes.get(asked.write.key)
+            asked = asked.write
+        elif isinstance(asked, GetTtl):
+            self._check_release(asked, body, release, KEEP_RELEASE)
+            self._check_time(asked.key, body, clock)
         # Simulated clients give PREFIX to all keys that may end by themselves, and to no others.
         if not isinstance(asked, Put | CompareAndSet | Delete) or not asked.key.startswith(PREFIX):
             return
@@ -110,7 +123,33 @@ class EphemeralKeys:
         if isinstance(result, Deleted):
             self._writes.pop(asked.key, None)
         elif isinstance(result, Written) and not isinstance(asked, Delete):
-            self._writes[asked.key] = Write(command, result.revision, session if asked.ephemeral else 0, ttl)
+            write = kept or Write(command, result.revision, 0, ttl)
+            self._writes[asked.key] = replace(write, session=session if asked.ephemeral else 0)
+
+    def _check_release(self, asked: object, body: bytes, release: int, first_release: int) -> None:
+        """Check that a command is refused before its first release, and from then on only for a quota."""
+        told = decode_result(body)
+        is_refused = isinstance(told, Malformed) and not told.reason.startswith(NO_ROOM)
+        must_be_refused = release < first_release
+        if is_refused != must_be_refused:
+            self.wrong_release = f"{asked} has the result {told}, while the log names release {release}"
+
+    def _check_time(self, key: str, body: bytes, clock: int) -> None:
+        """Check the time left that a command was told."""
+        told = decode_result(body)
+        right = self._seconds_left(key, clock)
+        if isinstance(told, TimeLeft) and told.ttl != right:
+            self.wrong_time = f"key {key} has {right} s left, but a command was told {told.ttl} s"
+
+    def _seconds_left(self, key: str, clock: int) -> float | None:
+        """Return what GetTtl has to tell at this time of the log's clock."""
+        write = self._writes.get(key)
+        if write is None:
+            return None
+        if not write.ttl:
+            return math.inf
+        elapsed = 0 if write.started_at is None else clock - write.started_at
+        return max(0, math.ceil(write.ttl * 1000) - elapsed) / 1000
 
     def end(self, session: int) -> None:
         """Delete the ephemeral keys of a session that has ended."""
@@ -169,6 +208,8 @@ class ReferenceReplica:
         # The state machines after the last slot.
         self.machines: dict[str, Machine] = {name: make() for name, make in machines.items()}
         store = self.machines.get(KEY_VALUE)
+        if isinstance(store, KeyValue):
+            store.log_clock = lambda: self._clock
         # The quota of the store, which the replicated classes share.
         self._quota = (store if isinstance(store, KeyValue) else KeyValue()).quota
         for machine in self.machines.values():
@@ -311,7 +352,7 @@ class ReferenceReplica:
         if body is None:
             return ()
         state.results[number] = body
-        self.ephemeral.note(run.session, run.machine, command, body, self.release)
+        self.ephemeral.note(run.session, run.machine, command, body, release=self.release, clock=self._clock)
         done = ExecutedOperation(slot, run.machine, command, body)
         self.done[run.session, number] = done
         return (done,)

@@ -8,7 +8,7 @@ MISTAKES = (
     Mistake(
         "the new command is executed before the slot that the log names",
         "KeyValue.__init__",
-        "set(_RELEASES)",
+        "set(FIRST_RELEASES)",
         "{Add, ClaimFree}",
         "replicas of two releases never differ",
         STORE + "test_new_commands_mean_nothing_before_the_turn",
@@ -36,5 +36,29 @@ MISTAKES = (
         "Lifetimes()",
         "a restored replica goes on as the one that was saved",
         STORE + "test_a_snapshot_has_the_times",
+    ),
+    Mistake(
+        "a write that is to keep its key's time starts it again",
+        "KeyValue._write_keeping",
+        "self.lifetimes.add(kept)",
+        "self.lifetimes.add(replace(kept, ends_at=0))",
+        "a key's time left is true",
+        STORE + "test_a_write_may_keep_the_time_of_its_key",
+    ),
+    Mistake(
+        "a new key keeps the time of one that was removed by prefix",
+        "KeyValue._write_keeping",
+        "self._items.find(write.key)",
+        "write.key",
+        "a write that was acknowledged is not lost",
+        STORE + "test_a_key_that_is_missing_or_does_not_end_has_no_time_to_keep",
+    ),
+    Mistake(
+        "an idle leader tells the time left as of its last slot",
+        "QueryHandler._present_clock",
+        "self._proposer.advance_clock()",
+        "self._executor.sessions.clock",
+        "a key's time left is true",
+        "tests/unit/requests/test_key_expiry.py::test_an_idle_leader_tells_the_time_left_by_its_running_clock",
     ),
 )

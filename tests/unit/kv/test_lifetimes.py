@@ -1,5 +1,7 @@
 """Keys with a time to live, and the steps of a restore, in the store."""
 
+import math
+
 from redpaxos.paxos.machines.kv.messages import (
     Append,
     Change,
@@ -8,17 +10,22 @@ from redpaxos.paxos.machines.kv.messages import (
     Delete,
     Expiring,
     Get,
+    GetTtl,
     Item,
+    KeepTtl,
     Malformed,
     Put,
     Range,
     Refused,
     Restore,
     SavedKey,
+    SetQuota,
+    TimeLeft,
     Transaction,
     Written,
     decode_result,
     encode,
+    written_bytes,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 
@@ -41,7 +48,7 @@ def ask(store, question):
 
 def turned(*commands):
     store = KeyValue()
-    store.turn_to(2)
+    store.turn_to(5)
     for command in commands:
         do(store, command)
     return store
@@ -98,6 +105,73 @@ def test_a_write_that_is_refused_leaves_the_time_as_it_is():
     for ttl in (0, -1, float("nan"), float("inf")):
         assert isinstance(do(store, Expiring(append, ttl)), Malformed)
     assert (keys_at(store, 0), keys_at(store, 1001)) == ("a", "")
+
+
+def left_at(store, clock, key="a"):
+    """Return the time left, which a command, a transaction and a question all have to tell."""
+    store.log_clock = lambda: clock
+    told = do(store, GetTtl(key))
+    assert do(store, Transaction((), (GetTtl(key),), ())).results == (told,)
+    assert decode_result(store.query(encode(GetTtl(key)), store.log_clock)) == told
+    assert told.items == ask(store, Get(key)).items
+    return told.ttl
+
+
+def test_release_4_neither_reads_nor_keeps_a_time():
+    store = KeyValue()
+    store.turn_to(4)
+    for operation in (GetTtl("a"), KeepTtl(Put("a", b""))):
+        for command in (operation, Transaction((), (Put("b", b""),), (operation,))):
+            assert store.execute(encode(command)) == store.execute(b"?")
+    assert store.revision == 0
+
+
+def test_the_time_left_is_whole_until_a_tick_starts_it_and_never_below_zero():
+    store = turned(BRIEF, Put("b", b""))
+    assert [left_at(store, 5000, key) for key in "abc"] == [1.0, math.inf, None]
+    store.tick(1, 5000)
+    assert [left_at(store, clock) for clock in (5000, 5400, 6000, 9000)] == [1.0, 0.6, 0.0, 0.0]
+    assert store.revision == 2
+    assert store.query(encode(GetTtl("a"))) == b"", "without the leader's clock there is no answer"
+    do(store, Delete("", prefix=True))
+    assert left_at(store, 5400) is None
+
+
+def test_a_time_is_told_although_a_transaction_has_no_room_for_the_value():
+    store = turned(Expiring(Put("a", bytes(1_500_000)), 1))
+    assert do(store, Transaction((), (Get("a"), GetTtl("a")), ())).results[1] == TimeLeft((), 1, True, 1.0)
+
+
+def test_a_write_may_keep_the_time_of_its_key():
+    put = KeepTtl(Put("a", b"2"))
+    for keeping in (put, Transaction((), (put,), ()), KeepTtl(CompareAndSet("a", 2, b"2"))):
+        store = turned(BRIEF, KeepTtl(Put("a", b"before the tick")))
+        store.tick(1, 0)
+        assert do(store, keeping).revision == 3
+        store = restarted(store)
+        assert left_at(store, 400) == 0.6
+        assert (keys_at(store, 1000), keys_at(store, 1001)) == ("a", "")
+        assert ask(store, Changes("a", 3)).changes == (Change(3, "a", b"2"), Change(4, "a", None))
+    assert written_bytes(encode(put)) == 1
+
+
+def test_a_key_that_is_missing_or_does_not_end_has_no_time_to_keep():
+    for earlier in (Put("a", b""), Delete("a"), Delete("", prefix=True)):
+        store = turned(BRIEF)
+        keys_at(store, 0)
+        do(store, earlier, KeepTtl(Put("a", b"2")))
+        assert (left_at(store, 0), keys_at(store, 2000)) == (math.inf, "a")
+
+
+def test_a_write_that_is_to_keep_a_time_may_be_refused():
+    store = turned(BRIEF, SetQuota(300))
+    swap = KeepTtl(CompareAndSet("a", 7, b""))
+    assert isinstance(do(store, swap), Refused)
+    for command in (KeepTtl(CompareAndSet("a", 1, None)), Transaction((), (swap,), ()), KeepTtl(Put("a", bytes(44)))):
+        assert isinstance(do(store, command), Malformed)
+    assert do(store, KeepTtl(Put("a", bytes(43)))) == Written(2)
+    assert store.quota.used_bytes == 300
+    assert (keys_at(store, 0), keys_at(store, 1001), store.quota.used_bytes) == ("a", "", 0)
 
 
 def test_a_snapshot_has_the_times():

@@ -1,10 +1,11 @@
 """The leader proposes ticks when keys need them, and no others."""
 
 from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.machines.kv.messages import Expiring, Put, encode
-from redpaxos.paxos.messages.local import Expired, StepDown
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Expiring, GetTtl, Put, decode_result, encode
+from redpaxos.paxos.messages.local import Expired, Propose, StepDown
+from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read
 from redpaxos.paxos.requests.key_expiry import NEXT_TICK, KeyExpiry
-from redpaxos.paxos.values import Batch, Tick
+from redpaxos.paxos.values import Batch, Tick, Upgrade
 from tests.unit.node_context import started
 from tests.unit.requests.test_retention import leading
 
@@ -40,3 +41,36 @@ def test_a_deposed_leader_starts_no_time():
     node.hear(StepDown())
     node.replica.executor.execute(1, Batch(ZERO, (Tick(1),)))
     assert ticks_and_keys(node, 5000) == (0, 1)
+
+
+def answer_at(node, milliseconds):
+    """Return the answer to a linearizable read of the time that key 0 has left."""
+    node.context.time.milliseconds = milliseconds
+    said = node.hear(Read(7, KEY_VALUE, encode(GetTtl("0")), linearizable=True), "c")
+    (asked,) = [one for one in said if isinstance(one, ConfirmLeader)]
+    for acceptor in ("a1", "a2"):
+        said += node.hear(LeaderConfirmed(asked.ballot, asked.number), acceptor)
+    (answer,) = [one for one in said if isinstance(one, Answer)]
+    return answer
+
+
+def test_an_idle_leader_tells_the_time_left_by_its_running_clock():
+    node = with_keys(1, 100)
+    ticks_and_keys(node, 0)
+    end_slot = node.replica.executor.end_slot
+    assert [decode_result(answer_at(node, at).body).ttl for at in (0, 3000, 9500)] == [100.0, 97.0, 90.5]
+    assert node.replica.executor.end_slot == end_slot
+
+
+def test_a_command_is_told_the_time_left_at_its_slot():
+    node = with_keys(1, 100)
+    ticks_and_keys(node, 0)
+    node.context.time.milliseconds = 3000
+    node.hear(Propose((Upgrade(5),)))
+    assert decode_result(node.replica.executor.key_value.execute(encode(GetTtl("0")))).ttl == 97.0
+
+
+def test_a_node_that_does_not_lead_tells_no_time_left():
+    node = with_keys(1, 100)
+    node.hear(StepDown())
+    assert node.hear(Read(7, KEY_VALUE, encode(GetTtl("0")), linearizable=False), "c") == [Answer(7, False, b"")]

@@ -15,6 +15,8 @@ from redpaxos.paxos.machines.kv.messages import (
     Delete,
     Expiring,
     Get,
+    GetTtl,
+    KeepTtl,
     Put,
     command_decoder,
     encode,
@@ -28,6 +30,7 @@ _RUN_SHARE = 0.3
 _REQUEST_SHARE = 0.7
 _EPHEMERAL_SHARE = 0.8
 _EXPIRING_SHARE = 0.3
+_KEEPING_SHARE = 0.5
 _REQUEST_COUNT = 20
 _KEY_COUNT = 5
 
@@ -76,7 +79,10 @@ def with_expiring_keys(plan: Plan) -> Plan:
     """
     chance = Random(f"expiring {plan.seed}")
     has_keys = any(request.key == KEY_VALUE for client in plan.clients for request in client.requests)
-    return expiring(plan, chance) if has_keys and chance.random() < _EXPIRING_SHARE else plan
+    if not has_keys or chance.random() >= _EXPIRING_SHARE:
+        return plan
+    plan = expiring(plan, chance)
+    return keeping(plan, chance) if chance.random() < _KEEPING_SHARE else plan
 
 
 def expiring(plan: Plan, chance: Random) -> Plan:
@@ -88,9 +94,28 @@ def expiring(plan: Plan, chance: Random) -> Plan:
 
 def _expiring_request(chance: Random, at: float, name: str) -> Request:
     """Draw a write with a time to live, or a plain put, delete or get of the same few keys."""
-    key = f"{PREFIX}-brief-{chance.randrange(_KEY_COUNT)}"
+    key = _brief_key(chance)
     ttl = chance.choice((0.001, 0.05, 0.3, 1.0))
     put = Put(key, name.encode())
     writes = (put, put, replace(put, ephemeral=True), CompareAndSet(key, 0, put.value))
     asked = chance.choice((*(Expiring(write, ttl) for write in writes), put, Delete(key), Get(key)))
     return Request(at, "ask" if isinstance(asked, Get) else "call", KEY_VALUE, name, encode(asked), timeout=1.0)
+
+
+def keeping(plan: Plan, chance: Random) -> Plan:
+    """Return the plan with a client that reads and keeps the times of the keys that expiring() writes."""
+    times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_REQUEST_COUNT))
+    requests = tuple(_keeping_request(chance, at, f"keeping-{number}") for number, at in enumerate(times))
+    return replace(plan, clients=(*plan.clients, ClientPlan("keeping", requests, lane_count=2)))
+
+
+def _keeping_request(chance: Random, at: float, name: str) -> Request:
+    """Draw a write that keeps its key's time, or a read of that time as a command or as a query."""
+    key = _brief_key(chance)
+    keep = KeepTtl(Put(key, name.encode(), ephemeral=chance.choice((False, False, True))))
+    verb, asked = chance.choice((("call", keep), ("call", GetTtl(key)), ("ask", GetTtl(key))))
+    return Request(at, verb, KEY_VALUE, name, encode(asked), timeout=1.0)
+
+
+def _brief_key(chance: Random) -> str:
+    return f"{PREFIX}-brief-{chance.randrange(_KEY_COUNT)}"

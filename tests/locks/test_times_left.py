@@ -1,0 +1,35 @@
+"""A client reads and keeps the time that a key has left."""
+
+import math
+
+import pytest
+
+from redpaxos.errors import RejectedError
+from redpaxos.kv import GetTtl, KeepTtl, Put
+from tests.integration.cluster import eventually
+
+
+def test_the_time_of_a_key_runs_on_through_writes_that_keep_it(cluster):
+    store = cluster.kv
+    assert store.ttl("offer") is None
+    store.put("offer", "1", ttl=600)
+    eventually(lambda: store.ttl("offer") < 600)
+    before = store.ttl("offer")
+    written = store.put("offer", "2", keep_ttl=True)
+    assert store.cas("offer", "3", revision=written.revision, keep_ttl=True).succeeded
+    assert not store.cas("offer", "4", revision=written.revision, keep_ttl=True).succeeded
+    told = store.txn([], [KeepTtl(Put("offer", "5")), GetTtl("offer")]).results[1]
+    assert told.items[0].value == b"5"
+    assert 0 < told.ttl <= before
+    store.put("offer", "6")
+    assert store.ttl("offer") == math.inf
+
+
+def test_wrong_ways_to_keep_a_time_are_refused(cluster):
+    with pytest.raises(RejectedError, match="either ttl or keep_ttl"):
+        cluster.kv.put("offer", "1", ttl=5, keep_ttl=True)
+    with pytest.raises(RejectedError, match="has a value"):
+        cluster.kv.cas("offer", None, revision=0, keep_ttl=True)
+    with pytest.raises(TypeError, match="write keep_ttl=True"):
+        cluster.kv.put("offer", "1", keepttl=True)
+    assert cluster.kv.get("offer") is None
