@@ -4,6 +4,8 @@
 //     node propose.js demo order-42 '{"pizzas": 2}'
 //
 // It prints the entry. The exit code is 0 if the value is in the log, 1 if it is not, and 2 if that is unknown: run it again then.
+// An id stands for one value, so the exit code is also 1 if the log has the id with another value.
+const { isDeepStrictEqual } = require("node:util");
 const { createClient } = require("redis");
 
 const REPEAT_MILLISECONDS = 500;
@@ -43,7 +45,13 @@ async function main(cluster, id, json, url = "redis://localhost:6379") {
   // Without a handler for "error", the first connection fails at once. With one, the clients reconnect by themselves.
   await Promise.all([publisher.connect(), listener.connect()]);
   for (const client of [publisher, listener]) client.on("error", () => {});
-  return propose(publisher, listener, cluster, id, value);
+  const entry = await propose(publisher, listener, cluster, id, value);
+  // The answer to an id that was used before has the first value. Compare it with what was sent: JSON.stringify turns -0 into 0.
+  const sent = JSON.parse(JSON.stringify(value));
+  if (!isDeepStrictEqual(entry.value, sent)) {
+    throw new Error(`the id ${id} was used for another value, at revision ${entry.revision}: use a new id`);
+  }
+  return entry;
 }
 
 main(...process.argv.slice(2)).then(
