@@ -330,14 +330,14 @@ class Holding(Event):
             # Written again with a time to live, the claim belongs to the session no more, and outlasts this process.
             expiring = Expiring(Put(claim.key, claim.value), float(life))
             limit = Transaction((guard_for(claim),), then=(expiring,), otherwise=())
-            written = await execute(operation(limit), deadline)
-            if not expect(written, Branch).succeeded:
+            written = expect(await execute(operation(limit), deadline), Branch)
+            if not written.succeeded:
                 raise OutcomeUnknownError(PLACE_LOST, request_id="")
             self._session.ephemerals.discard(self._handover)
             # If the caller never gives the claim up, the client stops keeping track of it when its life is over.
             forget = partial(self._thread.locks.kept.pop, self, None)
             self._timers += (loop.at(loop.now + life, forget),)
-            return replace(claim, session=0)  # 0 stands for no session.
+            return replace(claim, revision=written.revision, session=0)  # 0 stands for no session.
         if loop.now > self._session.heard_at(claim.session) + _FRESH_PART * self._ttl:
             # The answer was long on its way. Without a keep-alive, the claim might count as lost from the start.
             with suppress(NotDoneError):

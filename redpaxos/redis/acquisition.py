@@ -21,14 +21,18 @@ from msgspec.structs import replace
 
 from redpaxos.client import Client
 from redpaxos.errors import LockLostError
-from redpaxos.kv import Delete, Expiring, Item, Put
+from redpaxos.kv import Branch, Condition, Delete, Expiring, GetTtl, Item, Put, Subject, TimeLeft
 from redpaxos.locks.callers import Flow
 from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue, Line, guard_for
 from redpaxos.locks.holding import Holding
+from redpaxos.paxos.machines.kv.messages import KEEP_RELEASE
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, can_wait
+from redpaxos.rpc.kv_messages import expect
 
 _TTL_SECONDS = 10.0
 """A waiting claim, or a lock without a time limit, lasts this long after the cluster last heard from its process."""
+_NO_REVISION = -1
+"""No key has this revision, not even a missing one."""
 
 
 class Acquisition:
@@ -53,6 +57,7 @@ class Acquisition:
         self.forgotten_at = math.inf  # When its caller released it or failed to acquire it.
         self.is_in_block = False  # Whether a `with` will release the lock.
         self._ends_at: float | None = None  # None if it has no time limit that this object knows of.
+        self._timed_revision = _NO_REVISION  # Of the write that `_ends_at` stands for.
         self._has_moved = False  # Whether the holding belongs to a former client.
         self._process = os.getpid()
 
@@ -85,6 +90,7 @@ class Acquisition:
         self.claim = holding.claim
         if life:
             self._ends_at = self.began_at + life
+            self._timed_revision = self.claim.revision if self.claim else _NO_REVISION
         else:
             # Another process may release the lock by its token. This client must then stop keeping the claim alive.
             lost = holding.watch()
@@ -137,9 +143,31 @@ class Acquisition:
         """Note that the caller is done with this acquisition, which is then no longer open."""
         self.forgotten_at = min(self.forgotten_at, time.monotonic())
 
-    def seconds_left(self, at_most: float) -> float:
-        """Return the time that the lock has left, or `at_most` if that is unknown."""
-        return at_most if self._ends_at is None else max(0.0, self._ends_at - time.monotonic())
+    def extend(self, seconds: float, timeout: float) -> bool:
+        """Let the lock end `seconds` later. Returns False if this acquisition does not hold the lock.
+
+        `timeout` stands for the time left if the lock has no time limit, or if an older cluster cannot tell it.
+        """
+        claim = self.claim or self._find()
+        if claim is None:
+            return False
+        # This object's own count comes first. The cluster starts each time a little late, and that would add up.
+        seconds_left = timeout if self._ends_at is None else max(0.0, self._ends_at - time.monotonic())
+        if self._store.release < KEEP_RELEASE:
+            return self.renew(seconds_left + seconds)
+        revision = self._timed_revision
+        while seconds_left + seconds > 0:
+            is_unchanged = Condition(claim.key, Subject.REVISION, "=", revision)
+            branch = self._write_life(claim, seconds_left + seconds, is_unchanged, GetTtl(claim.key))
+            if branch.succeeded:
+                return True
+            # The lock has ended, or another object has given it its time.
+            found = expect(branch.results[0], TimeLeft)
+            if found.ttl is None:
+                return False
+            seconds_left = timeout if found.ttl == math.inf else found.ttl
+            revision = found.items[0].revision
+        return self.is_owned()
 
     def renew(self, life: float) -> bool:
         """Let the lock end after `life` seconds. Returns False if this acquisition does not hold the lock.
@@ -149,17 +177,19 @@ class Acquisition:
         if life <= 0:
             return self.is_owned()
         claim = self.claim or self._find()
+        return claim is not None and self._write_life(claim, life, guard_for(claim)).succeeded
+
+    def _write_life(self, claim: Item, life: float, condition: Condition, *otherwise: GetTtl) -> Branch:
+        """Let the claim end after `life` seconds if the condition holds, and note when that is."""
         # Counted from before the request, so that this process never expects more time than the cluster gives.
         ends_at = time.monotonic() + life
-        if claim is None:
-            return False
-        renewal = Expiring(Put(claim.key, claim.value), float(life))
-        if not self._store.txn([guard_for(claim)], [renewal]).succeeded:
-            return False
-        if self.claim is not None:
-            self.claim = replace(claim, session=0)  # The time limit has taken the place of the session.
-        self._ends_at = ends_at
-        return True
+        branch = self._store.txn([condition], [Expiring(Put(claim.key, claim.value), float(life))], otherwise)
+        if branch.succeeded:
+            if self.claim is not None:
+                self.claim = replace(claim, session=0)  # The time limit has taken the place of the session.
+            self._ends_at = ends_at
+            self._timed_revision = branch.revision
+        return branch
 
     def _delete_claim(self) -> bool:
         """Delete this acquisition's claim without the help of a holding. Returns False if the claim is not first."""

@@ -185,9 +185,8 @@ class OnCluster:
         """Let the lock end after `seconds`, or with `adds` that much later than it would. `verb` is for errors."""
         with _errors_of_redis():
             found = self._bound(self._acquired(verb))
-            # If the lock was acquired elsewhere, its time left is unknown, and the whole `timeout` stands for it.
-            seconds_left = found.seconds_left(self.timeout or 0) if adds else 0
-            return self._require(found.renew(seconds + seconds_left), verb)
+            is_owned = found.extend(seconds, self.timeout or 0) if adds else found.renew(seconds)
+            return self._require(is_owned, verb)
 
     def _require(self, is_owned: bool, verb: str) -> Literal[True]:
         """Return True, as redis-py's methods do, or raise their error for a lock that was lost."""

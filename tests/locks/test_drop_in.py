@@ -22,6 +22,7 @@ import redpaxos.redis.asyncio.lock
 import redpaxos.redis.lock
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client, shared
+from redpaxos.kv import KeyValueStore
 from redpaxos.node import Node, NodeConfig
 from redpaxos.redis.acquisition import Acquisition
 from redpaxos.redis.clients import client_for
@@ -151,6 +152,31 @@ def test_extend_adds_to_the_time_or_replaces_it_and_reacquire_restores_it(make):
     assert lock.extend(0.01, replace_ttl=True)
     assert other.acquire(blocking_timeout=60)
     other.release()
+
+
+@OURS
+def test_extend_adds_to_the_time_that_any_object_has_set(make, direct):
+    lock, other = make(timeout=1000), make(timeout=9000)
+    assert lock.acquire()
+    other.local.token = lock.local.token
+    key = lock.guard.key
+    for extender, total in ((other, 2000), (lock, 3000), (lock, 4000), (other, 5000)):
+        assert extender.extend(1000)
+        assert total - 300 < direct.kv.ttl(key) <= total
+    direct.kv.delete(key)
+    with pytest.raises(LockNotOwnedError):
+        lock.extend(1000)
+    assert direct.kv.get(key) is None
+
+
+@OURS
+def test_an_object_that_has_set_the_time_extends_it_with_one_write(make, monkeypatch):
+    with make(timeout=1000) as lock:
+        outcomes, txn = [], KeyValueStore.txn
+        monkeypatch.setattr(KeyValueStore, "txn", lambda *args: outcomes.append(txn(*args)) or outcomes[-1])
+        assert lock.extend(1)
+        assert lock.extend(1)
+        assert [branch.succeeded for branch in outcomes] == [True, True]
 
 
 def test_what_needs_a_held_lock_or_a_timeout_raises_without(make):

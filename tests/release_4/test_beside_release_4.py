@@ -1,9 +1,12 @@
 """A new cluster is founded as the lowest release of its members, and turns from there."""
 
 import pytest
+import redis
 
 from redpaxos.admin.health import Health
+from redpaxos.errors import RejectedError
 from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.redis.lock import Lock
 from tests.integration.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
@@ -53,3 +56,19 @@ def test_a_node_of_release_4_confirms_the_end_of_the_log(redis_server, tmp_path,
             for node in ("", "n2"):
                 assert [entry.value for entry in reader.log(node=node, needs_quorum=True, timeout=30)] == ["first"]
                 assert reader.end_slot(node=node, needs_quorum=True, timeout=30) > placed.slot
+
+
+@pytest.mark.slow
+def test_release_4_neither_reads_nor_keeps_a_time_and_still_extends_a_lock(redis_server, tmp_path, releases):
+    """Starts a node of release 4, and waits twice for a turn that does not come."""
+    with Cluster(redis_server, tmp_path, name="old-times") as cluster, cluster.client() as client:
+        cluster.start("n1", release=releases[4])
+        for node in ("n2", "n3"):
+            cluster.start(node, roles="acceptor,learner")
+        client.kv.put("offer", "1", ttl=600, timeout=60)
+        for use in (lambda: client.kv.ttl("offer"), lambda: client.kv.put("offer", "2", keep_ttl=True)):
+            with pytest.raises(RejectedError, match="time to live needs release 5, and the cluster runs as release 4"):
+                use()
+        with redis.Redis.from_url(redis_server.url) as server, Lock(server, "job", 600, cluster=client) as lock:
+            assert lock.extend(600)
+            assert client.kv.get(lock.guard.key).version == 3
