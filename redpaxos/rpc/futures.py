@@ -28,6 +28,12 @@ FOREVER_SECONDS = 1e9
 TIMEOUT_SECONDS = 10.0
 """How long a call waits for the cluster, unless the call or its client says otherwise."""
 
+_SLICE_SECONDS = 0.5
+"""A thread sleeps at most this long at a time, because only a running thread gets an exception from another thread.
+
+That is how dramatiq ends a task at its time limit.
+"""
+
 CLIENT_THREAD = "redpaxos-client"
 _ANSWERING_THREADS = (CLIENT_THREAD, "transport ", "AcceptorActor-", "ProposerActor-", "LearnerActor-")
 """An answer may have to pass the threads whose names begin like this, so those threads must not wait for one."""
@@ -101,9 +107,14 @@ class Bell:
 
     def sleep(self, timeout: float | None) -> bool:
         """Sleep until the bell rings, but at most `timeout` seconds, and return whether it has rung."""
-        # Without a limit, gevent would take a wait for a real thread for a deadlock.
-        seconds = FOREVER_SECONDS if timeout is None else min(max(0.0, timeout), FOREVER_SECONDS)
-        return self._silent.acquire(True, seconds)  # True is `blocking`. Success leaves the bell silent again.
+        left = FOREVER_SECONDS if timeout is None else min(timeout, FOREVER_SECONDS)
+        deadline = time.monotonic() + left
+        # Each acquire() has a limit. Without one, gevent would take a wait for a real thread for a deadlock.
+        while left > _SLICE_SECONDS:
+            if self._silent.acquire(True, _SLICE_SECONDS):  # True is `blocking`. Success leaves the bell silent again.
+                return True
+            left = deadline - time.monotonic()
+        return self._silent.acquire(True, max(0.0, left))
 
 
 class Reply(Generic[T]):
@@ -143,10 +154,11 @@ class Reply(Generic[T]):
     def sleep(self, timeout: float | None) -> None:
         """Let this thread sleep until the reply is done, or for `timeout` seconds."""
         bell = Bell()
-        self.wakers[bell.ring] = None
-        if self.outcomes:  # The reply was finished before the bell was added, so the bell may never ring.
-            return
-        if not bell.sleep(timeout):
+        try:
+            self.wakers[bell.ring] = None
+            if not self.outcomes:  # A reply that was finished before the bell was added may never ring it.
+                bell.sleep(timeout)
+        finally:
             self.wakers.pop(bell.ring, None)
 
 
