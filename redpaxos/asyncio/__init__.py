@@ -15,6 +15,7 @@ queue for a lock, and any other request of it may be done, now or later.
     bridge   awaits the calls of the client for threads
 """
 
+from asyncio import CancelledError
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from functools import partial
 from operator import methodcaller
@@ -22,7 +23,16 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack
 
 import redpaxos
 from redpaxos import client, kv, locks, machine
-from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncProxy, AsyncWrapper, S, in_thread, run_in_greenlet
+from redpaxos.asyncio.bridge import (
+    AsyncIteration,
+    AsyncMethod,
+    AsyncProxy,
+    AsyncWrapper,
+    S,
+    in_thread,
+    run_in_greenlet,
+    wait_despite_cancellation,
+)
 from redpaxos.asyncio.leader import Leader, Term
 from redpaxos.asyncio.lock import Event, Lock
 from redpaxos.asyncio.node import Node
@@ -150,14 +160,22 @@ class Client(RecipeFactories):
         return MachineClient(self._wrapped.machine(name))
 
     async def close(self) -> None:
-        """Close the client. Requests under way end at once, with NotDoneError or OutcomeUnknownError."""
+        """Close the client, after its leaders' work. Requests under way end with NotDoneError or OutcomeUnknownError.
+
+        If the task is cancelled meanwhile, the closing goes on without it, in the same order.
+        """
         await run_in_greenlet(self._wrapped.close)
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        await self.close()
+        try:
+            await self.close()
+        except CancelledError:
+            # What follows the `with` may end the event loop, and with it a leader's work that is cleaning up.
+            await wait_despite_cancellation(self._wrapped.close)
+            raise
 
 
 class _Connecting:
@@ -196,7 +214,7 @@ class _Connecting:
         client = self._client
         self._client = None
         assert client is not None
-        await client.close()
+        await client.__aexit__(*error)
 
 
 def connect(

@@ -14,8 +14,8 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial, wraps
-from types import MethodType
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
+from types import AsyncGeneratorType, MethodType
+from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, TypeVar, cast
 from weakref import WeakKeyDictionary, ref
 
 try:
@@ -30,6 +30,9 @@ from redpaxos.transport.threads import start_thread
 P = ParamSpec("P")
 S = TypeVar("S")
 T = TypeVar("T")
+
+_END = object()
+"""What next() returns at the end, because StopIteration cannot pass through a coroutine."""
 
 
 class _LoopWaker:
@@ -88,7 +91,7 @@ async def _settled(future: Reply[Any], timeout: float | None) -> None:
     seconds = FOREVER_SECONDS if timeout is None else min(timeout, FOREVER_SECONDS)
     timer = loop.call_later(seconds, _settle, settled)
     try:
-        if not future.done():  # Checked after `wake` is added, because a future that was settled before calls no waker.
+        if not future.outcomes:  # Only after `wake` is added, because a future settled before calls no waker.
             await settled
     finally:
         future.wakers.pop(wake, None)
@@ -100,37 +103,130 @@ def _settle(settled: "asyncio.Future[None]") -> None:
         settled.set_result(None)
 
 
+class _Worker(greenlet):
+    """The greenlet of one call. Each switch returns the future and timeout that the call waits for, or its result.
+
+    It switches back to its `parent`, so the task sets that before each switch. A task does not always run on the same
+    greenlet: an eager one begins on that of its creator.
+    """
+
+    def __init__(self, function: Callable[[], object]) -> None:
+        super().__init__(function)
+        self.context = copy_context()
+        self.context.run(YIELD_TO_LOOP.set, _yield_to_loop)
+        # A call that begins to acquire a lock puts its holding into ACQUIRING.
+        self.context.run(ACQUIRING.set, None)  # The copy may name the lock of an outer call, which started this task.
+        self.gr_context = self.context
+
+    def adopt(self) -> bool:
+        """Become a child of the running greenlet. Returns False on another thread, which cannot switch to this one."""
+        try:
+            self.parent = getcurrent()
+        except ValueError:
+            return False
+        return True
+
+
+def _yield_to_loop(future: Reply[Any], timeout: float | None) -> None:
+    """Switch back to the task. wait_for() calls this in place of sleeping."""
+    # No variable here refers to the worker or the loop, or a call that nothing awaits would never be collected.
+    if isinstance(getcurrent(), _Worker):
+        getcurrent().parent.switch((future, timeout))  # type: ignore[union-attr]
+    else:
+        future.sleep(timeout)  # A thread or task has only inherited the context of a worker.
+
+
 async def run_in_greenlet(function: Callable[[], T]) -> T:
     """Call a function, and let the event loop go on while it waits in futures.wait_for()."""
-    worker = greenlet(function)
-    loop_side = worker.parent
-    assert loop_side is not None
-    context = copy_context()
-    # wait_for() calls this function in place of sleeping. A waiting greenlet must not refer to the loop, or a task
-    # without other references would never be collected.
-    context.run(YIELD_TO_LOOP.set, lambda future, timeout: loop_side.switch((future, timeout)))
-    # A call that begins to acquire a lock puts its holding into ACQUIRING.
-    context.run(ACQUIRING.set, None)  # The copy may name the lock of an outer call, which started this task.
-    worker.gr_context = context
+    worker = _Worker(function)
     try:
-        # Each switch returns the future and the timeout that the function waits for, or at the end its result.
         found = worker.switch()
         while not worker.dead:
             try:
                 await _settled(*found)
             except BaseException as error:  # The task is cancelled, or its coroutine is closed.
-                if worker.parent is not getcurrent():
-                    raise  # The collector runs on another thread, which cannot switch to the greenlet.
+                if not worker.adopt():
+                    raise  # The collector runs on another thread.
                 found = worker.throw(error)  # The function gets the exception where it waits, and can clean up.
             else:
+                worker.parent = getcurrent()
                 found = worker.switch()
         return cast(T, found)
     except BaseException:
         # The caller will never get a lock that the function had begun to acquire, so nothing else would release it.
-        holding = context.get(ACQUIRING)
+        holding = worker.context.get(ACQUIRING)
         if holding is not None:
             holding.give_up()
         raise
+
+
+async def wait_despite_cancellation(wait: Callable[[], object]) -> None:
+    """Let a cancelled task wait until a function returns, which has to limit its own time.
+
+    The caller raises its cancellation afterwards. One shield will not do, because anyio cancels again at each `await`.
+    """
+    waiting = asyncio.create_task(run_in_greenlet(wait))
+    while not waiting.done():
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([waiting])  # Unlike `await waiting`, this passes no cancellation on.
+    waiting.result()
+
+
+class _AsyncItems(AsyncGenerator[T, None]):
+    """The items of an iterator whose steps wait. If a wait is cancelled, the next `anext()` goes on with that step.
+
+    An `async def` with `yield` will not do: a cancellation ends it, and it then looks as if it had no more items.
+    """
+
+    def __init__(self, begin: Callable[[], Iterator[T]]) -> None:
+        self._items = _lazily(begin)
+        # The step that has begun and not ended. If this object is dropped, greenlet raises GreenletExit in the step.
+        self._step: _Worker | None = None
+        self._found: Any = None  # What the last switch to the step has returned.
+        self._is_running = False
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """Pass inspect.isasyncgen(), by which frameworks recognise a stream."""
+        return AsyncGeneratorType
+
+    async def __anext__(self) -> T:
+        self._check_idle()
+        try:
+            self._is_running = True
+            if self._step is None or self._step.dead:
+                self._step = _Worker(partial(next, self._items, _END))
+                self._found = self._step.switch()
+            while not self._step.dead:
+                await _settled(*self._found)
+                self._step.parent = getcurrent()
+                self._found = self._step.switch()
+            if self._found is _END:
+                raise StopAsyncIteration
+            return cast(T, self._found)
+        finally:
+            self._is_running = False
+            del self  # A cancelled task keeps this frame in its traceback, which must not keep the step waiting.
+
+    async def asend(self, value: None) -> T:
+        """Return the next item."""
+        return await anext(self)
+
+    async def athrow(self, kind: Any, error: Any = None, traceback: object = None) -> NoReturn:
+        """End the iteration, and raise the exception. aclose() calls this."""
+        self._check_idle()
+        self._step = None
+        self._items = iter(())
+        raise kind if error is None else error
+
+    def _check_idle(self) -> None:
+        if self._is_running:
+            raise RuntimeError("asynchronous generator is already running")
+
+
+def _lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
+    """Yield the items of begin(), which is called in the first step because it may wait too."""
+    yield from begin()
 
 
 class AsyncWrapper(Generic[S]):
@@ -193,13 +289,10 @@ class AsyncIteration(Generic[S, P, T]):
         """Return a function whose asynchronous generator takes each step of the wrapped generator in a greenlet."""
 
         @wraps(self._method)
-        async def iterate(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
-            end = object()  # What next() returns at the end, because StopIteration cannot pass through a coroutine.
+        def iterate(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
             wrapped = wrapper._wrapped  # noqa: SLF001 - its own descriptor.
             method: Callable[P, Iterator[T]] = getattr(wrapped, self._method.__name__)
-            found = await run_in_greenlet(partial(method, *args, **kwargs))
-            while (item := await run_in_greenlet(partial(next, found, end))) is not end:
-                yield cast(T, item)
+            return _AsyncItems(partial(method, *args, **kwargs))
 
         return iterate
 

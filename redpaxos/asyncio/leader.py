@@ -15,7 +15,13 @@ from weakref import ref
 from msgspec import Struct
 
 from redpaxos import locks
-from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
+from redpaxos.asyncio.bridge import (
+    AsyncIteration,
+    AsyncMethod,
+    AsyncWrapper,
+    run_in_greenlet,
+    wait_despite_cancellation,
+)
 from redpaxos.asyncio.lock import Event
 from redpaxos.errors import RejectedError
 from redpaxos.kv import Condition, KeyValueStore
@@ -64,8 +70,11 @@ class Leader(AsyncWrapper[locks.Leader]):
         super().__init__(locks.Leader(store, name, self._run_work, holder))
         self._abandon = partial(self._wrapped.stop, timeout=0)  # Is called if the `async with` fails to begin.
         try:
+            campaign = self._loop.create_task(self._run(), name=f"redpaxos-lead-{name}")
+            # A task that is cancelled before its first step runs no line of _run().
+            campaign.add_done_callback(lambda _: self._wrapped._end())  # noqa: SLF001 - the leader that this wraps.
             # Only the loop keeps the task. So once the loop is closed, the task is collected and withdraws.
-            self._campaign = ref(self._loop.create_task(self._run(), name=f"redpaxos-lead-{name}"))
+            self._campaign = ref(campaign)
         except BaseException:
             self._abandon()  # The caller gets no object to stop it with.
             raise
@@ -89,7 +98,18 @@ class Leader(AsyncWrapper[locks.Leader]):
         if kind is GeneratorExit:  # A coroutine that is closed cannot wait.
             self._wrapped.stop(timeout=0)
             return
-        await self.stop()
+        try:
+            await self.stop()
+        except asyncio.CancelledError:
+            # What follows the `with` may close what the work needs, so the work gets as much time as after a loss.
+            grace_seconds = self._wrapped._grace_seconds  # noqa: SLF001 - the leader that this wraps.
+            await wait_despite_cancellation(partial(self._wrapped.stop, grace_seconds))
+            self._cancel_campaign()
+            raise
+        self._cancel_campaign()
+
+    def _cancel_campaign(self) -> None:
+        """End the campaign's task, which resigns only when the work has ended."""
         # If the cluster is away, the campaign's task is still waiting for an answer, and must not outlast the `with`.
         campaign = self._campaign()
         if campaign is not None:
@@ -105,6 +125,8 @@ class Leader(AsyncWrapper[locks.Leader]):
 
     async def _await_work(self, term: locks.Term) -> None:
         """Await the user's work for one term. SystemExit and its like become an ordinary failure of the work."""
+        # An eager task begins on the campaign's greenlet, where libraries with greenlets of their own would go astray.
+        await asyncio.sleep(0)
         try:
             await self._work(Term(term.token, term.guard, Event(term.stop)))
         except (Exception, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):  # These keep their meaning.

@@ -98,7 +98,8 @@ class Client:
     def close(self) -> None:
         """Close the client and its transport; idempotent. Any thread, signal handler or finalizer may call this.
 
-        - It first stops the client's leaders, and waits a limited time for unlocks that are under way.
+        - It first stops the client's leaders, and waits a limited time for their work and for unlocks that are under
+          way. If an exception ends the caller's wait, the closing goes on in that order.
         - Other requests under way end with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
         - In a forked process this does nothing, because the transport belongs to the parent.
         """

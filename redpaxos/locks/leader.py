@@ -13,6 +13,7 @@ import reprlib
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Self
 
 from msgspec import Struct
@@ -23,7 +24,7 @@ from redpaxos.locks.callers import Block, ends_block, enter_held
 from redpaxos.locks.claims import Claim, ClaimQueue, guard_for
 from redpaxos.locks.event import Event
 from redpaxos.locks.holding import Holding, log
-from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, Reply
 from redpaxos.rpc.sessions import SURE_PART
 from redpaxos.transport.threads import start_thread
 
@@ -78,7 +79,9 @@ class Leader:
         self._stopped = Event()  # Set by stop().
         self._ended = Event()  # Set when the campaign runs no more.
         self._thread: threading.Thread | None = None  # The campaign's own thread, if start() has made one.
-        self._client.before_close[self._stop_in_time] = None  # The client's close() calls the keys of this dict.
+        # A holder counts its lock as lost after SURE_PART of the `ttl`, and has the rest to stop.
+        self._grace_seconds = (1 - SURE_PART) * self._session.ttl
+        self._client.locks.campaigns[self._stop_in_time] = None  # A client that closes runs the keys of this dict.
 
     @property
     def is_leading(self) -> bool:
@@ -103,14 +106,10 @@ class Leader:
         """
         if self._client.is_forked:
             return True
-        self._stopped.set()
-        # The campaign sets `_term` before it looks at `_stopped`. So without a term, no work will start.
-        if (term := self._term) is None:
-            self._holding.give_up()
-            if self._holding.acquired_on is not None:  # acquire() has begun, so a campaign runs and will end.
-                self._ended.wait(_WITHDRAW_SECONDS if timeout is None else min(timeout, _WITHDRAW_SECONDS))
+        if not self._tell_to_stop():
+            seconds = self._withdraw_seconds()
+            self._ended.wait(seconds if timeout is None else min(timeout, seconds))
             return True
-        term.stop.set()
         if threading.current_thread() is self._thread:
             return False  # The work itself has called stop(), and cannot wait for its own end.
         return self._ended.wait(timeout)
@@ -149,10 +148,24 @@ class Leader:
                     if str(error) != reported and not self._stopped.is_set():
                         reported = str(error)
                         log.warning("cannot campaign for %r, and keeps trying: %s", self.name, reported)
-                # Pause before the next campaign, at most for the part of the `ttl` that a holder has for stopping.
-                self._stopped.wait(min(_PAUSE_SECONDS, (1 - SURE_PART) * self._session.ttl))
+                self._stopped.wait(min(_PAUSE_SECONDS, self._grace_seconds))
         finally:
             self._end()
+
+    def _tell_to_stop(self) -> bool:
+        """Tell the work to stop, or leave the queue, without waiting. Return whether work may still run."""
+        self._stopped.set()
+        # The campaign sets `_term` before it looks at `_stopped`. So without a term, no work will start.
+        if (term := self._term) is None:
+            self._holding.give_up()
+            return False
+        term.stop.set()
+        return True
+
+    def _withdraw_seconds(self) -> float:
+        """Return how long to wait for the end of a campaign that is stopped, and has no work."""
+        has_begun = self._holding.acquired_on is not None  # If acquire() has begun, a campaign runs and will end.
+        return _WITHDRAW_SECONDS if has_begun else 0.0
 
     def _abandon(self) -> None:
         """Stop without waiting. enter_held() calls this if an exception interrupts the beginning of a `with`."""
@@ -163,7 +176,7 @@ class Leader:
         if (term := self._term) is not None:
             term.stop.set()
         self._holding.give_up()
-        self._client.before_close.pop(self._stop_in_time, None)
+        self._client.locks.campaigns.pop(self._stop_in_time, None)
         self._ended.set()
 
     def _new_holding(self) -> Holding:
@@ -210,7 +223,14 @@ class Leader:
             holding.release(self._client.seconds(CLIENT_TIMEOUT))
         return is_finished
 
-    def _stop_in_time(self) -> None:
-        """Give the work as much time as after a loss, before the client closes."""
-        # A holder counts its lock as lost after SURE_PART of the `ttl`, and has the rest to stop.
-        self.stop((1 - SURE_PART) * self._session.ttl)
+    async def _stop_in_time(self, closer: threading.Thread) -> None:
+        """Stop the campaign, and give the work as much time as after a loss. This runs on the client's thread."""
+        is_working = self._tell_to_stop()
+        if closer is self._thread:
+            return  # The work itself closes the client, and cannot end before that is done.
+        seconds = self._grace_seconds if is_working else min(self._grace_seconds, self._withdraw_seconds())
+        loop = self._client.engine.loop
+        ended: Reply[None] = Reply()  # The loop can wait only for a reply that its own thread finishes.
+        self._ended.future.wakers[partial(self._client.post, ended.finish)] = None
+        if not self._ended.is_set():
+            await loop.wait(ended, loop.now + seconds)

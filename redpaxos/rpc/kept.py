@@ -4,11 +4,13 @@ A *claim* is the key in the cluster that holds or waits for a lock, a permit, a 
 redpaxos/locks/. A *removal* is the task that deletes a claim after its caller has given it up.
 """
 
+from collections.abc import Callable
+from threading import Thread
 from typing import Any, NamedTuple, Protocol
 from weakref import WeakValueDictionary
 
 from redpaxos.rpc.futures import Reply
-from redpaxos.rpc.loop import Loop
+from redpaxos.rpc.loop import Loop, Work
 
 
 class Kept(Protocol):
@@ -41,6 +43,8 @@ class ClientLocks:
         # Callers use these two. The first has the acquisitions that the reentrant objects of each lock share.
         self.reentrant_tables: WeakValueDictionary[Any, Any] = WeakValueDictionary()
         self.has_advised = False  # Whether a warning has explained the `timeout` of acquire().
+        # Each campaign for leadership puts a coroutine function here, which stops its work and waits a while for that.
+        self.campaigns: dict[Callable[[Thread], Work[None]], None] = {}
 
     async def finish_removals(self, prefix: str = "", deadline: float | None = None) -> bool:
         """Wait for the removals with this prefix that are under way now, and return whether these have all ended.
@@ -52,8 +56,15 @@ class ClientLocks:
             await self._loop.wait(reply, removal.lingers_until if deadline is None else deadline)
         return all(reply.done() for reply in present)
 
-    async def prepare_close(self) -> None:
-        """Tell all holders that their claims are lost, because the client closes, and wait for the removals."""
+    async def prepare_close(self, closer: Thread) -> None:
+        """Stop the leaders' work, then tell all holders that their claims are lost, and wait for the removals.
+
+        `closer` is the thread that closes the client.
+        """
+        # All campaigns are stopped before the first is waited for, so that their times run together.
+        stopping = [self._loop.start(stop(closer)) for stop in self.campaigns.copy()]
+        for stopped in stopping:
+            await self._loop.wait(stopped)
         for kept in list(self.kept):
             kept.set()
         await self.finish_removals()

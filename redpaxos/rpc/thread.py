@@ -11,6 +11,7 @@ import atexit
 import os
 import secrets
 import sys
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -79,7 +80,6 @@ class ClientThread:
         self._transport = transport
         self._process = os.getpid()
 
-        self.before_close: dict[Callable[[], object], None] = {}  # close() calls these first, on its caller's thread.
         self.is_closing = False  # From the request to close on.
         self.is_closed = False  # Once the client waits for its unlocks no more.
         self._has_begun_end = False  # Keeps end() from running twice, since its own passes call it.
@@ -249,23 +249,23 @@ class ClientThread:
             self.run(self.engine.leaders.require_release, release, what, timeout, leaving)
 
     def close(self) -> None:
-        """Close the client and its transport, and wait for that where waiting is possible."""
+        """Close the client and its transport, and wait for that where waiting is possible.
+
+        The client's thread takes all the steps, so they keep their order even if the caller stops waiting.
+        """
         if self.is_forked:
             return
-        try:
-            for prepare in self.before_close.copy():
-                prepare()
-        finally:
-            self.close_soon()
+        self.close_soon()
         has_ended = wait_for(self._ended)
         may_block = can_wait() and YIELD_TO_LOOP.get() is None  # A join would stall the caller's event loop.
         if has_ended and may_block:
             self._thread.join()  # The thread has nothing left to do but close its sockets.
 
     def close_soon(self) -> None:
-        """Have the client's thread close the client, after the unlocks that are under way."""
-        self.is_closing = True
-        self.start(Reply(), self._close)  # Nothing waits for this reply; close() waits for `_ended`.
+        """Have the client's thread close the client, after its leaders' work and the unlocks that are under way."""
+        # Nothing waits for this reply; close() waits for `_ended`.
+        self.start(Reply(), self._close, threading.current_thread())
+        self.is_closing = True  # Only now, so that no exception can leave a client that is closing for ever.
 
     # ---- on the client's thread --------------------------------------------------------------------------------------
 
@@ -339,9 +339,10 @@ class ClientThread:
                 if reply is not None:
                     reply.finish(error=NotDoneError(CLOSED))
 
-    async def _close(self) -> None:
-        """Tell the holders that their locks are lost, wait for the unlocks under way, and have the client ended."""
-        await self.locks.prepare_close()
+    async def _close(self, closer: threading.Thread) -> None:
+        """Let the leaders and holders end, and then have the client ended. `closer` has asked for that."""
+        self.is_closing = True
+        await self.locks.prepare_close(closer)
         self.is_closed = True  # The present pass then calls end().
 
 

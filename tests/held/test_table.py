@@ -1,8 +1,9 @@
-"""Every thing that can be held (things.py) meets every way in which programs go (ways.py, program.py).
+"""Every thing that can be held (things.py) meets every way in which programs go (ways.py, frameworks.py, program.py).
 
 Each cell asserts the same: no two callers had one token, the thing is free again, and the client still works.
 """
 
+import asyncio
 import gc
 import json
 import os
@@ -13,7 +14,7 @@ from functools import cache
 
 import pytest
 
-from tests.held import program, ways
+from tests.held import frameworks, program, ways
 from tests.held.things import ROWS, Party, Tokens
 from tests.held.ways import Cell
 from tests.integration.cluster import eventually
@@ -29,7 +30,15 @@ WAYS = {
     ways.cancelled_while_waiting: lambda row: row.is_async and row.kind is not Party,
     ways.stopped_loop: lambda row: row.is_async and row.kind.WAITS,
     ways.interrupted: lambda row: True,
+    frameworks.cancelled_by_anyio: lambda row: row.is_async,
+    frameworks.on_changing_greenlets: lambda row: row.is_async,
+    frameworks.on_uvloop: lambda row: row.is_async,
+    frameworks.time_limit_while_holding: lambda row: not row.is_async,
+    frameworks.time_limit_while_waiting: lambda row: not row.is_async and row.kind is not Party,
 }
+# Python has eager tasks from 3.12 on. `on_changing_greenlets` does to a task what they do, on every version.
+if hasattr(asyncio, "eager_task_factory"):
+    WAYS[frameworks.in_eager_tasks] = lambda row: row.is_async
 
 
 @pytest.mark.parametrize(
@@ -44,6 +53,7 @@ WAYS = {
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # Ctrl-C has come between.
 def test_in_a_running_program(clients, loop, monkeypatch, way, row):
     monkeypatch.setattr("redpaxos.locks.holding._PROMPT_SECONDS", 0.05)
+    monkeypatch.setattr("redpaxos.rpc.futures._SLICE_SECONDS", 0.05)
     client, observer = clients
     cell = Cell(row.make(client, way.__name__), Tokens(), loop, observer)
     way(cell)

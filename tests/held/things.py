@@ -8,7 +8,7 @@ import asyncio
 import inspect
 import types
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ from redpaxos import RedpaxosError
 from redpaxos.once import current_token, once
 from redpaxos.redis.asyncio.lock import Lock as AsyncDropIn
 from redpaxos.redis.lock import Lock as DropIn
+from redpaxos.rpc.futures import InterruptibleFuture
 
 LONG_SECONDS = 600
 """A ttl that no test outlasts: what is free was released."""
@@ -139,8 +140,11 @@ class Leader(Thing):
     WAITS = False
     IS_MADE_HELD = True
 
+    async def clean_up(self):
+        """Run when the work in a task is cancelled. A way may replace this."""
+
     async def open(self):
-        began = asyncio.Future() if self.is_async else Future()
+        began = asyncio.Future() if self.is_async else InterruptibleFuture()
 
         def work(term):
             began.set_result(term)
@@ -148,7 +152,12 @@ class Leader(Thing):
 
         async def work_in_a_task(term):
             began.set_result(term)
-            await term.stop.wait()
+            try:
+                await term.stop.wait()
+                await asyncio.Future()  # The cancellation follows `stop`.
+            except asyncio.CancelledError:
+                await self.clean_up()
+                raise
 
         leader = self.cluster.lead(self.name, work_in_a_task if self.is_async else work, ttl=self.ttl)
         leader.began = began

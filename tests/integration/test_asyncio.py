@@ -4,6 +4,7 @@ cancelled tasks.
 
 import asyncio
 import gc
+import math
 import subprocess
 import sys
 import threading
@@ -252,6 +253,51 @@ def test_a_watch_waits_for_changes_while_others_make_them(redpaxos_cluster: Clie
         await client.kv.put("stock/42", b"7")
         assert await following == Change(1, "stock/42", b"7")
 
+    run(redpaxos_cluster, body)
+
+
+def test_a_watch_whose_wait_has_timed_out_goes_on_and_misses_nothing(redpaxos_cluster: Client) -> None:
+    async def body(client: redpaxos.asyncio.Client) -> None:
+        watch = client.kv.watch("stock/", from_revision=1)
+        for number in range(3):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(watch), 0.01)
+            await client.kv.put(f"stock/{number}", b"7")
+            assert (await anext(watch)).key == f"stock/{number}"
+
+    run(redpaxos_cluster, body)
+
+
+@pytest.mark.parametrize("ending", ["closed", "dropped"])
+def test_an_iteration_that_ends_after_a_cancelled_wait_ends_its_request(
+    redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    waits, has_ended = threading.Event(), threading.Event()
+
+    async def await_change(*_: object) -> None:
+        waits.set()
+        try:
+            await thread_of(redpaxos_cluster).engine.loop.sleep(math.inf)
+        finally:
+            has_ended.set()
+
+    async def body(client: redpaxos.asyncio.Client) -> None:
+        leaders = client.observe("job")
+        assert await anext(leaders) is None
+        waiting = asyncio.ensure_future(anext(leaders))
+        assert await asyncio.to_thread(waits.wait, 20)
+        with pytest.raises(RuntimeError, match="already running"):
+            await anext(leaders)
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        if ending == "closed":
+            await leaders.aclose()
+            assert [leader async for leader in leaders] == []
+        else:
+            del leaders
+        assert has_ended.wait(20)
+
+    monkeypatch.setattr("redpaxos.locks.claims.await_change", await_change)
     run(redpaxos_cluster, body)
 
 

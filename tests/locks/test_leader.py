@@ -4,11 +4,12 @@ import asyncio
 import threading
 from queue import SimpleQueue
 
+import anyio
 import pytest
 
 import redpaxos.asyncio
 from redpaxos import RejectedError
-from redpaxos.client import Client
+from redpaxos.client import Client, thread_of
 from redpaxos.transport.memory import MemoryTransport
 from tests.integration.cluster import eventually
 
@@ -211,3 +212,109 @@ def test_a_campaign_that_is_cancelled_twice_resigns_only_when_its_work_has_ended
     with Client(MemoryTransport(hub), "test") as client:
         cluster = redpaxos.asyncio.Client(client)
         asyncio.run(main())
+
+
+class SlowToEnd:
+    """Work for asyncio that goes on after its cancellation until it `may_end`, and then writes under its term."""
+
+    def __init__(self, cluster):
+        self._cluster = cluster
+        self.began, self.cleans_up, self.may_end = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.still_led = None
+
+    async def __call__(self, term):
+        self.began.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self.cleans_up.set()
+            await self.may_end.wait()
+            self.still_led = (await self._cluster.kv.txn([term.guard], [])).succeeded
+
+
+@pytest.fixture
+def for_tasks(hub):
+    """Return a client for asyncio."""
+    with Client(MemoryTransport(hub), "test") as client:
+        yield redpaxos.asyncio.Client(client)
+
+
+def test_a_close_that_is_cancelled_goes_on_and_keeps_the_lock_until_the_work_has_ended(for_tasks):
+    async def main():
+        work = SlowToEnd(for_tasks)
+        leader = for_tasks.lead("cancelled close", work, ttl=600)
+        await work.began.wait()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(for_tasks.close(), 0.02)
+        await work.cleans_up.wait()
+        assert await for_tasks.lock("cancelled close").locked()
+        other = for_tasks.lock("another")
+        assert await other.acquire()
+        work.may_end.set()
+        assert await leader.wait(60)
+        assert work.still_led
+        assert await other.lost.wait(60)  # The client has closed by itself.
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("block", ["client", "leader"])
+def test_a_with_that_is_cancelled_again_and_again_waits_for_the_work(for_tasks, block):
+    async def serve(work):
+        leader = for_tasks.lead(f"again {block}", work, ttl=600)
+        async with for_tasks if block == "client" else leader:
+            await asyncio.Event().wait()
+
+    async def main():
+        work = SlowToEnd(for_tasks)
+        serving = asyncio.create_task(serve(work))
+        await work.began.wait()
+        serving.cancel()
+        await work.cleans_up.wait()
+        for _ in range(3):
+            assert serving.cancel()
+            assert await for_tasks.lock(f"again {block}").locked()
+        work.may_end.set()
+        await asyncio.wait([serving])
+        assert (serving.cancelled(), work.still_led) == (True, True)
+
+    asyncio.run(main())
+
+
+def test_work_that_does_not_end_delays_a_cancelled_with_and_a_close_only_for_a_while(for_tasks):
+    async def main():
+        work = SlowToEnd(for_tasks)
+        with anyio.CancelScope() as scope:
+            async with for_tasks, for_tasks.lead("stuck", work, ttl=TTL):
+                await work.began.wait()
+                scope.cancel()
+        assert (scope.cancelled_caught, work.cleans_up.is_set(), work.still_led) == (True, True, None)
+
+    asyncio.run(main())
+
+
+def test_a_campaign_that_ends_before_its_task_has_begun_has_ended(for_tasks):
+    async def main():
+        async with for_tasks.lead("brief", SlowToEnd(for_tasks)) as leader:
+            pass
+        assert await leader.wait(20)
+
+    asyncio.run(main())
+
+
+def test_a_close_whose_caller_cannot_wait_keeps_the_locks_of_all_leaders_until_their_work_has_ended(hub):
+    works = Works(None)
+    works.may_end.clear()
+    with Client(MemoryTransport(hub), "test") as client:
+        leaders = [client.lead(f"unwaited {name}", works.until_stopped(name), ttl=600) for name in "ab"]
+        works.next(2)
+        thread_of(client).post(client.close)  # As a finalizer does that the collector runs on the client's thread.
+        assert all(term.stop.wait(60) for term in works.terms)
+        assert all(client.kv.txn([term.guard], []).succeeded for term in works.terms)
+        works.may_end.set()
+        assert all(leader.wait(60) for leader in leaders)
+
+
+def test_work_that_closes_its_client_does_not_wait_for_itself(hub):
+    client = Client(MemoryTransport(hub), "test")
+    assert client.lead("closing", lambda term: client.close(), ttl=600).wait(60)
