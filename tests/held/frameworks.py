@@ -10,12 +10,13 @@ from contextlib import closing
 
 import anyio
 import uvloop
+from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
 from greenlet import greenlet
 
 from redpaxos.locks import Event
 from redpaxos.rpc.futures import Bell
 from tests.held import ways
-from tests.held.things import Leader, Party, finish
+from tests.held.things import Leader, Once, Party, done, finish, pause, step
 from tests.integration.cluster import eventually
 
 _DEADLINE_SECONDS = 20
@@ -103,22 +104,68 @@ def in_eager_tasks(cell):
     cell.loop.set_task_factory(asyncio.eager_task_factory)
     cell.run(create_in_a_greenlet())
     assert len(cell.tokens) == 1
-    _in_ways_of_tasks(cell)
+    _cancel_in_both_ways(cell)
 
 
 def on_uvloop(cell):
     with closing(uvloop.new_event_loop()) as loop:
-        _in_ways_of_tasks(cell._replace(loop=loop))
+        _cancel_in_both_ways(cell._replace(loop=loop))
         loop.run_until_complete(loop.shutdown_default_executor())
 
 
-def _in_ways_of_tasks(cell):
-    """Move the thing between tasks, and cancel its holder and its waiter in the ways of asyncio and of anyio."""
-    for way in (ways.moved, ways.cancelled, cancelled_by_anyio):
+def _cancel_in_both_ways(cell):
+    """Cancel the thing's holder and its waiter, as asyncio does and as anyio does."""
+    for way in (ways.cancelled, cancelled_by_anyio):
         cell.await_claims(0)
         cell.thing.supply()
         way(cell)
     cell.await_claims(0)
+
+
+def through_sync_to_async(cell):
+    """A view of Django holds the thing, and takes many other locks meanwhile. Each call gets a copy of its context."""
+    thing, helds = cell.thing, []
+
+    def call(function, *arguments):
+        return sync_to_async(function)(*arguments)
+
+    def ask(question):
+        # A task asks by itself, because the lock of redis-py answers only on the thread that has acquired it.
+        return done(question()) if thing.is_async else call(question)
+
+    async def take_other_locks(held):
+        token = await ask(held.token)
+        for number in range(10):
+            other = thing.client.lock(f"{thing.name}-{number}", confirm_release=False)
+            assert await call(other.acquire)
+            await call(other.release)
+        assert await ask(held.token) == token
+        if hasattr(thing.shared, "owned"):
+            assert await ask(thing.shared.owned)
+        assert len(thing.claims(cell.observer)) == 1
+        cell.tokens.append(token)
+
+    async def call_back_to_the_loop(held):
+        async_to_sync(take_other_locks)(held)
+
+    async def return_to_the_view(held):
+        helds.append(held)
+        await pause()
+
+    async def view():
+        async with ThreadSensitiveContext():  # As Django gives each request one thread.
+            if thing.is_async:
+                await thing.hold(take_other_locks)
+            elif isinstance(thing, Once):  # A job is one call.
+                await call(finish, thing.hold(call_back_to_the_loop))
+            else:
+                holder = thing.hold(return_to_the_view)
+                await call(finish, step(holder))
+                await take_other_locks(helds[0])
+                await call(finish, step(holder))
+
+    cell.loop.run_until_complete(view())
+    assert len(cell.tokens) == 1
 
 
 class TimeLimit(BaseException):

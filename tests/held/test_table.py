@@ -33,6 +33,7 @@ WAYS = {
     frameworks.cancelled_by_anyio: lambda row: row.is_async,
     frameworks.on_changing_greenlets: lambda row: row.is_async,
     frameworks.on_uvloop: lambda row: row.is_async,
+    frameworks.through_sync_to_async: lambda row: True,
     frameworks.time_limit_while_holding: lambda row: not row.is_async,
     frameworks.time_limit_while_waiting: lambda row: not row.is_async and row.kind is not Party,
 }
