@@ -27,7 +27,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.lineage import Lineage
 from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers
-from redpaxos.paxos.messages.codec import AskOriginal, Envelope
+from redpaxos.paxos.messages.codec import AskOriginal, Envelope, Letter
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import AskReport
 from redpaxos.paxos.storage.cluster_id import UNREAD_ID
@@ -86,6 +86,8 @@ class FrameChecks:
         self._outbox.records += self._peers.check_envelope(channel, envelope)
         if not self.loopback.is_heard:
             self.check_loopback(channel, envelope.source)
+        if envelope.source == self._node and not envelope.cluster_id:
+            self._prove_id(envelope)
         # The check above may have learned of the cluster's turn, and then the lineage has to see this frame.
         if not self._lineage.has_turned:
             self._lineage_driver.start_if_turned()
@@ -98,6 +100,15 @@ class FrameChecks:
             return False
         self._note_known_sender(channel, envelope)
         return True
+
+    def _prove_id(self, envelope: Envelope) -> None:
+        """Answer the node's other actor, which lacks the cluster's id, if it asks for a proof (joining/id_proof.py).
+
+        Any frame of this actor is such a proof. So it sends its short test message, and no report.
+        """
+        is_asked = Letter(LOG, AskReport()) in envelope.letters
+        if is_asked and self._context.cluster_id.known:
+            self._outbox.sends.append((LOG, Send(self._node, AskReport())))
 
     def is_fresh(self, channel: str, envelope: Envelope) -> bool:
         """Note the frame's number, and return False for a duplicate."""

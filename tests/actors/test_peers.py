@@ -367,3 +367,18 @@ def test_messages_that_only_nodes_may_send_are_rejected_from_clients(
     stage = Stage(kind)
     stage.play("c1", message, store="", target="everyone")
     assert (stage.refused, stage.writes, stage.said) == ({"forged": 1}, [], [])
+
+
+@pytest.mark.parametrize(("asker_has_id", "answer_count"), [(False, 1), (True, 0)])
+def test_the_acceptor_tells_the_clusters_id_to_the_actor_beside_it_that_asks_for_it(asker_has_id, answer_count):
+    cluster_id = "0123456789abcdef"
+    stage = Stage()
+    stage.wiring.context.cluster_id.adopt(cluster_id)
+    question = Envelope("demo", "n1", "log", "log-of-n1", 1, 1, (Letter(LOG, AskReport()),), FINGERPRINT)
+    question = replace(question, cluster_id=cluster_id if asker_has_id else "")
+    channel = CHANNELS.outgoing("n1", "n1")
+    stage.put_frame(channel, CODEC.encode(question))
+    stage.drain()
+    published = [frame for act, frame in stage.journal if act == "publish"]
+    answers = [CODEC.decode(payload) for to, payload in published if to == channel]
+    assert [answer.cluster_id for answer in answers] == [cluster_id] * answer_count
