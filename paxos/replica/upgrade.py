@@ -27,6 +27,8 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
+from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE
+from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Deposed, Elected, Expired, IdDrawn, Propose, Upgraded
 from redpaxos.paxos.messages.wire import AskReport, FindLeader
 from redpaxos.paxos.storage.cluster_id import FOUNDER, ID_RELEASE, draw_cluster_id
@@ -56,6 +58,7 @@ class ClusterUpgrade:
     handles = get_args(UpgradeMessage)
 
     def __init__(self, context: NodeContext, next_slot: Callable[[], int], store_reader: StoreReader) -> None:
+        self._node = context.node
         self._cluster_id = context.cluster_id
         self._identity = store_reader.identity
         # Only a store that a node of ID_RELEASE or later has made may found a cluster. Any other may belong to an older
@@ -235,7 +238,18 @@ class ClusterUpgrade:
         if present < ID_RELEASE <= lowest and self._next_slot() == 0:
             # The id's decision turns the cluster, and leaves slot 0 to the first value.
             return self._draw(lowest)
-        return sending_local(Propose((Upgrade(lowest),))) if self._may_take_slot() else NOTHING
+        if not self._may_take_slot():
+            return NOTHING
+        gets_quota = lowest >= QUOTA_RELEASE and self._has_missed_founding()
+        return sending_local(Propose((Upgrade(lowest, DEFAULT_QUOTA_BYTES if gets_quota else 0),)))
+
+    def _has_missed_founding(self) -> bool:
+        """Return whether the cluster is new, and only turns through its log because commands went ahead of its id.
+
+        In an older cluster that has never turned, the stores of the first members are too old to found one.
+        """
+        is_first_member = self._quorum.number == 0 and self._node in self._members
+        return self._releases.cluster == 1 and is_first_member and self._may_found
 
     def _members_offer_more(self) -> bool:
         """Return whether every member that stays offers a later release than the cluster runs as."""

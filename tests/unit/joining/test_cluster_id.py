@@ -15,6 +15,7 @@ from redpaxos.paxos.joining.admission import LISTEN, REGISTER_STORE, Admission
 from redpaxos.paxos.joining.changes import objection
 from redpaxos.paxos.joining.facts import ADMITTED, StoreFacts
 from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers
+from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.membership import first_members
 from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.lineage import Marks
@@ -134,6 +135,21 @@ def test_the_leader_that_founded_a_cluster_turns_it_later_but_leaves_slot_0_to_c
     assert leader.beats(50, LATEST) == NOTHING
     leader.role.handle("client-1", FindLeader(RELEASE))
     assert leader.beats(4, LATEST) == ASKS + sending_local(Propose((Upgrade(RELEASE),)))
+
+
+@pytest.mark.parametrize(
+    ("boot_count", "members", "offers", "upgrade"),
+    [
+        (1, ("p1", "a2", "a3"), LATEST, Upgrade(RELEASE, DEFAULT_QUOTA_BYTES)),
+        (1, ("p1", "a2", "a3"), NEW, Upgrade(4)),
+        (2, ("p1", "a2", "a3"), LATEST, Upgrade(RELEASE)),
+        (1, MEMBERS, LATEST, Upgrade(RELEASE)),
+    ],
+    ids=["new cluster", "beside release 4", "older cluster", "new node that is no member"],
+)
+def test_a_new_cluster_that_was_written_to_before_its_founding_gets_the_quota(boot_count, members, offers, upgrade):
+    leader = Leader(next_slot=1, boot_count=boot_count, members=members)
+    assert leader.beats(4, offers | {"p1": RELEASE}) == ASKS + sending_local(Propose((upgrade,)))
 
 
 def test_each_opening_of_each_store_draws_another_id():
