@@ -4,6 +4,7 @@ A removed value stays in three places: the history of changes, the last snapshot
 restart loads all three, and further writes would replace them only slowly. So once the state has shrunk well below its
 peak, the leader proposes a `Compact`. Each replica then shortens its history, saves a snapshot, and truncates the log
 up to that slot (truncation.py). A state that only changes, as a queue does, keeps its whole history.
+Watches can read the compacted changes until their node restarts (paxos/machines/kv/history.py).
 
 The leader alone judges sizes and times, and the action carries the outcome. So the numbers below may change freely.
 """
@@ -26,7 +27,7 @@ CompactionMessage = Elected | Deposed | Expired | Heartbeat
 # The state has shrunk if it has lost this share of its peak, and these bytes. So a snapshot is worth its cost.
 _LOST_SHARE = 0.25
 _LOST_BYTES = 8 * 1024 * 1024
-# Watches have so long to read the removal, and all changes before it.
+# The leader waits so long, so that one compaction covers a removal of many steps.
 _WAIT_MILLISECONDS = 5000
 # The leader proposes again after so long, since one action may not finish the work.
 _REPEAT_MILLISECONDS = 500

@@ -5,6 +5,9 @@ concerns.
 
 A *waiter* is a function that answers a question, or returns b"" while there is nothing to say. A `Watch` is one. To
 *rouse* it is to have it called again.
+
+A *compaction* shortens the history, so that snapshots become small (paxos/replica/compaction.py). The replica still
+holds the *compacted* changes in memory, for watches alone. They are no part of its state, and a restart loses them.
 """
 
 from bisect import bisect_left, bisect_right
@@ -38,6 +41,8 @@ class History:
         # The given limits, down to which changes are dropped.
         self._count = most_count
         self._bytes = most_bytes
+        # The compacted changes, which end directly before `start`.
+        self._compacted: History | None = None
 
     @property
     def revision(self) -> int:
@@ -46,7 +51,7 @@ class History:
 
     def restore(self, start: int, changes: Iterable[Item | Change]) -> None:
         """Replace the history by these changes, of which the first has at least the revision `start`."""
-        self.start = start
+        self._start_at(start)
         self.changes = list(changes)
         self.kept_bytes = sum(map(change_bytes, self.changes))
 
@@ -89,7 +94,7 @@ class History:
             first = max(first, end - self._count, min(first_by_bytes, end - 1))
         # Some of these deletions were dropped, so the history no longer has all changes of their revision.
         if first:
-            self.start = revision + 1
+            self._start_at(revision + 1)
         self.changes += map(Change, repeat(revision), keys[first:], repeat(None))
         self.kept_bytes += bytes_before(len(keys)) - bytes_before(first)
 
@@ -117,12 +122,27 @@ class History:
             self.kept_bytes -= change_bytes(self.changes[dropped])
             dropped += 1
         if dropped:
-            self.start = self.changes[dropped - 1].revision + 1
+            self._start_at(self.changes[dropped - 1].revision + 1)
             del self.changes[:dropped]
 
+    def _start_at(self, revision: int) -> None:
+        """Move the start. The compacted changes go, because a watch would miss those between them and the start."""
+        self.start = revision
+        self._compacted = None
+
     def forget_before(self, revision: int) -> None:
-        """Drop the changes below this revision, even the last one."""
-        self._forget_beyond(len(self.changes) - self._place(revision), self.kept_bytes, least_count=0)
+        """Compact the changes below this revision, even the last one."""
+        count = self._place(revision)
+        if not count:
+            return
+        compacted = History(self._count, self._bytes)
+        if self._compacted is None:
+            compacted.restore(self.start, self.changes[:count])
+        else:
+            compacted.restore(self._compacted.start, self._compacted.changes + self.changes[:count])
+            compacted.forget_oldest()
+        self._forget_beyond(len(self.changes) - count, self.kept_bytes, least_count=0)
+        self._compacted = compacted
 
     def start_for(self, kept_bytes: int) -> int:
         """Return the first revision from which the changes take no more than this."""
@@ -140,7 +160,7 @@ class History:
         """Return a page of changes."""
         first = question.first_revision
         if first < self.start:
-            return Changed((), first, question.skip, lost=True)
+            return self._compacted_page(question)
         start = self._place(first)
         # Only changes of the first revision are skipped.
         if start < len(self.changes) and self.changes[start].revision == first:
@@ -160,6 +180,16 @@ class History:
         # The watch may have read a part of a revision at another replica. If this replica has not executed it yet, the
         # position stays.
         return Changed(tuple(found), max(self.revision + 1, first), question.skip if first > self.revision else 0)
+
+    def _compacted_page(self, question: Changes) -> Changed:
+        """Return a page for a question that begins before the start."""
+        if self._compacted is None:
+            return Changed((), question.first_revision, question.skip, lost=True)
+        page = self._compacted.page(question)
+        if page.changes or page.lost:
+            return page
+        # An empty page would say that there are no later changes either.
+        return self.page(Changes(question.prefix, self.start, 0, question.limit))
 
     def _place(self, revision: int) -> int:
         """Return the index of the first change from this revision on."""

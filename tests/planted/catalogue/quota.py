@@ -1,4 +1,4 @@
-"""Mistakes with the quota."""
+"""Mistakes with the quota, and with the compaction after a large removal."""
 
 from tests.planted.planting import Mistake
 
@@ -28,5 +28,13 @@ MISTAKES = (
         "False",
         "all replicas reject the same writes",
         STORE + "test_puts_that_are_executed_together_stop_at_the_quota",
+    ),
+    Mistake(
+        "a watch leaps from compacted changes over dropped ones",
+        "History._start_at",
+        "self._compacted = None",
+        "pass",
+        "a watch misses no change",
+        "tests/unit/replica/test_compaction.py::test_a_watch_does_not_leap_from_compacted_changes_over_dropped_ones",
     ),
 )

@@ -12,6 +12,7 @@ from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv import lifetimes
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changed, Changes, Delete, Expiring, Put, encode
+from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import HEARTBEAT, Expired, Propose, StartCampaign, StepDown
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.messages.wire import Echo, Prepare, Promise
@@ -90,7 +91,24 @@ class Leader(Node):
             self.hear(SnapshotSaved(self.replica.next_slot, 0), "a1")
 
     def watch_from(self, revision):
-        return msgspec.msgpack.decode(self.kv.query(encode(Changes("", revision))), type=Changed)
+        """Return what a watch would get from a node that has started from a snapshot of this moment."""
+        restarted = KeyValue()
+        restarted.restore(self.kv.snapshot())
+        return page_of(restarted, Changes("", revision))
+
+
+def page_of(store, question):
+    return msgspec.msgpack.decode(store.query(encode(question)), type=Changed)
+
+
+def watched_keys(store, first_revision, prefix=""):
+    """Return the keys of all changes that a watch gets in pages of two, or None if it has lost some."""
+    keys = []
+    page = page_of(store, Changes(prefix, first_revision, 0, 2))
+    while page.changes:
+        keys += [change.key for change in page.changes]
+        page = page_of(store, Changes(prefix, page.next_revision, page.next_skip, 2))
+    return None if page.lost else keys
 
 
 @pytest.mark.parametrize(
@@ -117,7 +135,41 @@ def test_an_idle_node_soon_has_removed_values_in_neither_snapshot_nor_log(write,
     assert (node.replica.next_slot, node.kv.digest()) == (slot, digest)
 
 
-def test_a_watch_has_five_seconds_to_read_what_came_before_and_later_changes_stay():
+def test_a_slow_watch_misses_nothing_at_a_node_that_has_not_restarted():
+    node = Leader()
+    node.execute(Delete("key/", prefix=True))
+    node.idle(20)
+    node.execute(Put("later", VALUE))
+    assert node.watch_from(1).lost
+    assert watched_keys(node.kv, 1) == [*KEYS, *KEYS, "later"]
+    assert watched_keys(node.kv, 1, "later") == ["later"]
+
+
+def store_that_compacts_after_each_put():
+    store = KeyValue(history_count=10)
+    for key in KEYS[:30]:
+        store.execute(encode(Put(key, b"")))
+        store.compact(store.revision + 1)
+    return store
+
+
+def test_compacted_changes_have_the_limits_of_the_history():
+    store = store_that_compacts_after_each_put()
+    assert watched_keys(store, 21) == KEYS[20:30]
+    assert watched_keys(store, 20) is None
+
+
+@pytest.mark.parametrize(
+    "commands", [[Put("more", b"")] * 13, [Delete("key/", prefix=True)]], ids=["writes", "one large removal"]
+)
+def test_a_watch_does_not_leap_from_compacted_changes_over_dropped_ones(commands):
+    store = store_that_compacts_after_each_put()
+    for command in commands:
+        store.execute(encode(command))
+    assert page_of(store, Changes("", 30)).lost
+
+
+def test_a_snapshot_has_the_history_for_five_seconds_and_later_changes_stay():
     node = Leader()
     node.execute(Delete("key/", prefix=True))
     node.idle(4)
