@@ -70,6 +70,7 @@ from redpaxos.rpc.kv_messages import (
     expect,
     is_ephemeral,
     needed_release,
+    returns_values,
     with_kept_ttl,
     with_ttl,
 )
@@ -422,8 +423,8 @@ class KeyValueStore(AdvisesOnNames):
         - It begins at `from_revision`, or with the first change after the call.
         - It waits for further changes, for ever or until there was none for `timeout` seconds.
 
-        Raises HistoryLostError if changes from that revision on are no longer kept. Raises NotDoneError if the cluster
-        does not answer when the time is over, up to three seconds later.
+        Raises HistoryLostError if changes that it may have missed are no longer kept. Raises NotDoneError if the
+        cluster does not answer when the time is over, up to three seconds later.
         """
         key = checked_key(prefix)
         check_type("from_revision", from_revision, int | None)
@@ -477,7 +478,9 @@ class KeyValueStore(AdvisesOnNames):
         # From that release on, the cluster has every command.
         if self.session.thread.engine.connection.release < KEEP_RELEASE:
             seconds = self._await_release(command, seconds)
-        self.session.submit(PendingOperation(KEY_VALUE, body, decode_answer, reply, seconds, is_ephemeral(command)))
+        pending = PendingOperation(KEY_VALUE, body, decode_answer, reply, seconds, is_ephemeral(command))
+        pending.returns_values = returns_values(command)
+        self.session.submit(pending)
         return reply
 
     def _await_release(self, command: KeyValueCommand, seconds: float) -> float:

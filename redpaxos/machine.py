@@ -57,6 +57,7 @@ class MachineClient:
         thread = self._session.thread
         # The machine may hold something that lasts as long as the session.
         pending = PendingOperation(self._name, _bytes(command), timeout=thread.seconds(timeout), is_ephemeral=True)
+        pending.returns_values = True
         self._session.submit(pending)
         return cast(bytes, thread.result_of(pending.reply))
 

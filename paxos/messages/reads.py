@@ -4,6 +4,9 @@ from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot, NodeName, Slot
 
+ROOM_RELEASE = 5
+"""From this release on, nodes heed the `room_bytes` of a read."""
+
 
 class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
     """The client asks a node for a machine's answer to a question.
@@ -12,6 +15,7 @@ class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
     - Otherwise the node answers once it has executed every slot below `from_slot`.
     - With `waits`, it answers once the machine has something to say. A question that is repeated under the same number
       waits once.
+    - The client has room for an answer of `room_bytes`, or of any size if that is 0.
     """
 
     number: Slot
@@ -20,13 +24,15 @@ class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
     linearizable: bool
     waits: bool = False
     from_slot: Slot = 0
+    room_bytes: Slot = 0
 
 
 class Answer(Struct, frozen=True, array_like=True, tag=28, gc=False):
     """The node sends the machine's answer, which reflects every slot below `end_slot`.
 
     If it is not `known`, another node may have it, unless `body` has a reason: the machine does not exist, or it cannot
-    answer. `delay` says what the read waits for, if it waits for a replicated class.
+    answer. `delay` says what the read waits for, if it waits for a replicated class. `needed_bytes` is the size of an
+    answer that the node has kept back, because the client had no room for it.
     """
 
     number: Slot
@@ -34,6 +40,7 @@ class Answer(Struct, frozen=True, array_like=True, tag=28, gc=False):
     body: bytes
     end_slot: Slot = 0
     delay: str = ""
+    needed_bytes: Slot = 0
 
 
 class ConfirmLeader(Struct, frozen=True, array_like=True, tag=29, gc=False):

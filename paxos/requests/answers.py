@@ -35,10 +35,10 @@ class Answers:
         """Whether this cycle may send more answers."""
         return self.sent_bytes < _CYCLE_BYTES
 
-    def send(self, client: str, answer: Answer) -> Send:
-        """Count an answer, and return the effect that sends it."""
+    def send(self, client: str, answer: Answer, room_bytes: int = 0) -> Send:
+        """Count an answer, and return the effect that sends it, or its size if the client has no room for it."""
         self.sent_bytes += QUERY_BYTES + len(answer.body)
-        return Send(client, answer)
+        return Send(client, fitted(answer, room_bytes))
 
     def ask_machine(self, number: int, ask: Callable[[], bytes]) -> Answer:
         """Return a machine's answer, or its error; a query changes nothing, so an error concerns only its client."""
@@ -55,6 +55,13 @@ def answer_with(number: int, body: object, end_slot: int) -> Answer:
     if not isinstance(body, bytes) or len(body) > _BODY_BYTES:
         return failed(number, ValueError(f"an answer of at most {_BODY_BYTES} bytes was expected"))
     return Answer(number, known=True, body=body, end_slot=end_slot)
+
+
+def fitted(answer: Answer, room_bytes: int) -> Answer:
+    """Return the answer, or only its size if that exceeds the client's room. 0 stands for any size."""
+    if answer.known and 0 < room_bytes < len(answer.body):
+        return Answer(answer.number, known=False, body=b"", needed_bytes=len(answer.body))
+    return answer
 
 
 def failed(number: int, error: BaseException) -> Answer:

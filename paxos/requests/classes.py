@@ -31,7 +31,7 @@ from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, RunJob
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.replica.executor import Executor
-from redpaxos.paxos.requests.answers import QUERY_BYTES, Asker, answer_with, cannot_answer
+from redpaxos.paxos.requests.answers import QUERY_BYTES, Asker, answer_with, cannot_answer, fitted
 from redpaxos.paxos.values import ClassChange, Operations, merge_operations, operations_size
 
 ClassMessage = JobDone | Elected | Deposed
@@ -246,7 +246,8 @@ class ClassQueue:
             return self._end_conversion(done)
         answered = zip(self._take_reads(len(done.answers)), done.answers, strict=True)
         sends = [
-            Send(client, answer_with(number, body, self._job_end_slot)) for ((client, number), _), body in answered
+            Send(client, fitted(answer_with(number, body, self._job_end_slot), read.room_bytes))
+            for ((client, number), read), body in answered
         ]
         # The calls stay in the queue until they have a result, so that one whose change is stale runs again. The job
         # may have run only the first ones, and map() ends with its outcomes.

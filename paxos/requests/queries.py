@@ -381,7 +381,7 @@ class QueryHandler:
             if read.machine in self._classes and self._classes[read.machine].takes_reads:
                 sends += self._classes[read.machine].add_read(source, read).send
             else:
-                sends.append(self._answers.send(source, self._reply(read)))
+                sends.append(self._answers.send(source, self._reply(read), read.room_bytes))
         return Effects(send=tuple(sends))
 
     # ---- as a follower -----------------------------------------------------------------------------------------------

@@ -41,6 +41,8 @@ class Watcher(Struct):
     size_bytes: int
     # By this node's clock, in milliseconds.
     asked_at: float
+    # The largest answer that the client has room for; 0 for any.
+    room_bytes: int
 
 
 class Watchers:
@@ -59,7 +61,7 @@ class Watchers:
         self._affected: dict[Asker, None] = {}
         self._time = time
 
-    def add(self, asker: Asker, machine: str, question: bytes, size_bytes: int) -> list[Asker]:
+    def add(self, asker: Asker, machine: str, question: bytes, size_bytes: int, room_bytes: int = 0) -> list[Asker]:
         """Add a watch, or replace the one of the same number.
 
         Return the watches that had to make room. An exception of the machine passes through.
@@ -67,7 +69,7 @@ class Watchers:
         self.remove(asker)
         registry = self._machines[machine]
         waiter = registry.waiter(question)
-        self._watchers[asker] = Watcher(registry, waiter, size_bytes, self._time.milliseconds)
+        self._watchers[asker] = Watcher(registry, waiter, size_bytes, self._time.milliseconds, room_bytes)
         self._askers[waiter] = asker
         self._affected[asker] = None
         self.size_bytes += size_bytes
@@ -92,13 +94,13 @@ class Watchers:
             for waiter in machine.roused():
                 self._affected[self._askers[waiter]] = None
 
-    def next_affected(self) -> tuple[Asker, Waiter] | None:
+    def next_affected(self) -> tuple[Asker, Watcher] | None:
         """Return the next watch that a change may concern; it stays until it is removed."""
         if not self._affected:
             return None
         asker = next(iter(self._affected))
         del self._affected[asker]
-        return asker, self._watchers[asker].waiter
+        return asker, self._watchers[asker]
 
     def late(self) -> Iterator[tuple[Asker, bytes]]:
         """Yield and remove some of the watches that have waited long enough, each with the machine's answer so far."""
@@ -133,8 +135,9 @@ class WatchHandler:
         """Take a client's watch, and answer it at once if the machine has something to report."""
         if message.machine not in self._executor.machines:
             return sending(source, no_such_machine(message))
+        asker = source, message.number
         try:
-            evicted = self.watchers.add((source, message.number), message.machine, message.question, size_bytes)
+            evicted = self.watchers.add(asker, message.machine, message.question, size_bytes, message.room_bytes)
         except BaseException as error:
             # The machine is a user's code, and even its SystemExit must not stop the node. failed() lets Ctrl-C pass.
             return sending(source, failed(message.number, error))
@@ -157,12 +160,12 @@ class WatchHandler:
             affected = self.watchers.next_affected()
             if affected is None:
                 break
-            (source, number), waiter = affected
-            answer = self._answers.ask_machine(number, waiter)
+            (source, number), watcher = affected
+            answer = self._answers.ask_machine(number, watcher.waiter)
             # An empty answer means that nothing has changed for this watch, so the watch goes on waiting.
             if answer.body:
                 self.watchers.remove((source, number))
-                sends.append(self._answers.send(source, answer))
+                sends.append(self._answers.send(source, answer, watcher.room_bytes))
         # Affected watches may be left, so the next cycle has to go on.
         if not self._answers.has_room:
             self.needs_check = True

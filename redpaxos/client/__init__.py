@@ -1,6 +1,7 @@
 """Use a cluster: its locks, leaders, key-value store, log and decrees.
 
 environment  finds the cluster that the environment names, and connects to it
+forgetting   trims the log, lists and forgets decrees
 shared       keeps the clients that the parts of a process share
 """
 
@@ -10,6 +11,7 @@ from functools import partial
 from typing import Any, Self, Unpack
 
 from redpaxos.channels.names import check_name
+from redpaxos.client.forgetting import forget_decrees, list_decrees, trim_log
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, ForgottenError, IdUsedError, RejectedError
 from redpaxos.kv import Condition, KeyValueStore
@@ -29,7 +31,6 @@ from redpaxos.recipes import Barrier, Counter, Ids, Party, Queue, ReadWriteLock,
 from redpaxos.rpc.arguments import checked, checked_id
 from redpaxos.rpc.arguments import to_json as to_json
 from redpaxos.rpc.commands import is_proposed, to_decision
-from redpaxos.rpc.forgetting import forget_decrees, list_decrees, trim_log
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, TIMEOUT_SECONDS, TimeBudget, checked_seconds
 from redpaxos.rpc.handles import QueryClient, RollCall, SessionHandle
 from redpaxos.rpc.log_reader import LoggedSlot, LogReader

@@ -18,7 +18,7 @@ from redpaxos.locks.claims import Line, await_change, read
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Claimed, ClaimedKey, ClaimFree, KeyValueCommand
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.handles import SessionHandle
-from redpaxos.rpc.kv_messages import decode_answer, encode_query, expect
+from redpaxos.rpc.kv_messages import decode_answer, encode_query, expect, returns_values
 from redpaxos.rpc.sessions import ClientSession, PendingOperation
 
 PLACE_LOST = "the caller lost its place"
@@ -139,4 +139,4 @@ class ClaimRequests:
 
 def operation(command: KeyValueCommand) -> PendingOperation:
     """Return the operation for a command to the key-value store. It has no time limit of its own."""
-    return PendingOperation(KEY_VALUE, encode_query(command), decode_answer)
+    return PendingOperation(KEY_VALUE, encode_query(command), decode_answer, returns_values=returns_values(command))

@@ -12,6 +12,8 @@ A *holding* (locks/holding.py) keeps one claim, and a *line* tells it which clai
 redpaxos.
 """
 
+import logging
+import math
 import queue
 import reprlib
 from collections.abc import Iterator, Sequence
@@ -20,7 +22,7 @@ from datetime import timedelta
 from itertools import chain, pairwise
 from types import TracebackType
 
-from redpaxos.errors import LockLostError, NotDoneError, RedpaxosError, RejectedError
+from redpaxos.errors import LockLostError, NotDoneError, OtherClusterError, RedpaxosError, RejectedError
 from redpaxos.kv import (
     Append,
     Condition,
@@ -42,11 +44,15 @@ from redpaxos.locks.holding import Holding
 from redpaxos.paxos.machines.kv.claims import claimed_key
 from redpaxos.paxos.machines.kv.messages import CLAIM_MARK, CLAIM_RELEASE, ClaimFree, Free
 from redpaxos.recipes.keys import Deadline, is_whole, prefix_of
-from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, can_wait
 from redpaxos.rpc.kv_messages import checked_value, expect, with_ttl
 
 _PAGE_COUNT = 64
 """How many keys a worker that races reads at first."""
+_PAUSE_SECONDS = 0.05
+"""The pause before a worker asks a cluster again that was silent."""
+
+log = logging.getLogger("redpaxos.recipes")
 
 
 class EmptyError(NotDoneError, queue.Empty):
@@ -189,9 +195,28 @@ class Queue:
     def get(self, *, timeout: float | None = None) -> QueueItem:
         """Claim the first free item, and return it. `timeout` limits the wait for one; by default there is no limit.
 
-        Raises EmptyError if no item was free in time. Raises NotDoneError if the cluster does not answer within the
-        client's timeout, or is silent when a `timeout` above 0 ends.
+        Without a limit, it also waits for a cluster that is away. It then raises NotDoneError only when the client is
+        closed, or only another cluster answers.
+
+        With a limit, it raises EmptyError if no item was free in time. It raises NotDoneError if the cluster does not
+        answer within the client's timeout, or is silent when a `timeout` above 0 ends.
         """
+        thread = self._store.session.thread
+        has_warned = False
+        while True:
+            try:
+                return self._get(timeout)
+            except NotDoneError as error:
+                is_hopeless = thread.is_closing or isinstance(error, OtherClusterError) or not can_wait()
+                if is_hopeless or timeout not in (None, math.inf):
+                    raise
+                if not has_warned:  # A wrong address or secret would look like an empty queue.
+                    log.warning("a worker of queue %r goes on waiting for the cluster: %s", self.name, error)
+                    has_warned = True
+            thread.pause(_PAUSE_SECONDS)
+
+    def _get(self, timeout: float | None) -> QueueItem:
+        """Claim the first free item, as get() does with a limit."""
         deadline = Deadline(self._store, timeout)
         # A line says which claim to make. Each one is one attempt, which fails if other workers are faster.
         lines = self._race_lines(deadline) if self._store.release < CLAIM_RELEASE else self._search_lines(deadline)

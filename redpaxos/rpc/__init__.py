@@ -11,12 +11,12 @@ The caller's side
     arguments    checks proposed values, ids and names
     kv_messages  checks and encodes what users pass to the key-value store
     log_reader   reads the log, page by page
-    forgetting   trims the log, lists and forgets decrees
 
 The engine, which has no thread, lock or clock of its own, so that the simulator runs it too
     engine       puts the parts together
     loop         runs coroutines and timers, in passes
     connection   sends a message, and waits for the answers
+    window       limits the bytes that are under way, in both directions
     leaders      finds the leader, and transfers leadership
     commands     has a value chosen, for the log or for a decree
     sessions/    has operations executed, each once

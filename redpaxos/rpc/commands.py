@@ -27,6 +27,7 @@ from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import LeaderFinder, ProposerId, answers, leads
 from redpaxos.rpc.reads import Reads
+from redpaxos.rpc.window import Guess, Room, Window
 
 _SEARCH_SECONDS = 0.25
 # The *patience* is how long an attempt waits for its answer. It doubles with each attempt of a call.
@@ -90,10 +91,14 @@ class _Attempts:
 class Commands:
     """The commands of one client. With `only_node`, it asks no other proposer."""
 
-    def __init__(self, connection: Connection, leaders: LeaderFinder, reads: Reads, only_node: str) -> None:
+    def __init__(
+        self, connection: Connection, leaders: LeaderFinder, window: Window, reads: Reads, only_node: str
+    ) -> None:
         self._connection = connection
         self._loop = connection.loop
         self._leaders = leaders
+        self._window = window
+        self._guess = Guess()  # An answer has the chosen value, which may be another client's.
         self._reads = reads
         self._only_node = only_node
         # The proposer that was the last to answer, and when.
@@ -106,18 +111,26 @@ class Commands:
         """Have a command chosen in a group, and return its entry. Without a command, only ask for that entry."""
         attempts = _Attempts()
         key = group, request_id
-        asking = self._loop.start(self._keep_asking(group, request_id, command, attempts))
+        value_bytes = len(command.value) if command is not None else 0
+        flow_key = "entries" if group == LOG else "decrees"
+        room = Room(flow_key, value_bytes, self._guess, least_bytes=value_bytes)
+        answer_bytes = None
+        self._window.take(room)
+        asking = self._loop.start(self._keep_asking(group, request_id, command, attempts, room))
         # That task never returns. If it raises, its error ends the call. A reply calls the keys of `wakers` when done.
         asking.wakers[lambda: attempts.ended.finish(*asking.outcomes[0])] = None
         self._connection.listen(key, attempts.hear)
         try:
             await self._loop.wait(attempts.ended, self._loop.now + timeout)
+            if room.turn is not None and not attempts.ended.outcomes:
+                raise self._connection.crowding(timeout)
             if not attempts.ended.outcomes:
                 self._doubt(attempts.asked)
                 raise self._connection.silence(f"no answer within {timeout} s")
             self._answered = attempts.asked
             self._answered_at = self._loop.now
             entry = _entry_in(attempts.ended.take())
+            answer_bytes = len(entry.value)
         except NotDoneError as error:
             # Not done promises that the value is never chosen. An open attempt, of any call with this id, forbids that.
             if command is not None and attempts.open:
@@ -132,6 +145,7 @@ class Commands:
             self._connection.stop_listening(key, attempts.hear)
             asking.wakers.clear()  # Or the cancellation would become the outcome in `attempts`.
             self._loop.cancel(asking)
+            self._window.give_back(room, answer_bytes)
             if command is not None and attempts.may_succeed_unseen:
                 self._remember_unknown(key)
         self._unknown.pop(key, None)  # The entry settles the earlier calls with this id too.
@@ -146,10 +160,14 @@ class Commands:
             oldest = next(iter(self._unknown))
             del self._unknown[oldest]
 
-    async def _keep_asking(self, group: str, request_id: str, command: Command | None, attempts: _Attempts) -> None:
+    async def _keep_asking(
+        self, group: str, request_id: str, command: Command | None, attempts: _Attempts, room: Room
+    ) -> None:
         """Ask one proposer after the other, until carry_out() cancels this task. `attempts` hears the answers."""
         loop = self._loop
         connection = self._connection
+        if room.turn is not None:
+            await self._window.wait(room, math.inf)
         proposer = self._first(group)
         patience = _FIRST_PATIENCE_SECONDS
         pause = 0.0

@@ -11,6 +11,7 @@ with its *group*, which is the log or one decree. An *incarnation* is one run of
 import math
 from collections import Counter
 from collections.abc import Callable, Hashable
+from functools import cache
 from itertools import count
 from random import Random
 from typing import NamedTuple, TypeAlias
@@ -99,7 +100,7 @@ class Connection:
         self._transport = transport
         self._codec = codec
         self._cluster = cluster
-        self._channels = Channels(cluster)
+        self._outgoing = cache(Channels(cluster).outgoing)
         self._incarnation = random.getrandbits(60)  # Nodes count the frames of each incarnation of a sender from 1.
         self._sent_count: dict[str, int] = {}  # By channel.
         # Drops frames that the network repeats, so that no answer counts twice.
@@ -153,7 +154,7 @@ class Connection:
         is_report = type(message) is AskReport
         # Every actor of a node reports. Other requests to one node go only to the actor that serves clients.
         receiver = target if is_report or target in BROADCAST_TARGETS else target + LEARNER_SUFFIX
-        channel = self._channels.outgoing(receiver, self.name)
+        channel = self._outgoing(receiver, self.name)
         if is_report or type(message) is FindLeader:
             release = 1  # A node of any release has to understand how a client looks for it.
         elif self.cluster_id and self.release < ID_RELEASE:
@@ -204,6 +205,11 @@ class Connection:
         """Return the error of a call that is not done for want of an answer."""
         kind = NotDoneError if self.other_cluster is None else OtherClusterError
         return kind(f"{what}: {self.why_silent()}")
+
+    def crowding(self, timeout: float) -> NotDoneError:
+        """Return the error of a call that found no room in the client's window in time."""
+        advice = "make fewer large calls at once, or allow more time"
+        return self.silence(f"it waited {timeout} s behind this client's other calls ({advice})")
 
     def doubt(self, what: str, request_id: str = "") -> OutcomeUnknownError:
         """Return the error of a call that may have reached the cluster, and has no answer."""

@@ -13,6 +13,7 @@ from redpaxos.rpc.leaders import LeaderFinder
 from redpaxos.rpc.loop import Loop
 from redpaxos.rpc.reads import Reads
 from redpaxos.rpc.sessions import ClientSessions
+from redpaxos.rpc.window import Window
 from redpaxos.transport.base import Transport
 
 
@@ -33,9 +34,10 @@ class Engine:
         self.loop = Loop(now=0.0)
         self.connection = Connection(self.loop, transport, cluster, name, codec=codec, random=random)
         self.leaders = LeaderFinder(self.connection)
-        self.reads = Reads(self.connection, self.leaders, only_node)
-        self.sessions = ClientSessions(self.connection, self.leaders, settings)
-        self.carry_out = Commands(self.connection, self.leaders, self.reads, only_node).carry_out
+        self.window = Window(self.loop, settings.window_bytes)
+        self.reads = Reads(self.connection, self.leaders, self.window, only_node)
+        self.sessions = ClientSessions(self.connection, self.leaders, self.window, settings)
+        self.carry_out = Commands(self.connection, self.leaders, self.window, self.reads, only_node).carry_out
         self.run_pass = self.loop.run_pass
 
     def close(self) -> None:

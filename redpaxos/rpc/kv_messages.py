@@ -20,7 +20,9 @@ from redpaxos.paxos.machines.kv.messages import (
     ClaimFree,
     CompareAndSet,
     Condition,
+    Delete,
     Expiring,
+    Get,
     GetTtl,
     KeepTtl,
     KeyValueCommand,
@@ -29,6 +31,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Malformed,
     Operation,
     Put,
+    Range,
     Transaction,
     command_decoder,
     decode_result,
@@ -37,6 +40,7 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 
 KEY_LENGTH = 1024
+_READS = frozenset((Get, GetTtl, Range))
 
 Result = TypeVar("Result")
 
@@ -171,6 +175,17 @@ def needed_release(command: KeyValueCommand) -> tuple[int, str]:
     if GetTtl in kinds or KeepTtl in kinds:
         return KEEP_RELEASE, "reading or keeping a key's time to live"
     return (TTL_RELEASE, "a time to live") if Expiring in kinds else (1, "")
+
+
+def returns_values(command: KeyValueCommand) -> bool:
+    """Return whether the command's result may have values of keys, and so may be large."""
+    if type(command) is Put or type(command) is Delete:
+        return command.previous
+    if type(command) is Transaction:
+        return not _READS.isdisjoint(map(type, (*command.then, *command.otherwise)))
+    if type(command) is Expiring or type(command) is KeepTtl:
+        return returns_values(command.write)
+    return type(command) is not Append
 
 
 def is_ephemeral(command: KeyValueCommand) -> bool:

@@ -2,9 +2,14 @@
 
 A read changes nothing, so the client may repeat it at any node, and its outcome is never unknown. An answer that is not
 `known` means that the node cannot answer now, and that the client should ask again.
+
+A read has room in the client's window (window.py) for all its tries.
 """
 
 import math
+from collections import defaultdict
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager
 from typing import Literal, TypeVar
 
 from msgspec.structs import replace
@@ -14,10 +19,13 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Range, encode
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.log import LogStart, ReadSlots, SlotsPage
-from redpaxos.paxos.messages.reads import Answer, Read
+from redpaxos.paxos.messages.reads import ROOM_RELEASE, Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
 from redpaxos.rpc.connection import Connection, Heard
-from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, answers, leads
+from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, answers, leads
+from redpaxos.rpc.loop import Work
+from redpaxos.rpc.window import Guess, Room, Window
 
 Page = TypeVar("Page", LogPage, SlotsPage)
 
@@ -39,6 +47,11 @@ _FIRST_PAUSE_SECONDS = 0.02
 _LAST_PAUSE_SECONDS = 2.0
 _WATCH_SECONDS = 2.0
 """How long a watch waits for one node. A node answers sooner than this, even if nothing has changed."""
+_LEAST_ANSWER_BYTES = 1024
+_UNLIMITED_ANSWER_BYTES = 256 * 1024
+"""The least room for an answer that a node sends whatever its size: a page of the log, or any before ROOM_RELEASE."""
+_SLOW_BYTES_PER_SECOND = 4 * 1024 * 1024
+"""A read waits longer for its answer by the time that the other answers would take at this speed."""
 _NO_KEYS = encode(Range("", limit=0))
 """The cheapest question, for a read that matters only because a quorum confirms it. Every release answers it."""
 
@@ -46,10 +59,15 @@ _NO_KEYS = encode(Range("", limit=0))
 class Reads:
     """The reads of one client. With `only_node`, it reads the log nowhere else."""
 
-    def __init__(self, connection: Connection, leaders: LeaderFinder, only_node: str) -> None:
+    def __init__(self, connection: Connection, leaders: LeaderFinder, window: Window, only_node: str) -> None:
         self._connection = connection
         self._loop = connection.loop
         self._leaders = leaders
+        self._window = window
+        self._guesses: defaultdict[str, Guess] = defaultdict(Guess)  # By machine.
+        self._watch_count = 0  # How many watches wait at nodes.
+        # The questions that wait at a node for an entry, by node, group and revision. Each reply gets the answer.
+        self._log_waits: dict[Hashable, Reply[Heard | None]] = {}
         self._only_node = only_node
         self._any_node = ""  # The node for reads that need no leader, while it answers.
         # Flips whenever a watch has failed: any node may be far behind, and the leader may have no room for watches.
@@ -63,13 +81,29 @@ class Reads:
 
         Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed.
         """
+        connection = self._connection
+        is_linearizable = consistency == "linearizable"
+        # The node has to have executed the slots below this one: for a session, all that earlier answers reflected.
+        from_slot = connection.seen_slot if consistency == "session" else 0
+        read = Read(next(connection.numbers), machine, question, is_linearizable, from_slot=from_slot)
+        least_bytes = _LEAST_ANSWER_BYTES if connection.release >= ROOM_RELEASE else _UNLIMITED_ANSWER_BYTES
+        flow_key = node, machine, consistency  # A node may be able to answer one kind of read, and not another.
+        room = Room(flow_key, len(question), self._guesses[machine], least_bytes)
+        answer_bytes = None
+        self._window.take(room)
+        try:
+            body = await self._keep_asking(room, read, node, timeout)
+            answer_bytes = len(body)
+            return body
+        finally:
+            self._window.give_back(room, answer_bytes)
+
+    async def _keep_asking(self, room: Room, read: Read, node: str, timeout: float) -> bytes:
+        """Wait for the room, and then ask one node after the other until one answers."""
+        window = self._window
         loop = self._loop
         leaders = self._leaders
-        is_linearizable = consistency == "linearizable"
-        needs_leader = is_linearizable and not node
-        # The node has to have executed the slots below this one: for a session, all that earlier answers reflected.
-        from_slot = self._connection.seen_slot if consistency == "session" else 0
-        read = Read(next(self._connection.numbers), machine, question, is_linearizable, from_slot=from_slot)
+        needs_leader = read.linearizable and not node
         began = loop.now
         deadline = began + timeout
         patience = _FIRST_PATIENCE_SECONDS
@@ -77,19 +111,24 @@ class Reads:
         was_declined = False  # Whether a node has said that it cannot answer.
         delay = ""  # What the read waits for, if a node has said so.
         while loop.now < deadline:
-            leader = None
-            if needs_leader:
-                leader = leaders.leader or await leaders.find(leads, deadline)
-            # A search that finds no leader has used up the time, so nothing is sent in that case.
-            if leader is not None:
-                target = leader.node
-            else:
-                target = node or await self._find_any(deadline, prefers_leader=has_failed)
-            heard = await self._connection.ask(target, read, min(deadline, loop.now + patience))
+            if room.turn is not None and not await window.wait(room, deadline):
+                raise self._connection.crowding(timeout)
+            leader = leaders.leader if needs_leader else None
+            target = leader.node if leader is not None else node
+            heard = None
+            if not target:
+                leader, target, heard = await self._search(read, deadline, has_failed=has_failed)
+            if heard is None:
+                others_bytes = window.used_bytes - room.request_bytes - room.answer_bytes
+                until = min(deadline, loop.now + patience + others_bytes / _SLOW_BYTES_PER_SECOND)
+                heard = await self._send(target, read, room.answer_bytes, until)
             answer = self._answer_in(heard)
             if answer is not None:
                 if answer.known:
                     return answer.body
+                if answer.needed_bytes:
+                    window.enlarge(room, answer.needed_bytes)
+                    continue
                 was_declined = True
                 delay = answer.delay or delay
                 await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
@@ -110,6 +149,30 @@ class Reads:
             raise NotDoneError(f"{problem}: redpaxos status shows which are not")
         raise self._silence(f"node {node}" if node else "any node", timeout)
 
+    async def _search(
+        self, read: Read, deadline: float, *, has_failed: bool
+    ) -> tuple[ProposerId | None, str, Heard | None]:
+        """Return the leader if the read needs it, the node to ask, and the answer to an earlier try if that has come.
+
+        The answer to a search comes behind all that Redis still keeps for this client. So an answer that was only slow
+        arrives during the search, and is not sent twice.
+        """
+        late = None
+
+        def keep(source: str, answer: WireMessage) -> None:
+            nonlocal late
+            if isinstance(answer, Answer) and answer.known:
+                late = source, answer
+
+        self._connection.listen(read.number, keep)
+        try:
+            leader = await self._leaders.find(leads, deadline) if read.linearizable else None
+            # A search that finds no leader has used up the time, so nothing is sent in that case.
+            target = leader.node if leader else await self._find_any(deadline, prefers_leader=has_failed)
+        finally:
+            self._connection.stop_listening(read.number, keep)
+        return leader, target, late
+
     async def watch(self, machine: str, question: bytes, node: str, timeout: float) -> bytes | None:
         """Leave a query waiting at a node, and return the machine's answer; None after `timeout` seconds.
 
@@ -123,8 +186,7 @@ class Reads:
         while loop.now < deadline:
             search_until = min(deadline, loop.now + _WATCH_SECONDS)
             target = node or await self._find_any(search_until, prefers_leader=self._waits_at_leader)
-            heard = await self._connection.ask(target, read, min(deadline, loop.now + _WATCH_SECONDS))
-            answer = self._answer_in(heard)
+            answer = await self._wait_at(target, read, deadline)
             if answer is not None and answer.known:
                 return answer.body
             # A cluster of the same name with another id may have replaced this client's, as after a restore.
@@ -139,6 +201,30 @@ class Reads:
                 await loop.sleep(min(deadline, loop.now + pause * self._connection.random.uniform(0.5, 1.0)))
                 pause = min(2 * pause, _LAST_PAUSE_SECONDS)
         return None
+
+    async def _wait_at(self, node: str, read: Read, deadline: float) -> Answer | None:
+        """Leave a query waiting at one node, and return its answer. Take room for an answer beyond the allowance."""
+        loop = self._loop
+        self._watch_count += 1
+        try:
+            allowance = self._window.allowance(self._watch_count)
+            heard = await self._send(node, read, allowance, min(deadline, loop.now + _WATCH_SECONDS))
+        finally:
+            self._watch_count -= 1
+        answer = self._answer_in(heard)
+        while answer is not None and answer.needed_bytes:
+            # Further changes may come meanwhile, so the room is for twice that answer.
+            with self._room((node, "watches"), 2 * answer.needed_bytes) as room:
+                await self._window.wait(room, deadline)  # At the deadline nothing is sent.
+                heard = await self._send(node, read, room.answer_bytes, min(deadline, loop.now + _WATCH_SECONDS))
+            answer = self._answer_in(heard)
+        return answer
+
+    def _send(self, node: str, read: Read, room_bytes: int, until: float) -> Work[Heard | None]:
+        """Ask one node once. Tell it the room for the answer, if the cluster heeds that."""
+        if self._connection.release >= ROOM_RELEASE:
+            read = replace(read, room_bytes=room_bytes)
+        return self._connection.ask(node, read, until)
 
     async def watch_leader(self, machine: str, question: bytes, timeout: float) -> bytes | None:
         """Leave a query waiting at the leader, once, and return the answer; None if there is none.
@@ -172,12 +258,15 @@ class Reads:
         Raises NotDoneError if none answers.
         """
         deadline = self._loop.now + timeout
-        while self._loop.now < deadline:
-            source = node or self._only_node or await self._find_any(deadline)
-            page = await self.await_page(source, group, question, min(deadline - self._loop.now, PAGE_SECONDS))
-            if isinstance(page, kind):
-                return source, page
-            self.leave(source)
+        with self._room((node, "pages"), _UNLIMITED_ANSWER_BYTES) as room:
+            if not await self._window.wait(room, deadline):
+                raise self._connection.crowding(timeout)
+            while self._loop.now < deadline:
+                source = node or self._only_node or await self._find_any(deadline)
+                page = await self.await_page(source, group, question, min(deadline - self._loop.now, PAGE_SECONDS))
+                if isinstance(page, kind):
+                    return source, page
+                self.leave(source)
         raise self._silence(f"node {node}" if node else "any node with the log", timeout)
 
     async def confirmed_page(
@@ -229,7 +318,9 @@ class Reads:
         if not is_confirmed:
             return None
         # With a number of its own, the question cannot get a late answer to an earlier try.
-        page = await ask(replace(question, number=next(connection.numbers)))
+        with self._room((node, "pages"), _UNLIMITED_ANSWER_BYTES) as room:
+            await self._window.wait(room, deadline)  # At the deadline nothing is sent.
+            page = await ask(replace(question, number=next(connection.numbers)))
         # Learned slots are not synced, so a node that has restarted between its two answers may have lost some.
         has_restarted = incarnations[0] != incarnations[-1]
         return None if has_restarted else page
@@ -238,7 +329,12 @@ class Reads:
         self, node: str, group: str, question: ReadLog | ReadSlots, timeout: float
     ) -> WireMessage | None:
         """Ask one node once, and return its page, or None if there is none in time."""
-        match await self._connection.ask(node, question, self._loop.now + timeout, group=group):
+        until = self._loop.now + timeout
+        if isinstance(question, ReadLog) and question.waits:
+            heard = await self._await_entry(node, group, question, until)
+        else:
+            heard = await self._connection.ask(node, question, until, group=group)
+        match heard:
             case None:
                 return None
             case _, LogStart(first_revision=first):  # The node no longer has what was asked for.
@@ -248,6 +344,28 @@ class Reads:
                 if group == LOG and entries:
                     self.told_revision = max(self.told_revision, entries[-1].revision)
                 return page
+
+    async def _await_entry(self, node: str, group: str, question: ReadLog, until: float) -> Heard | None:
+        """Leave a question waiting at a node, or share the answer to an equal one.
+
+        Such a question takes no room, because it may wait for long. So a new entry must come only once, however many
+        callers follow the log.
+        """
+        key = node, group, question.first_revision
+        while (shared := self._log_waits.get(key)) is not None:
+            if not await self._loop.wait(shared, until):
+                return None
+            if (heard := shared.take()) is not None:
+                return heard
+        shared = Reply()
+        self._log_waits[key] = shared
+        heard = None
+        try:
+            heard = await self._connection.ask(node, question, until, group=group)
+        finally:
+            del self._log_waits[key]
+            shared.finish(heard)
+        return heard
 
     def leave(self, node: str) -> None:
         """Let the next read look for a node again, because this one has not helped."""
@@ -271,6 +389,16 @@ class Reads:
             if found is not None:
                 self._any_node = found.node
         return self._any_node
+
+    @contextmanager
+    def _room(self, flow_key: Hashable, answer_bytes: int) -> Iterator[Room]:
+        """Ask for room for an answer of this size, and give it back at the end."""
+        room = Room(flow_key, 0, Guess(answer_bytes))
+        self._window.take(room)
+        try:
+            yield room
+        finally:
+            self._window.give_back(room)
 
     def _answer_in(self, heard: Heard | None) -> Answer | None:
         """Return a node's answer, if there is one. Raises RejectedError if it says why no node can answer."""

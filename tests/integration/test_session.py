@@ -185,13 +185,12 @@ def test_a_closed_client_leaves_no_session_behind(group: Group) -> None:
     eventually(lambda: require_sessions(1))
 
 
-def test_operations_with_too_many_unacknowledged_results_are_not_done(group: Group) -> None:
+def test_operations_with_more_results_than_a_session_keeps_are_all_done(group: Group) -> None:
     group.kv.put("a", b"x" * 1_000_000)
-    futures = [group.kv.submit(Get("a")) for _ in range(40)]
-    refused = [error for future in futures if (error := future.exception(20.0)) is not None]
-    assert all(isinstance(error, NotDoneError) and "not settled" in str(error) for error in refused)
-    assert 0 < len(refused) <= 24
-    assert isinstance(group.kv.submit(Get("a")).result(), Found)
+    # Small results come first, so that the client expects too little, and the cluster refuses some operations.
+    wait([group.kv.submit(Get("missing"), timeout=60.0) for _ in range(300)])
+    futures = [group.kv.submit(Get("a"), timeout=60.0) for _ in range(40)]
+    assert all(isinstance(future.result(), Found) for future in futures)
 
 
 def test_close_ends_open_operations_and_later_ones_fail(stopped_group: Group) -> None:

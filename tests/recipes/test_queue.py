@@ -10,7 +10,7 @@ from itertools import count
 import pytest
 
 import redpaxos.asyncio
-from redpaxos import LockLostError, RejectedError
+from redpaxos import LockLostError, NotDoneError, RejectedError
 from redpaxos.client import Client
 from redpaxos.kv import Append, Put
 from redpaxos.locks.holding import Holding
@@ -18,8 +18,10 @@ from redpaxos.locks.requests import ClaimRequests
 from redpaxos.paxos.machines.kv.messages import CLAIM_RELEASE
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.recipes import EmptyError
+from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryTransport
 from tests.integration.cluster import eventually
+from tests.transport.inbox import wait_until
 
 
 @pytest.fixture(scope="module", params=[CLAIM_RELEASE - 1, RELEASE], ids="release-{}".format)
@@ -244,3 +246,35 @@ def test_a_worker_whose_loop_stands_keeps_no_item_beyond_its_timeout(hub, monkey
         with pytest.raises(EmptyError):
             asyncio.run(redpaxos.asyncio.Client(client).queue("stands").get(timeout=0.1))
         items[0].done()
+
+
+class Unplugged(MemoryTransport):
+    """Sends nothing while it `is_away`."""
+
+    is_away = True
+
+    def publish(self, channel, payload):
+        if self.is_away:
+            raise TransportDownError("the server is away")
+        super().publish(channel, payload)
+
+
+def test_a_worker_without_a_limit_outlasts_a_server_that_is_away(hub, threads, caplog):
+    transport = Unplugged(hub)
+    with Client(transport, "test", timeout=0.05) as client, Client(MemoryTransport(hub), "test") as producer:
+        with pytest.raises(NotDoneError, match="the server is away"):
+            client.queue("outage").get(timeout=60)
+        waiting = threads.submit(client.queue("outage").get)
+        wait_until(lambda: "goes on waiting for the cluster" in caplog.text, "a try has failed")
+        transport.is_away = False
+        producer.queue("outage").put("late")
+        item = waiting.result(60)
+        item.done(timeout=60)
+        assert item.value == b"late"
+
+
+def test_closing_its_client_ends_a_worker_that_waits_for_a_server(hub, threads, caplog):
+    with Client(Unplugged(hub), "test", timeout=0.05) as client:
+        waiting = threads.submit(client.queue("outage").get)
+        wait_until(lambda: "goes on waiting for the cluster" in caplog.text, "a try has failed")
+    assert isinstance(waiting.exception(60), NotDoneError)

@@ -9,6 +9,7 @@ items           the item of each key, and the keys of each session; frees those 
 keys            all keys, in order
 lifetimes       which keys end when, and how much time they have left
 history         the latest changes, and the watches that they concern
+dropped         which keys had the changes that the history has dropped
 claims          which keys are free, and which waiting client is woken for one
 snapshot        the store as of one moment, for snapshots and backups, and back
 """

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from itertools import accumulate, repeat
 from operator import attrgetter
 
+from redpaxos.paxos.machines.kv.dropped import DroppedKeys
 from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Change, Changed, Changes, Item, encode
 from redpaxos.paxos.machines.kv.snapshot import as_change
@@ -33,6 +34,7 @@ class History:
         self.changes: list[Item | Change] = []
         # Changes below this revision may have been dropped.
         self.start = 1
+        self.dropped = DroppedKeys()
         # The history may grow to these limits. Then it drops changes down to the given ones, many at a time.
         self.most_count = most_count * 5 // 4
         self.most_bytes = most_bytes * 5 // 4
@@ -52,6 +54,7 @@ class History:
     def restore(self, start: int, changes: Iterable[Item | Change]) -> None:
         """Replace the history by these changes, of which the first has at least the revision `start`."""
         self._start_at(start)
+        self.dropped.forget(start)
         self.changes = list(changes)
         self.kept_bytes = sum(map(change_bytes, self.changes))
 
@@ -95,6 +98,7 @@ class History:
         # Some of these deletions were dropped, so the history no longer has all changes of their revision.
         if first:
             self._start_at(revision + 1)
+            self.dropped.note_deletions(revision, removed)
         self.changes += map(Change, repeat(revision), keys[first:], repeat(None))
         self.kept_bytes += bytes_before(len(keys)) - bytes_before(first)
 
@@ -123,6 +127,7 @@ class History:
             dropped += 1
         if dropped:
             self._start_at(self.changes[dropped - 1].revision + 1)
+            self.dropped.note_changes(self.changes[:dropped])
             del self.changes[:dropped]
 
     def _start_at(self, revision: int) -> None:
@@ -138,8 +143,10 @@ class History:
         compacted = History(self._count, self._bytes)
         if self._compacted is None:
             compacted.restore(self.start, self.changes[:count])
+            compacted.dropped = self.dropped.copy()
         else:
             compacted.restore(self._compacted.start, self._compacted.changes + self.changes[:count])
+            compacted.dropped = self._compacted.dropped
             compacted.forget_oldest()
         self._forget_beyond(len(self.changes) - count, self.kept_bytes, least_count=0)
         self._compacted = compacted
@@ -156,10 +163,16 @@ class History:
         """Return the changes from this revision on, as far as they are kept."""
         return self.changes[self._place(revision) :]
 
+    def has_lost(self, prefix: str, revision: int) -> bool:
+        """Return whether a change to a key with this prefix may have been dropped, from this revision on."""
+        return revision < self.start and self.dropped.may_concern(prefix, revision)
+
     def page(self, question: Changes) -> Changed:
         """Return a page of changes."""
         first = question.first_revision
-        if first < self.start:
+        # `skip` counts the changes of all keys, so it means nothing once a part of its revision may be dropped.
+        has_lost_place = question.skip > 0 and first < self.start
+        if has_lost_place or self.has_lost(question.prefix, first):
             return self._compacted_page(question)
         start = self._place(first)
         # Only changes of the first revision are skipped.
@@ -252,6 +265,7 @@ class Watches:
         self._history = history
         self._make = make
         self._by_prefix: dict[str, dict[Watch, None]] = {}
+        history.dropped.watched = self._by_prefix
         # How many of these prefixes there are of each length.
         self._lengths: Counter[int] = Counter()
         # Changes up to this revision were looked at by roused().
@@ -290,14 +304,14 @@ class Watches:
         """Return the watches that the changes since the last call concern."""
         first = self._revision + 1
         self._revision = self._history.revision
-        if first < self._history.start:
-            # Some of these changes were dropped, and may have concerned any watch. Those that missed them answer that
-            # changes are lost.
-            every_watch = [watch for watches in self._by_prefix.values() for watch in watches]
-            return [watch for watch in every_watch if watch.notify(max(first, watch.question.first_revision))]
-        found: dict[Watch, None] = {}
         if not self._by_prefix:
             return []
+        found: dict[Watch, None] = {}
+        if first < self._history.start:
+            # Some of these changes were dropped. The watches that may have missed one answer that changes are lost.
+            prefixes = [prefix for prefix in self._by_prefix if self._history.has_lost(prefix, first)]
+            watches = [watch for prefix in prefixes for watch in self._by_prefix[prefix]]
+            found = {watch: None for watch in watches if watch.notify(max(first, watch.question.first_revision))}
         for change in self._history.since(first):
             # A key has one prefix of each length, so it takes one look-up for each length that is watched.
             for length in self._lengths:

@@ -19,6 +19,7 @@ from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, He
 from redpaxos.admin.backup.source import ATTEMPT_SECONDS, Source, ask
 from redpaxos.admin.report import read_reports
 from redpaxos.client import Client, thread_of
+from redpaxos.client.forgetting import forget_decrees
 from redpaxos.errors import CommandRaisedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.batch import action_size, in_pages, trimmed_value
 from redpaxos.paxos.groups import decree_group
@@ -26,7 +27,6 @@ from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE, TTL_RELEASE, Rest
 from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, LoadPiece
 from redpaxos.paxos.messages.backups import LoadLog
 from redpaxos.paxos.values import Command
-from redpaxos.rpc.forgetting import forget_decrees
 from redpaxos.rpc.leaders import leads
 
 # These three divide the keys into steps. A restore that goes on counts steps, so they belong to the file's format.

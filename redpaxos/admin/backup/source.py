@@ -20,12 +20,12 @@ from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.saving import KEEP_ADVICE, State, has_content, save
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
+from redpaxos.client.forgetting import list_decrees
 from redpaxos.errors import ForgottenError, NotDoneError, RejectedError
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.messages.backups import BackupPage, LoadLog, ReadBackup, ReadDecrees
 from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
-from redpaxos.rpc.forgetting import list_decrees
 
 ATTEMPT_SECONDS = 1.0
 _STATUS_SECONDS = 2.0

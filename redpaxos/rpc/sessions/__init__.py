@@ -6,15 +6,15 @@ session by number, and so executes a repeated operation once. Ongaro, "Consensus
 
 table       the sessions of one client, one for each time to live
 session     opens a session, sends its operations, and decides between done, not done and unknown
-window      which operations wait, and which are under way
+backlog     which operations wait, and which are under way
 resending   when to send an operation again
 keep_alive  when to tell the cluster that the client is alive, and when to doubt the session
 deadlines   when to give up an operation
 """
 
+from redpaxos.rpc.sessions.backlog import PendingOperation
 from redpaxos.rpc.sessions.keep_alive import SURE_PART
 from redpaxos.rpc.sessions.session import ClientSession
 from redpaxos.rpc.sessions.table import ClientSessions
-from redpaxos.rpc.sessions.window import PendingOperation
 
 __all__ = ["SURE_PART", "ClientSession", "ClientSessions", "PendingOperation"]

@@ -7,19 +7,19 @@ from collections.abc import Callable
 from math import inf
 
 from redpaxos.rpc.loop import Loop, Timer, cancel_timer
-from redpaxos.rpc.sessions.window import PendingOperation, Window
+from redpaxos.rpc.sessions.backlog import PendingOperation, SessionBacklog
 
 _PAUSE_PER_OPERATION_SECONDS = 2e-6
 """A check reads all operations. The least pause between checks grows with their number, so checks stay cheap."""
 
 
 class DeadlineTimer:
-    """Calls `give_up` for each operation whose deadline has come. The `window` has all that have not ended."""
+    """Calls `give_up` for each operation whose deadline has come. The `backlog` has all that have not ended."""
 
-    def __init__(self, loop: Loop, window: Window, give_up: Callable[[PendingOperation], object]) -> None:
+    def __init__(self, loop: Loop, backlog: SessionBacklog, give_up: Callable[[PendingOperation], object]) -> None:
         self.next_check_at = inf
         self._loop = loop
-        self._window = window
+        self._backlog = backlog
         self._give_up = give_up
         self._timer: Timer | None = None
 
@@ -36,7 +36,7 @@ class DeadlineTimer:
     def _give_up_overdue(self) -> None:
         """Give up the operations whose deadline has come, and set the timer for the earliest of the others."""
         now = self._loop.now
-        operations = self._window.operations()
+        operations = self._backlog.operations()
         for pending in operations:
             if pending.deadline <= now:
                 self._give_up(pending)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.rpc.loop import Loop, Timer, cancel_timer
-from redpaxos.rpc.sessions.window import PendingOperation
+from redpaxos.rpc.sessions.backlog import PendingOperation
 
 
 class EndedRound(NamedTuple):

@@ -9,9 +9,9 @@ knows that no node will execute it. An operation ends in one of three ways:
 
 Operations that are under way together may be executed in any order.
 
-The *window* has the operations that have not ended, and limits how many are under way. A *flush* sends the waiting ones
-that fit. A *pass* is one turn of the client's loop. A *keep-alive* is an empty operation that renews the session. A
-*nonce* is the number by which the client recognises the answer to its request for a session.
+The *backlog* has the operations that have not ended. A *flush* sends the waiting ones that fit the client's window. A
+*pass* is one turn of the client's loop. A *keep-alive* is an empty operation that renews the session. A *nonce* is the
+number by which the client recognises the answer to its request for a session.
 """
 
 from collections.abc import Hashable
@@ -22,14 +22,16 @@ from redpaxos.errors import CLOSED, CommandRaisedError, NotDoneError, RejectedEr
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
+from redpaxos.paxos.replica.sessions import TOO_MANY_KEPT_RESULTS
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.paxos.values import MAX_OPERATION_COUNT, CloseSession, OpenSession, Operations
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, leads
+from redpaxos.rpc.sessions.backlog import PendingOperation, SessionBacklog
 from redpaxos.rpc.sessions.deadlines import DeadlineTimer
 from redpaxos.rpc.sessions.keep_alive import KeepAliveTimer
 from redpaxos.rpc.sessions.resending import ResendTimer
-from redpaxos.rpc.sessions.window import PendingOperation, Window
+from redpaxos.rpc.window import Window
 
 _LONGEST_SEARCH_SECONDS = 1.0
 """Searches need not be frequent, because a new leader tells the clients that have asked."""
@@ -39,6 +41,7 @@ _UNKNOWN = "no answer came in time: the operation may have been executed, or may
 # Python 3.11 is slow to find the members of an enum.
 _OPENED = ResultKind.OPENED
 _EXPIRED = ResultKind.EXPIRED
+_REFUSED = ResultKind.REFUSED
 _DONE_KINDS = (ResultKind.DONE, ResultKind.ALIVE)
 
 
@@ -47,6 +50,7 @@ class SessionTable(Protocol):
 
     connection: Connection
     leaders: LeaderFinder
+    window: Window
     settings: CallSettings
     open_count: int  # How many operations of callers have not ended.
     open_bytes: int  # The size of those operations.
@@ -68,10 +72,10 @@ class ClientSession:
         self._loop = sessions.connection.loop
         self._ttl = ttl
 
-        self._window = Window(self._settings)
+        self._backlog = SessionBacklog(self._settings, sessions.window, self)
         self._resending = ResendTimer(self._loop, self._settings, self._resend_late)
         self._keep_alive = KeepAliveTimer(self._loop, ttl, self._renew_or_expire)
-        self._deadlines = DeadlineTimer(self._loop, self._window, self._give_up)
+        self._deadlines = DeadlineTimer(self._loop, self._backlog, self._give_up)
         self._is_flush_due = False
 
         self._leader = sessions.leaders.leader
@@ -83,7 +87,7 @@ class ClientSession:
     @property
     def is_idle(self) -> bool:
         """Whether no operation is waiting or under way, and the cluster keeps nothing for the session."""
-        return self._window.is_empty and not self.ephemerals
+        return self._backlog.is_empty and not self.ephemerals
 
     @property
     def can_close(self) -> bool:
@@ -105,7 +109,9 @@ class ClientSession:
         sessions.open_count += 1
         sessions.open_bytes += len(pending.body)
         pending.deadline = loop.now + pending.timeout
-        self._window.waiting[pending] = None
+        self._backlog.waiting[pending] = None
+        if not pending.machine:
+            self._backlog.keep_alives[pending] = None
         if pending.is_ephemeral:
             self.ephemerals.add(pending.machine)  # For good: the client does not track when such keys are deleted.
         if not self._is_flush_due:
@@ -118,7 +124,7 @@ class ClientSession:
 
     def withdraw(self, pending: PendingOperation) -> None:
         """End an operation as not done if it has no open attempt. Otherwise it goes on until its outcome is known."""
-        if not pending.attempts and pending in self._window:
+        if not pending.attempts and pending in self._backlog:
             self._give_up(pending)
 
     def follow(self, leader: ProposerId) -> None:
@@ -129,12 +135,12 @@ class ClientSession:
         if self._nonce:  # The session is not open yet, so only the request for it is under way.
             self._open(leader)
         else:
-            self._send_operations(leader, list(self._window.unanswered.values()))
+            self._send_operations(leader, list(self._backlog.unanswered.values()))
             self._flush()
 
     def close(self) -> None:
         """End all operations, and ask the leader to close the session. If that message is lost, the session expires."""
-        for pending in self._window.operations():
+        for pending in self._backlog.operations():
             self._give_up(pending)
         self._resending.stop()
         self._keep_alive.stop()
@@ -147,11 +153,17 @@ class ClientSession:
 
     # ---- sending -----------------------------------------------------------------------------------------------------
 
+    def take_turn(self) -> bool:
+        """Send the operations for which the window has room now, and return whether others still wait for room."""
+        self._flush()
+        return self._backlog.lacks_room
+
     def _flush(self) -> None:
         """Send the waiting operations that fit the window. Before that, find the leader and open a session."""
         self._is_flush_due = False
-        window = self._window
-        if not window.waiting:
+        backlog = self._backlog
+        backlog.lacks_room = False  # admit() finds out anew.
+        if not backlog.waiting:
             return
         if self._leader is None:
             self._start_search()
@@ -161,7 +173,8 @@ class ClientSession:
         elif self._keep_alive.is_in_doubt():  # The silence was so long that the cluster may have ended the session.
             self._confirm(self._leader)
         else:
-            admitted = window.admit(window.waiting, self._loop.now)
+            admitted = backlog.admit_keep_alives(self._loop.now) if backlog.keep_alives else []
+            admitted += backlog.admit(backlog.waiting, self._loop.now)
             self._send_operations(self._leader, admitted)
 
     def _confirm(self, leader: ProposerId) -> None:
@@ -170,12 +183,10 @@ class ClientSession:
         The callers' operations wait for the answer. If one were sent twice to a session that has ended, its outcome
         would be unknown although it was never executed.
         """
-        window = self._window
-        is_asking = any(pending.is_internal for pending in reversed(window.unanswered.values()))
+        backlog = self._backlog
+        is_asking = any(pending.is_internal for pending in reversed(backlog.unanswered.values()))
         if not is_asking:  # One unanswered keep-alive is enough, because the resend timer repeats it.
-            keep_alive = PendingOperation(is_internal=True)
-            window.waiting[keep_alive] = None
-            admitted = window.admit([keep_alive], self._loop.now)
+            admitted = backlog.admit([backlog.add_keep_alive()], self._loop.now)
             self._send_operations(leader, admitted)
 
     def _open(self, leader: ProposerId) -> None:
@@ -192,7 +203,7 @@ class ClientSession:
         while sent_count < len(batch):
             attempt = next(self._connection.numbers)
             # The client has the results below this number, so the cluster may forget those.
-            first_unanswered = next(iter(self._window.unanswered))
+            first_unanswered = next(iter(self._backlog.unanswered))
             call_bytes = 0
             runs: list[Operations] = []  # A run is one action: operations for one machine, with consecutive numbers.
             run = None
@@ -227,7 +238,7 @@ class ClientSession:
 
     def _resend_late(self) -> None:
         """Send again what was unanswered for a whole round of the resend timer, or leave a leader that is silent."""
-        unanswered = self._window.unanswered
+        unanswered = self._backlog.unanswered
         late, is_leader_silent = self._resending.end_round(unanswered.values(), is_opening=bool(self._nonce))
         is_under_way = unanswered or self._nonce
         if self._leader is None or not is_under_way:
@@ -245,10 +256,8 @@ class ClientSession:
             self.number = 0  # The cluster ends the session by itself, and the next operation opens a new one.
         if not self.number:
             return  # _note_opened() starts the timer again.
-        # An operation that is answered soon renews the session as well. A call to a user's machine may take long, so
-        # the keep-alive is sent if there are only such calls, or no operations at all.
-        if self.ephemerals and self._window.has_only_calls:
-            self._window.waiting[PendingOperation(is_internal=True)] = None
+        if self.ephemerals and self._backlog.needs_keep_alive:
+            self._backlog.add_keep_alive()
         self._flush()
         self._keep_alive.start()
 
@@ -265,7 +274,7 @@ class ClientSession:
 
         The pause before the next search doubles each time, so that a cluster without a leader is not flooded.
         """
-        self._window.close_attempt(attempt)
+        self._backlog.close_attempt(attempt)
         if self._leader is not None and self._leader.node == node:
             seconds = self._settings.first_pause_seconds * 2 ** min(self._refusal_count, _DOUBLING_COUNT)
             self._refusal_count += 1
@@ -281,7 +290,7 @@ class ClientSession:
 
     def _start_search(self) -> None:
         """Begin to search for the leader, unless a search is running or no operation needs a leader."""
-        if not self._is_searching and not self._window.is_empty:
+        if not self._is_searching and not self._backlog.is_empty:
             self._is_searching = True
             self._loop.start(self._search())
 
@@ -291,7 +300,7 @@ class ClientSession:
         seconds = SEARCH_SECONDS
         found = None
         await loop.sleep(loop.now + self._pause_seconds)
-        while self._leader is None and not self._window.is_empty:
+        while self._leader is None and not self._backlog.is_empty:
             found = await self._sessions.leaders.search(leads, loop.now + seconds)  # For a proposer that leads.
             if found is not None:
                 break
@@ -314,21 +323,22 @@ class ClientSession:
             elif result.kind is _EXPIRED:
                 # A result covers consecutive operations from `number` on, and has one body for each.
                 numbers = range(result.number, result.number + len(result.bodies))
-                expired |= self._window.unanswered.keys() & numbers
+                expired |= self._backlog.unanswered.keys() & numbers
             else:
                 self._end_answered(result)
         if expired:
             self._note_ended(expired)
-        if self._window.waiting:
+        if self._backlog.waiting:
             self._flush()
 
     def _end_answered(self, result: Result) -> None:
         """End the operations of this result that are still unanswered, and note that the session is alive."""
+        backlog = self._backlog
         is_done = result.kind in _DONE_KINDS
         resending = self._resending
         keep_alive = self._keep_alive
         for number, body in enumerate(result.bodies, result.number):
-            pending = self._window.unanswered.get(number)
+            pending = backlog.unanswered.get(number)
             if pending is None:
                 continue  # The operation has ended already, by an earlier answer or because it was given up.
             self._refusal_count = 0
@@ -337,11 +347,20 @@ class ClientSession:
                 resending.last_answered = number
             if pending.is_internal:  # Any answer to a keep-alive ends the doubt that holds operations back.
                 keep_alive.confirmed_at = self._loop.now
+            # The log refuses an operation if the session keeps too many results, but renews the session all the same.
+            is_put_off = result.kind is _REFUSED and body == TOO_MANY_KEPT_RESULTS
+            # The cluster has heard of the session at `numbered_at` or later: the operation was first sent then.
+            if (is_done or is_put_off) and pending.numbered_at > keep_alive.heard_at:
+                keep_alive.heard_at = pending.numbered_at
             if is_done:
-                # The cluster has heard of the session at `numbered_at` or later: the operation was first sent then.
-                if pending.numbered_at > keep_alive.heard_at:  # noqa: PLR1730 - as above.
-                    keep_alive.heard_at = pending.numbered_at
+                guess = pending.guess
+                if guess is not None and (backlog.lacks_room or len(body) > guess.size_bytes):
+                    guess.learn(len(body), is_crowded=backlog.lacks_room)
                 self._end(pending, body)
+            elif is_put_off and pending.machine:
+                backlog.put_off(pending)
+            elif is_put_off:
+                self._end(pending, b"")  # A keep-alive has done its work.
             else:
                 self._end_failed(pending, result.kind, body)
 
@@ -351,7 +370,7 @@ class ClientSession:
         if raised is not None:
             # The machine has executed the operation, so its exception is the result of every attempt.
             self._end(pending, CommandRaisedError(raised.reason.decode(), raised.type_name, raised.text))
-        elif kind is ResultKind.REFUSED:  # No attempt will ever execute the operation under its number.
+        elif kind is _REFUSED:  # No attempt will ever execute the operation under its number.
             self._end(pending, self._not_done(pending, reason.decode(errors="replace")))
         elif len(pending.attempts) == 1:
             # A rejection speaks of one attempt only: a leader whose settings allow more may have accepted another.
@@ -375,16 +394,21 @@ class ClientSession:
         Therefore only operations that are certainly not done move to the next session. The others end as unknown.
         """
         self.number = 0
-        for pending in list(self._window.unanswered.values()):
+        for pending in list(self._backlog.unanswered.values()):
             # A keep-alive is of no use to the next session, and has no caller that would see the error.
             if pending.is_internal or not _is_certainly_not_done(pending, expired):
                 self._end(pending, self._connection.doubt(_UNKNOWN))
-        self._window.start_over()  # The operations that are left wait for the next session.
+        self._backlog.start_over()  # The operations that are left wait for the next session.
 
     def _give_up(self, pending: PendingOperation) -> None:
         """End an operation without an answer: as unknown if it has an open attempt, and otherwise as not done."""
+        if pending.number and not self._is_flush_due:  # Operations that wait may have waited for this one.
+            self._is_flush_due = True
+            self._loop.soon(self._flush)
         if pending.attempts:
             self._end(pending, self._connection.doubt(_UNKNOWN))
+        elif self._backlog.lacks_room and not (self._refusal or self._sessions.is_closed):
+            self._end(pending, self._connection.crowding(pending.timeout))
         else:
             reason = f"the last answer was: {self._refusal}" if self._refusal else ""
             self._end(pending, self._not_done(pending, reason))
@@ -398,8 +422,8 @@ class ClientSession:
         return self._connection.silence(f"no leader accepted it within {pending.timeout} s")
 
     def _end(self, pending: PendingOperation, outcome: bytes | Exception) -> None:
-        """Take an operation out of the window, and give its caller the decoded result or the error."""
-        self._window.remove(pending)
+        """Take an operation out of the backlog, and give its caller the decoded result or the error."""
+        self._backlog.remove(pending)
         if pending.is_internal:
             return  # The session's own keep-alive has no caller, and was never counted.
         self._sessions.open_count -= 1

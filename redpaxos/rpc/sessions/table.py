@@ -15,8 +15,9 @@ from redpaxos.paxos.values import CloseSession
 from redpaxos.rpc.connection import RESULTS, Connection
 from redpaxos.rpc.leaders import LeaderFinder, ProposerId
 from redpaxos.rpc.loop import Timer, cancel_timer
+from redpaxos.rpc.sessions.backlog import PendingOperation
 from redpaxos.rpc.sessions.session import ClientSession
-from redpaxos.rpc.sessions.window import PendingOperation
+from redpaxos.rpc.window import Window
 
 _IDLE_COUNT = 8
 """A client keeps only this many idle sessions, so a program may compute a new `ttl` for each lock."""
@@ -28,9 +29,10 @@ _session_of = attrgetter("session")
 class ClientSessions:
     """The sessions of one client."""
 
-    def __init__(self, connection: Connection, leaders: LeaderFinder, settings: CallSettings) -> None:
+    def __init__(self, connection: Connection, leaders: LeaderFinder, window: Window, settings: CallSettings) -> None:
         self.connection = connection
         self.leaders = leaders
+        self.window = window
         self.settings = settings
         self.open_count = 0  # How many operations of callers have not ended, in all sessions.
         self.open_bytes = 0  # The size of those operations.

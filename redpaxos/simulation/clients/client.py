@@ -204,7 +204,7 @@ class SimulatedClient:
                 engine.sessions.submit(
                     # `bytes` decodes the result, and so leaves it as it is.
                     self._plan.expiry_seconds,
-                    PendingOperation(request.key, request.value, bytes, reply, timeout),
+                    PendingOperation(request.key, request.value, bytes, reply, timeout, returns_values=True),
                 )
                 await engine.loop.wait(reply)
                 record.body = reply.take()

@@ -188,6 +188,14 @@ MISTAKES = (
         WATCHES + "test_an_answer_without_changes_says_where_to_continue",
     ),
     Mistake(
+        "dropped changes count only if their span encloses the prefix",
+        "DroppedKeys.may_concern",
+        "span.first.startswith(prefix)",
+        "False",
+        "a watch misses nothing, or says so",
+        "tests/unit/kv/test_dropped.py::test_a_busy_consumer_goes_on_after_many_writes_to_other_keys",
+    ),
+    Mistake(
         "nobody hears of changes that are forgotten before anybody has looked",
         "Watches.roused",
         "first < self._history.start",

@@ -196,8 +196,8 @@ MISTAKES = (
     Mistake(
         "a session's client settles what was not answered",
         "ClientSession._send_operations",
-        "iter(self._window.unanswered)",
-        "reversed(self._window.unanswered)",
+        "iter(self._backlog.unanswered)",
+        "reversed(self._backlog.unanswered)",
         "Ongaro 6.3: an operation is executed once",
         CALLS + "test_waiting_operations_are_sent_together_with_the_first_unanswered_number",
     ),

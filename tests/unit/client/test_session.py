@@ -322,7 +322,7 @@ def test_without_a_leader_only_one_keep_alive_waits():
     rig = idle(keeps=True)
     rig.submit(2, timeout=1.0)
     rig.after(100.0)
-    assert len(rig.session._window.waiting) == 1  # noqa: SLF001 - nothing else shows a keep-alive that was not sent.
+    assert len(rig.session._backlog.waiting) == 1  # noqa: SLF001 - nothing else shows a keep-alive that was not sent.
 
 
 def test_operations_that_an_ended_session_did_not_execute_move_to_the_next():

@@ -107,6 +107,7 @@ def test_a_watch_that_may_have_missed_dropped_changes_is_told_so() -> None:
     store.wait_for("c", 1)
     store.put("b")
     waiter = store.wait_for("a", 2)
+    store.put("a")
     for _ in range(20):
         store.put("b")
     assert waiter in store.registry.roused()

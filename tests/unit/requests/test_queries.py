@@ -570,6 +570,17 @@ def test_a_watch_is_answered_as_soon_as_there_is_a_change() -> None:
     assert stage.ask(waiting) == Effects(send=(answered(b"2"),))
 
 
+@pytest.mark.parametrize("waits", [False, True])
+def test_an_answer_for_which_the_client_has_no_room_is_kept_back(waits: bool) -> None:
+    stage = Stage()
+    for slot in range(10):
+        stage.execute(slot)
+    (sent,) = stage.ask(Read(5, "counter", b"?", linearizable=False, waits=waits, room_bytes=1)).send
+    assert sent.message == Answer(5, known=False, body=b"", needed_bytes=2)
+    (sent,) = stage.ask(Read(5, "counter", b"?", linearizable=False, waits=waits, room_bytes=2)).send
+    assert sent.message.body == b"10"
+
+
 def test_a_watch_stays_if_a_change_does_not_concern_it() -> None:
     stage = Stage()
     assert stage.ask(watching(5, b"nothing")) == NOTHING

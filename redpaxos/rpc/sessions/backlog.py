@@ -1,0 +1,180 @@
+"""Hold the operations of a session until they end, and say which ones may be sent.
+
+An operation *waits* until the client's window has room. Then it gets its number and is sent, and is *unanswered* until
+it ends. A *keep-alive* is an empty operation that renews the session. It needs no room, and passes those that wait.
+
+The cluster keeps a limited size of results for a session. If the results are larger than the client has guessed, the
+cluster refuses further operations. These are *put off*: they wait again, and get new numbers.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import Any
+
+from msgspec import Struct, field
+
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE
+from redpaxos.paxos.settings import CallSettings
+from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.window import Guess, RequestFlow, Window
+
+
+class PendingOperation(Struct, eq=False):
+    """An operation that has not ended. Without a machine it is a keep-alive, which only renews the session."""
+
+    machine: str = ""  # The name of the state machine that executes the operation.
+    body: bytes = b""  # The encoded operation.
+    decode: Callable[[bytes], Any] = bytes  # Reads the result.
+    reply: Reply[Any] = field(default_factory=Reply)  # Gets the result or the error.
+    timeout: float = inf  # How many seconds the caller waits.
+    # Whether the operation may leave something that ends with the session. The session is kept alive from then on.
+    is_ephemeral: bool = False
+    returns_values: bool = False  # Whether its result may be large.
+    deadline: float = inf  # When the `timeout` is over. The session sets it when it takes the operation.
+    is_internal: bool = False  # Whether it is the session's own keep-alive, for which no caller waits.
+    number: int = 0  # In the session; 0 until the operation is sent.
+    attempts: tuple[int, ...] = ()  # The numbers of the Calls (messages) by which it may be, or have been, executed.
+    resend_round: int = 0  # The round of the resend timer in which the operation was last sent.
+    numbered_at: float = 0.0  # The operation was not sent in the present session before this time.
+    guess: Guess | None = None  # Of its result's size, if it returns values; from when it is sent.
+    room_bytes: int = 0  # How much of the window it has while it is unanswered.
+
+
+class SessionBacklog:
+    """The operations of one session that have not ended."""
+
+    def __init__(self, settings: CallSettings, window: Window, flow: RequestFlow) -> None:
+        """`flow` is the session, which takes its turns at the window."""
+        self.waiting: OrderedDict[PendingOperation, None] = OrderedDict()  # The oldest comes first.
+        self.unanswered: dict[int, PendingOperation] = {}  # By number, and in that order.
+        self.keep_alives: dict[PendingOperation, None] = {}  # Those among the waiting operations.
+        self.lacks_room = False  # Whether the window has stopped the last admit().
+        self._settings = settings
+        self._window = window
+        self._flow = flow
+        self._room_bytes = 0  # Of all unanswered operations.
+        self._guesses = {KEY_VALUE: Guess()}  # By machine.
+        self._next_number = 1
+        self._put_off_number = 0  # The highest number that an operation had when it was put off.
+
+    def __contains__(self, pending: PendingOperation) -> bool:
+        return pending in self.waiting or self.unanswered.get(pending.number) is pending
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no operation is waiting or unanswered."""
+        return not (self.waiting or self.unanswered)
+
+    @property
+    def needs_keep_alive(self) -> bool:
+        """Whether no operation is going to renew the session soon."""
+        if self.keep_alives:
+            return False
+        machines = {pending.machine for pending in self.unanswered.values()}
+        # A call to a user's machine may take long, and so may any operation of a client that is crowded.
+        is_answer_near = KEY_VALUE in machines and not self.waiting
+        return not (is_answer_near or "" in machines)
+
+    def add_keep_alive(self) -> PendingOperation:
+        """Let a keep-alive of the session's own wait, and return it."""
+        pending = PendingOperation(is_internal=True)
+        self.waiting[pending] = None
+        self.keep_alives[pending] = None
+        return pending
+
+    def operations(self) -> tuple[PendingOperation, ...]:
+        """Return all operations, the unanswered ones first."""
+        return (*self.unanswered.values(), *self.waiting)
+
+    def admit_keep_alives(self, now: float) -> list[PendingOperation]:
+        """Number the keep-alives ahead of the operations that wait for room, and return them for sending."""
+        return self.admit(self.keep_alives, now)
+
+    def admit(self, candidates: Iterable[PendingOperation], now: float) -> list[PendingOperation]:
+        """Number as many of these waiting operations as fit, and return them for sending."""
+        limits = self._settings
+        window = self._window
+        unanswered = self.unanswered
+        first_number = next(iter(unanswered)) if unanswered else self._next_number
+        # The cluster forgets results only up to the first unanswered operation, so until then it would refuse again.
+        is_cluster_full = first_number < self._put_off_number
+        free_bytes = window.free_bytes(self._flow) if window.turns else window.limit_bytes - window.used_bytes
+        admitted = []
+        for pending in candidates:
+            number = self._next_number
+            # Replicas keep all results from the first unanswered operation on, so that span is limited too.
+            has_too_many = len(unanswered) >= limits.window_count or number - first_number >= limits.span_count
+            if has_too_many and not pending.is_internal:
+                break
+            if pending.machine:
+                if is_cluster_full:
+                    break
+                size_bytes = len(pending.body)
+                if pending.returns_values:
+                    pending.guess = self._guesses.get(pending.machine) or self._first_guess(pending.machine)
+                    size_bytes += pending.guess.size_bytes
+                fits = size_bytes <= free_bytes or (not self._room_bytes and window.may_overdraw)
+                if not fits:
+                    self.lacks_room = True
+                    break
+                pending.room_bytes = size_bytes
+                free_bytes -= size_bytes
+                self._room_bytes += size_bytes
+                window.used_bytes += size_bytes
+            pending.number = number
+            pending.numbered_at = now
+            unanswered[number] = pending
+            self._next_number = number + 1
+            admitted.append(pending)
+        for pending in admitted:  # Only now, because `candidates` may be one of these two.
+            del self.waiting[pending]
+            if not pending.machine:
+                del self.keep_alives[pending]
+        if window.turns and any(pending.room_bytes for pending in admitted):
+            window.end_turn(self._flow)
+        if self.lacks_room:
+            window.await_turn(self._flow)
+        return admitted
+
+    def _first_guess(self, machine: str) -> Guess:
+        """Begin the guess for a user's machine at 0, or a few slow calls would fill the window and stop the session."""
+        return self._guesses.setdefault(machine, Guess(0))
+
+    def remove(self, pending: PendingOperation) -> None:
+        """Forget an operation that has ended, and give its room back."""
+        if self.unanswered.pop(pending.number, None) is None:
+            del self.waiting[pending]
+            self.keep_alives.pop(pending, None)
+            return
+        window = self._window
+        self._room_bytes -= pending.room_bytes
+        window.used_bytes -= pending.room_bytes
+        if window.turns:
+            window.offer_soon()
+
+    def put_off(self, pending: PendingOperation) -> None:
+        """Let an operation wait again that the cluster has refused for now, so that no attempt will execute it."""
+        self._put_off_number = max(self._put_off_number, pending.number)
+        self._wait_again(pending)
+
+    def close_attempt(self, attempt: int) -> None:
+        """Note that the Call with this number was not executed, and never will be."""
+        for pending in self.unanswered.values():
+            if attempt in pending.attempts:
+                pending.attempts = tuple(other for other in pending.attempts if other != attempt)
+
+    def start_over(self) -> None:
+        """Let the unanswered operations wait again, ahead of the others, to be numbered in the next session."""
+        for pending in reversed(list(self.unanswered.values())):
+            self._wait_again(pending)
+
+    def _wait_again(self, pending: PendingOperation) -> None:
+        """Make an unanswered operation the first one that waits."""
+        self.remove(pending)
+        pending.number = 0
+        pending.attempts = ()
+        self.waiting[pending] = None
+        self.waiting.move_to_end(pending, last=False)
+        if not pending.machine:
+            self.keep_alives[pending] = None

@@ -1,0 +1,102 @@
+"""A watch ends only if the history has dropped a change that it needs, and then always."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from redpaxos.paxos.machines.kv import dropped
+from redpaxos.paxos.machines.kv.messages import Change, Changed, Changes, Delete, Put, Transaction, encode
+from tests.unit.kv.test_watches import WatchedStore, decoded
+
+
+def changes(store, prefix, revision, skip=0, limit=1000):
+    return decoded(store.query(encode(Changes(prefix, revision, skip, limit))))
+
+
+def fill(store, keys):
+    for key in keys:
+        store.execute(encode(Put(key, b"")))
+
+
+def test_a_waiting_watch_outlasts_the_removal_of_more_keys_than_the_history_keeps():
+    store = WatchedStore()
+    fill(store, (f"cache/{number}" for number in range(300)))
+    waiter, concerned = store.wait_for("settings/", 301), store.wait_for("cache/1", 301)
+    store.execute(encode(Delete("cache/", prefix=True)))
+    assert store.registry.roused() == [concerned]
+    assert decoded(concerned()).lost
+    store.put("settings/rate")
+    assert waiter in store.registry.roused()
+    assert decoded(waiter()) == Changed((Change(302, "settings/rate", b""),), 303)
+
+
+def test_a_waiting_watch_outlasts_the_end_of_a_session_whose_keys_lie_all_around_it():
+    store = WatchedStore()
+    store.enter_session(1)
+    for number in range(0, 4000, 2):
+        store.execute(encode(Put(f"host/{number:04}/up", b"", ephemeral=True)))
+    waiters = [store.wait_for(f"host/{number:04}/", 2001) for number in (1, 1235, 3997)]
+    store.end_session(1)
+    assert store.registry.roused() == []
+    assert [decoded(store.registry.so_far(waiter)) for waiter in waiters] == [Changed((), 2002)] * 3
+
+
+def test_a_busy_consumer_goes_on_after_many_writes_to_other_keys():
+    store = WatchedStore(history_count=2000)
+    store.put("app/settings/rate")
+    fill(store, (f"app/{kind}/{number}" for number in range(1500) for kind in ("cache", "users")))
+    store.put("app/settings/rate")
+    assert changes(store, "app/settings/", 2) == Changed((Change(3002, "app/settings/rate", b""),), 3003)
+    assert changes(store, "app/settings/", 1).lost
+
+
+def test_a_busy_consumer_gets_its_compacted_change_behind_dropped_ones_of_other_keys():
+    store = WatchedStore(history_count=4)
+    fill(store, "b" * 20 + "abb")
+    for revision in (23, 24):
+        store._history.forget_before(revision)  # noqa: SLF001
+        assert changes(store, "a", 1).changes == (Change(21, "a", b""),)
+        assert changes(store, "b", 1).lost
+
+
+def test_a_place_within_a_revision_is_lost_with_a_part_of_that_revision():
+    store = WatchedStore(history_count=4)
+    store.put("b1", "b2", "b3", "b4", "a1", "a2")
+    page = changes(store, "a", 1, limit=1)
+    assert page.changes == (Change(1, "a1", b""),)
+    assert changes(store, "a", page.next_revision, page.next_skip).lost
+
+
+def test_a_store_that_has_loaded_a_snapshot_does_not_know_what_was_dropped():
+    store, again = WatchedStore(history_count=4), WatchedStore(history_count=4)
+    fill(store, "abbbbbbbbb")
+    again.restore(store.snapshot())
+    assert changes(again, "a", 1).lost
+
+
+def test_the_oldest_spans_are_forgotten(monkeypatch):
+    monkeypatch.setattr(dropped, "_SPAN_COUNT", 2)
+    store = WatchedStore(history_count=4)
+    fill(store, "a" + "b" * 30)
+    assert changes(store, "a", 1).lost
+    assert not changes(store, "a", 24).lost
+
+
+keys = st.text("abc", max_size=3)
+operations = st.builds(Put, keys, st.just(b"")) | st.builds(Delete, keys, st.booleans())
+
+
+@given(st.lists(st.lists(operations, min_size=1, max_size=8), max_size=12), st.integers(1, 8), keys)
+def test_a_page_that_is_not_lost_has_every_change(transactions, span_count, watched):
+    store, whole = WatchedStore(history_count=2), WatchedStore(history_count=1000)
+    store.wait_for(watched, 1)
+    usual_count, dropped._BATCH_COUNT = dropped._BATCH_COUNT, span_count  # noqa: SLF001
+    try:
+        for transaction in transactions:
+            for each in (store, whole):
+                each.execute(encode(Transaction((), tuple(transaction), ())))
+    finally:
+        dropped._BATCH_COUNT = usual_count  # noqa: SLF001
+    for prefix in (watched, "", "a", "ab", "b", "bca", "c"):
+        for revision in range(1, store.revision + 2):
+            page = changes(store, prefix, revision)
+            assert page.lost or page == changes(whole, prefix, revision)
