@@ -10,6 +10,7 @@ pace          decides how many jobs a scheduler reserves in one batch
 lateness      keeps APScheduler from dropping a run that is late only because it has waited for the store
 edits         decides which run comes next when a job is added again or changed
 host          finds out which jobs a scheduler can start, and handles a fork and the end of its process
+versions      checks that APScheduler and Python have the private parts that the host uses
 timetable     keeps the jobs in the key-value store
 """
 

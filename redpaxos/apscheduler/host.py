@@ -3,6 +3,8 @@
 APScheduler tells a job store none of this, so this module alone reads the private parts of schedulers and executors. A
 run that a scheduler has *reserved* is gone from the store, and no other scheduler will start it. So a scheduler must
 reserve only runs that it can start, and must give back the others before its process ends.
+
+Each private part that this module uses has to be named in versions.py, which checks that it exists.
 """
 
 # ruff: noqa: SLF001
@@ -90,6 +92,11 @@ class SchedulerHost:
     def is_stopped(self) -> bool:
         """Whether the scheduler has not finished its start, or has begun to shut down."""
         return self._scheduler is None or self._scheduler.state == STATE_STOPPED
+
+    @property
+    def retry_seconds(self) -> float:
+        """How long the scheduler waits after one of APScheduler's own stores has failed."""
+        return float(self._scheduler.jobstore_retry_interval)
 
     def restore(self, item: Item | None, kind: Any = Job) -> Any:
         """Return the stored job as an object of the class `kind`, or None if this process cannot read the job.
@@ -267,6 +274,7 @@ def _in_child() -> None:
 
 # Python calls the handlers of `threading` in reverse order, and before those of atexit. The pools registered their
 # handlers when they were imported above, so the pools still accept the last runs while _before_end() waits.
-threading._register_atexit(_before_end)  # type: ignore[attr-defined]
+if hasattr(threading, "_register_atexit"):  # Without it, versions.py refuses the store.
+    threading._register_atexit(_before_end)
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)

@@ -20,6 +20,7 @@ from redpaxos.apscheduler.host import ReservedJob, SchedulerHost
 from redpaxos.apscheduler.lateness import Streak
 from redpaxos.apscheduler.reservations import Reservations
 from redpaxos.apscheduler.timetable import Stored, Timetable, Value
+from redpaxos.apscheduler.versions import check_private_parts
 from redpaxos.client.shared import Cluster, checked_cluster
 from redpaxos.errors import RejectedError
 from redpaxos.once.decorator import client_for_jobs
@@ -40,11 +41,14 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     - `cluster` is a client, or a function that connects, which each process calls once. By default that is
       `redpaxos.connect`.
     - Stores with the same `name` have the same jobs.
+
+    Raises RejectedError if the installed APScheduler lacks a private part that the store uses.
     """
 
     def __init__(self, cluster: Cluster = None, *, name: str = "default") -> None:
         if not re.fullmatch(r"[^/]+", name):
             raise RejectedError(f"the name of a job store must be text without a slash, found {reprlib.repr(name)}")
+        check_private_parts()
         self._cluster = checked_cluster(cluster)
         self._name = name
         self._made_at = time.time()

@@ -69,14 +69,14 @@ class Reservations:
         self._confirmed: deque[_Reservation] = deque()
         self._has_failed = False  # Whether the cluster refused the last batch, whose jobs have to be listed again.
         self._lacks_worker = False  # Whether the last look left jobs because their executor was busy.
-        self._is_cluster_away = False  # Whether the cluster did not answer the last look.
+        self._retry_seconds: float | None = None  # If the last look has failed, how soon the next one follows.
         # The id of the job whose last run the scheduler is starting. The scheduler will ask to remove that job next.
         self.finished: str | None = None
 
     def look(self, now: datetime) -> Iterator[ReservedJob]:
         """Reserve a batch of the jobs that are due, and yield each job for the scheduler to start."""
         self._looking.begin()
-        self._is_cluster_away = False
+        self._retry_seconds = None
         self._lacks_worker = False
         try:
             # An exception may have ended the previous look, and left runs to give back or a batch without an answer.
@@ -89,19 +89,19 @@ class Reservations:
                 self._looking.end()
             yield from self._hand_over()
             self._give_back()
+        # APScheduler catches nothing while it iterates, so any exception from here would end the scheduler's thread.
         except RedpaxosError as error:
-            # An exception from here would end the scheduler's thread.
             _log.error("no job is started until the cluster answers: %s", error)
-            self._looking = Streak(_BREAK_SECONDS)  # The time without a cluster is a break, and makes runs late.
-            self._is_cluster_away = True
-            with suppress(RedpaxosError):  # If the picks stay, any scheduler removes them once they are old.
-                self._backlog.clear()
+            self._break_off(POLL_SECONDS)
+        except Exception:  # The program's function that connects may raise anything.
+            _log.exception("the job store has failed, and tries again in %g s", self._host.retry_seconds)
+            self._break_off(self._host.retry_seconds)
 
     def next_look(self) -> datetime:
         """Return when the scheduler should look again: at once if jobs are left, or else soon or at the next run."""
         now = datetime.now(UTC)
-        if self._is_cluster_away:
-            return now + timedelta(seconds=POLL_SECONDS)
+        if self._retry_seconds is not None:
+            return now + timedelta(seconds=self._retry_seconds)
         has_jobs_left = bool(self._backlog) or self._has_failed
         if has_jobs_left and not self._lacks_worker:
             return now
@@ -113,7 +113,7 @@ class Reservations:
             self._looking.begin()  # This read counts as looking, as in look().
             # The jobs that were due at the last listing have been tried, so only a later run is a reason to wake.
             next_run = self._timetable().next_run(self._backlog.listed_at)
-        except RedpaxosError:
+        except Exception:  # It would end the scheduler's thread. If the cause lasts, the next look logs it.
             return soon
         if not self._lacks_worker:
             self._looking.end()
@@ -128,10 +128,17 @@ class Reservations:
             self._send()  # A batch without an answer may be reserved, and only its answer allows giving it back.
             self._give_back()
             self._backlog.clear()
-        except RedpaxosError as error:
+        except Exception as error:  # It would keep the scheduler from shutting its other stores down.
             in_doubt = self._unanswered[0] if self._unanswered else self._confirmed
             for reservation in in_doubt:
                 _log_doubt(reservation, error)
+
+    def _break_off(self, retry_seconds: float) -> None:
+        """End a look that has failed."""
+        self._looking = Streak(_BREAK_SECONDS)  # The time without a cluster is a break, and makes runs late.
+        self._retry_seconds = retry_seconds
+        with suppress(Exception):  # If the picks stay, any scheduler removes them once they are old.
+            self._backlog.clear()
 
     def _pause_seconds(self, now: datetime) -> float:
         """Return the longest time that the scheduler may pause before its next look."""

@@ -237,7 +237,7 @@ class AsyncWrapper(Generic[S]):
 
 
 class AsyncMethod(Generic[S, P, T]):
-    """A method of the wrapped object, to be awaited."""
+    """A method of the wrapped object, to be awaited. Type checkers see this object, and programs a plain function."""
 
     def __init__(self, method: Callable[Concatenate[S, P], T]) -> None:
         name = method.__name__
@@ -249,7 +249,10 @@ class AsyncMethod(Generic[S, P, T]):
             return await run_in_greenlet(partial(method, *args, **kwargs))
 
         self._call = call
-        self.__doc__ = method.__doc__
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        """Put the function into the class, because a mock with `autospec` binds `self` only for a function."""
+        setattr(owner, name, self._call)
 
     def __get__(
         self, wrapper: AsyncWrapper[S] | None, kind: type[AsyncWrapper[S]]
@@ -283,7 +286,15 @@ class AsyncIteration(Generic[S, P, T]):
 
     def __init__(self, method: Callable[Concatenate[S, P], Iterator[T]]) -> None:
         self._method = method
-        self.__doc__ = method.__doc__
+
+    def __set_name__(self, owner: type[AsyncWrapper[S]], name: str) -> None:
+        """Put a function into the class, as AsyncMethod does."""
+
+        @wraps(self._method)
+        def method(wrapper: AsyncWrapper[S], *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
+            return self.__get__(wrapper, owner)(*args, **kwargs)
+
+        setattr(owner, name, method)
 
     def __get__(self, wrapper: AsyncWrapper[S], kind: type[AsyncWrapper[S]]) -> Callable[P, AsyncGenerator[T, None]]:
         """Return a function whose asynchronous generator takes each step of the wrapped generator in a greenlet."""

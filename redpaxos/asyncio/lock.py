@@ -21,6 +21,7 @@ from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, r
 from redpaxos.errors import RejectedError
 from redpaxos.locks.callers import Block, Caller, Callers, begin_flow, current_flows, ends_block
 from redpaxos.locks.holding import log
+from redpaxos.locks.lookalike import LikeFunction
 from redpaxos.paxos.machines.kv.messages import Condition
 
 P = ParamSpec("P")
@@ -67,8 +68,15 @@ class _NotingCaller(partial[Any]):
         return super().__call__(_current_task(), *args, **kwargs)
 
 
-class _CallersMethod(AsyncMethod[locks.Lock, P, T]):
+class _CallersMethod(LikeFunction, AsyncMethod[locks.Lock, P, T]):
     """A method that acts for the task that calls it, even if `wait_for` or `shield` runs it in another one."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        """Stay in the class, because no `async def` runs at the time of its call."""
+        update_wrapper(self, self._call)
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, T]:
+        return self._call(*args, **kwargs)
 
     def __get__(
         self, wrapper: AsyncWrapper[locks.Lock] | None, kind: type[AsyncWrapper[locks.Lock]]

@@ -3,6 +3,9 @@
 A client is found by all that it was made from, so a new login gets a new client. The table keeps the few clients that
 were used last. An older client is closed as soon as nothing refers to it and it holds no lock.
 
+A client that a program's function has made is kept for as long as that function exists. The function may have returned
+a client that the program uses elsewhere, so it is closed only when nothing refers to any part of it.
+
 No thread takes a lock here, because a fork could inherit that lock while it is held.
 """
 
@@ -12,8 +15,10 @@ import time
 from collections.abc import Callable, Hashable
 from contextvars import copy_context
 from dataclasses import dataclass, field
+from functools import partial
+from types import MethodType
 from typing import Any, Protocol, TypeAlias, cast
-from weakref import finalize
+from weakref import finalize, ref
 
 from redpaxos.client import Client
 from redpaxos.client.environment import Target
@@ -38,6 +43,8 @@ _VARIABLES = tuple(
 )
 _KEPT_COUNT = 4
 """So many clients are kept for one cluster, since a program may use several logins side by side."""
+_UNWATCHED = object()
+"""Stands for the cluster of all functions whose end cannot be seen, so that only their last clients are kept."""
 _IDLE_CHECK_SECONDS = 1.0
 
 
@@ -47,6 +54,7 @@ class _Entry:
     cluster: Hashable  # The clients of one cluster supersede each other.
     files: dict[str, Hashable] = field(default_factory=dict)  # The versions of the files that it was made from.
     used_at: float = field(default_factory=time.monotonic)
+    watch: object = None  # The weak reference that removes the entry when the function that has connected is gone.
 
 
 _table: dict[tuple[int, Hashable], _Entry] = {}
@@ -72,15 +80,36 @@ def client_of(cluster: Cluster) -> Client:
         return shared_client()
     if not callable(cluster):
         return cast(Client, getattr(cluster, "_wrapped", cluster))
+    source, owner = _identity_of(cluster)
 
     def connect() -> _Entry:
         client: object = cluster()
         if not isinstance(client, Client):
             found = reprlib.repr(client)
             raise RejectedError(f"the function that connects returns a client of redpaxos.connect(), found {found}")
-        return _Entry(client, cluster)
+        client.kv.session.thread.must_be_closed = False  # The program has no chance to close it.
+        if owner is None:
+            return _Entry(client, _UNWATCHED)
+        # The callback gets the reference as an argument, which pop() takes as its default.
+        return _Entry(client, source, watch=ref(owner, partial(_table.pop, (os.getpid(), source))))
 
-    return _find(cluster, connect)
+    return _find(source, connect)
+
+
+def _identity_of(function: Callable[[], Client]) -> tuple[Hashable, object]:
+    """Return a key that is equal for equal functions and keeps none alive, and the object with which it ends.
+
+    If that object allows no weak reference, return the function itself and None.
+    """
+    try:
+        if isinstance(function, MethodType):  # Each `self.connect` is a new object, so its `self` counts.
+            ref(function.__self__)
+            return (id(function.__self__), function.__func__), function.__self__
+        reference = ref(function)
+    except TypeError:
+        return function, None
+    has_hash = function.__hash__ is not None
+    return (reference if has_hash else id(function)), function
 
 
 def shared_client(

@@ -11,6 +11,7 @@ requests  the requests that make one claim, wait until it is first, and remove i
 event     the event that tells a holder of a loss
 losses    chooses the event that `lost` returns, also before a lock is acquired
 callers   tells callers apart, and knows which `with` ends
+lookalike lets an object that stands for a method pass for a function
 """
 
 from redpaxos.locks.claims import LOCKS, Claim, guard_of, locks_of

@@ -22,6 +22,8 @@ from weakref import ref
 
 from msgspec import Struct
 
+from redpaxos.locks.lookalike import LikeFunction
+
 F = TypeVar("F", bound=Callable[..., Any])
 S = TypeVar("S", bound=Any)
 
@@ -175,7 +177,7 @@ class _StackExit(partial[Any]):
         return self.func(subject, *error, block=block if block.subject_id == id(subject) else None)
 
 
-class _BlockExit(partial[Any]):
+class _BlockExit(LikeFunction, partial[Any]):
     """An `__exit__` in its class, which makes a Block whenever Python fetches it.
 
     It is a partial so that a mock that replaces it takes it for a function, or for a coroutine function.

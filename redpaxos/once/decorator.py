@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Awaitable, Callable
-from functools import cache, partial, wraps
+from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar, cast
 
 import redpaxos
@@ -11,7 +11,7 @@ from redpaxos.client.shared import Cluster, checked_cluster, client_of
 from redpaxos.errors import RejectedError
 from redpaxos.once.job import IfDied, Job, Rules
 from redpaxos.once.keys import Key, key_function
-from redpaxos.once.results import codec_of
+from redpaxos.once.results import ResultCodec, codec_of
 from redpaxos.rpc.futures import FOREVER_SECONDS
 
 P = ParamSpec("P")
@@ -56,11 +56,11 @@ def once(
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise RejectedError(f"{function.__name__} is a generator, which has no result to store: return a list")
         key_of = key_function(key, function)
-        # The codec is made at the first call, because the annotation may name a class that is defined further down.
-        codec = cache(partial(codec_of, function))
+        # cloudpickle sends a script's function by value, with all that it refers to here. So all this has to pickle.
+        codec = _LateCodec(function)
 
         def job_for(key: Key) -> Job:
-            return Job(client_for_jobs(cluster), key, rules, codec())
+            return Job(client_for_jobs(cluster), key, rules, codec.get())
 
         @wraps(function)
         def call(*args: P.args, **kwargs: P.kwargs) -> T:
@@ -77,6 +77,23 @@ def once(
         return cast(Callable[P, T], call_async) if inspect.iscoroutinefunction(function) else call
 
     return decorate
+
+
+class _LateCodec:
+    """Makes a function's codec at the first call, because the annotation may name a class that is defined later."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
+        self._codec: ResultCodec | None = None
+
+    def get(self) -> ResultCodec:
+        """Return the codec."""
+        if self._codec is None:
+            self._codec = codec_of(self._function)
+        return self._codec
+
+    def __getstate__(self) -> dict[str, object]:
+        return {**vars(self), "_codec": None}  # A copy in another process makes its own.
 
 
 def client_for_jobs(cluster: Cluster) -> Client:

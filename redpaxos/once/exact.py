@@ -12,6 +12,7 @@ import json
 import sys
 from collections import Counter, OrderedDict, deque
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import PurePath
 from typing import Any
 
@@ -111,7 +112,11 @@ class ExactJson:
             model = object.__new__(kind)
             model.__setstate__(self._read(content))
             return model
-        return kind(content) if issubclass(kind, PurePath) else msgspec.convert(content, kind, str_keys=True)
+        if issubclass(kind, PurePath):
+            return kind(content)
+        value = msgspec.convert(content, kind, str_keys=True)
+        drop_cache(kind)
+        return value
 
     def _class_named(self, name: str) -> type | None:
         """Return the class with the name `MODULE:PATH`, or None if it is neither given nor in a loaded module."""
@@ -120,6 +125,12 @@ class ExactJson:
         for step in path.split("."):
             found = getattr(found, "__dict__", {}).get(step)  # A module's __getattr__ might import.
         return self._classes.get(name, found if isinstance(found, type) else None)
+
+
+def drop_cache(kind: Any) -> None:
+    """Remove what msgspec has cached in a program's class, because cloudpickle cannot send the class with it."""
+    with suppress(AttributeError, TypeError):  # It has no cache, or is built in.
+        del kind.__msgspec_cache__
 
 
 def _fields_of(kind: type) -> Iterable[str] | None:

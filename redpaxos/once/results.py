@@ -11,6 +11,7 @@ import re
 import reprlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import cache, partial
 from pathlib import PurePath
 from types import SimpleNamespace
 from typing import Any, get_args, get_type_hints
@@ -20,7 +21,7 @@ from msgspec.inspect import CustomType, Field, type_info
 from msgspec.structs import astuple, replace
 
 from redpaxos.errors import RejectedError
-from redpaxos.once.exact import COLLECTIONS, ExactJson, UnstorableError, is_model
+from redpaxos.once.exact import COLLECTIONS, ExactJson, UnstorableError, drop_cache, is_model
 from redpaxos.once.note import Note
 
 WHY_AT_QUOTA = "the cluster has reached its quota"
@@ -105,12 +106,21 @@ def codec_of(function: Callable[..., Any]) -> ResultCodec:
 
     Raises RejectedError if the function's return annotation names a class that JSON cannot hold.
     """
-    annotation = _return_annotation(function)
+    decoder = cache(partial(_decoder_of, _return_annotation(function)))  # Late, because msgspec may refuse the type.
     return ResultCodec(
         lambda result: msgspec.json.encode(result, enc_hook=_encode_other),
-        lambda plain: msgspec.json.decode(plain, type=annotation, dec_hook=_decode_other),
+        lambda plain: decoder().decode(plain),
         ExactJson(result_classes(function)),
     )
+
+
+def _decoder_of(annotation: Any) -> "msgspec.json.Decoder[Any]":
+    """Return a decoder of this type, and leave the program's classes as they were."""
+    try:
+        return msgspec.json.Decoder(annotation, dec_hook=_decode_other)
+    finally:
+        for part in _types_in(annotation, with_defaults=True):
+            drop_cache(getattr(part, "cls", None))
 
 
 def result_classes(function: Callable[..., Any], is_allowed: Callable[[type], bool] = lambda _: False) -> list[type]:
@@ -142,13 +152,18 @@ def _return_annotation(function: Callable[..., Any]) -> Any:
         return Any
 
 
-def _types_in(annotation: Any) -> list[Any]:
-    """Return msgspec's descriptions of an annotation and of all types in it, but not of fields that have a default."""
+def _types_in(annotation: Any, *, with_defaults: bool = False) -> list[Any]:
+    """Return msgspec's descriptions of an annotation and of all types in it.
+
+    Fields that have a default count only `with_defaults`, because a result need not have a value of their type.
+    """
     try:
         parts: list[Any] = [type_info(annotation)]
     except (NameError, TypeError):  # Plain JSON cannot tell the members of some unions apart.
-        return [part for argument in get_args(annotation) for part in _types_in(argument)]
+        return [part for argument in get_args(annotation) for part in _types_in(argument, with_defaults=with_defaults)]
     for part in parts:  # The list grows during the loop.
+        if isinstance(part, Field) and not part.required and not with_defaults:
+            continue
         for inner in _inside(part):
             if all(inner is not known for known in parts):  # A type may contain itself.
                 parts.append(inner)
@@ -157,8 +172,6 @@ def _types_in(annotation: Any) -> list[Any]:
 
 def _inside(part: Any) -> tuple[Any, ...]:
     """Return what one of msgspec's descriptions holds. A description is a Struct, and may hold tuples of others."""
-    if isinstance(part, Field) and not part.required:  # A result need not have a value of this field's type.
-        return ()
     if isinstance(part, msgspec.Struct):
         return astuple(part)
     return part if isinstance(part, tuple) else ()

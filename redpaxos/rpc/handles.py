@@ -157,6 +157,8 @@ def _close_unreferenced(thread: ClientThread) -> None:
     """Close a client that the program has dropped, and warn. The collector calls this, so it must not wait."""
     if not (thread.is_forked or thread.is_closing):
         thread.close_soon()
+        if not thread.must_be_closed:
+            return
         warnings.warn(
             f"{thread.name} was never closed: close a client when done, or use it in a `with`",
             ResourceWarning,

@@ -80,6 +80,7 @@ class ClientThread:
         self._transport = transport
         self._process = os.getpid()
 
+        self.must_be_closed = True  # Whether a program that drops the client without closing it is warned.
         self.is_closing = False  # From the request to close on.
         self.is_closed = False  # Once the client waits for its unlocks no more.
         self._has_begun_end = False  # Keeps end() from running twice, since its own passes call it.

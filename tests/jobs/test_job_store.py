@@ -13,6 +13,7 @@ import pytest
 from apscheduler.events import EVENT_JOB_EXECUTED
 from apscheduler.executors.debug import DebugExecutor
 from apscheduler.executors.pool import ThreadPoolExecutor
+from apscheduler.job import Job
 from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
@@ -515,3 +516,31 @@ def test_a_scheduler_for_asyncio_takes_the_client_for_asyncio(client):
 def test_a_wrong_argument_is_refused(options):
     with pytest.raises(RejectedError):
         JobStore(**options)
+
+
+@pytest.mark.parametrize("failing_call", [1, 2], ids=["get_due_jobs", "get_next_run_time"])
+def test_a_scheduler_goes_on_after_any_exception_of_connecting(client, monkeypatch, caplog, failing_call):
+    calls = []
+
+    def connect(cluster):
+        calls.append(cluster)
+        if len(calls) == failing_call:
+            raise KeyError("no password yet")
+        return client
+
+    monkeypatch.setattr("redpaxos.apscheduler.job_store.client_for_jobs", connect)
+    scheduler = BackgroundScheduler(jobstores={"default": JobStore()}, jobstore_retry_interval=0.01, timezone=UTC)
+    scheduler.start()
+    try:
+        eventually(lambda: len(calls) >= failing_call)
+        scheduler.add_job(RUN, args=["later"], misfire_grace_time=None)
+        assert RUNS.get(timeout=DEADLINE_SECONDS) == "later"
+    finally:
+        scheduler.shutdown()
+    assert ("no password yet" in caplog.text) == (failing_call == 1)
+
+
+def test_an_apscheduler_without_a_private_part_is_refused_at_once(monkeypatch):
+    monkeypatch.delattr(Job, "_get_run_times")
+    with pytest.raises(RejectedError, match=r"lacks job\._get_run_times, .* tested with: APScheduler 3\.10"):
+        JobStore()

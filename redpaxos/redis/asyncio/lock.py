@@ -15,6 +15,7 @@ from redis.exceptions import LockError, LockNotOwnedError
 
 from redpaxos.asyncio.bridge import run_in_greenlet
 from redpaxos.locks.callers import Block, begin_flow, ends_block
+from redpaxos.locks.lookalike import LikeFunction
 from redpaxos.redis.base import OnCluster
 
 __all__ = ["Lock", "LockError", "LockNotOwnedError"]
@@ -22,7 +23,7 @@ __all__ = ["Lock", "LockError", "LockNotOwnedError"]
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-class _ForItsCaller(partial[Any]):
+class _ForItsCaller(LikeFunction, partial[Any]):
     """A coroutine method that acts for the task that calls it, even if `wait_for` runs the coroutine in another task.
 
     For that it marks the caller's context with a *flow* at the call, before the coroutine runs. The other task inherits

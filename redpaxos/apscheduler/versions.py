@@ -1,0 +1,46 @@
+"""Check that the installed APScheduler and Python have the private parts that host.py uses.
+
+A new version may rename any of them. The store would then fail in the scheduler's thread, or reserve runs that no
+worker can start. So the store refuses such a version at once.
+"""
+
+import platform
+import threading
+from datetime import UTC
+
+import apscheduler
+from apscheduler.executors.asyncio import AsyncIOExecutor
+from apscheduler.executors.pool import ThreadPoolExecutor
+from apscheduler.job import Job
+from apscheduler.schedulers.asyncio import AsyncIOScheduler
+from apscheduler.schedulers.blocking import BlockingScheduler
+
+from redpaxos.errors import RejectedError
+
+_TESTED = "APScheduler 3.10 and 3.11, and Python 3.11 to 3.14"
+
+
+def check_private_parts() -> None:
+    """Raise RejectedError if a part is missing. This looks at objects of its own, which start no thread."""
+    scheduler = AsyncIOScheduler(timezone=UTC)
+    for_asyncio = AsyncIOExecutor()
+    for_asyncio.start(scheduler, "default")
+    for_threads = ThreadPoolExecutor()
+    missing = [
+        *_missing("scheduler", scheduler, "_executors", "_pending_jobs", "_create_lock"),
+        *_missing("scheduler", scheduler, "_jobstores_lock", "_executors_lock", "_listeners_lock"),
+        *_missing("scheduler", BlockingScheduler, "_event"),
+        *_missing("job", Job, "_get_run_times", "_scheduler", "_jobstore_alias"),
+        *_missing("executor", for_asyncio, "_pending_futures"),
+        *_missing("executor", for_threads, "_instances", "_pool"),
+        *_missing("pool", getattr(for_threads, "_pool", None), "_max_workers", "_shutdown_lock"),
+        *_missing("threading", threading, "_register_atexit"),
+    ]
+    if missing:
+        installed = f"APScheduler {apscheduler.__version__} on Python {platform.python_version()}"
+        advice = f"upgrade redpaxos, or use what it was tested with: {_TESTED}"
+        raise RejectedError(f"{installed} lacks {', '.join(missing)}, which JobStore needs: {advice}")
+
+
+def _missing(noun: str, subject: object, *names: str) -> list[str]:
+    return [f"{noun}.{name}" for name in names if not hasattr(subject, name)]
