@@ -3,6 +3,7 @@
 Inside, every view takes some other locks, and then waits until it can read-lock `gate`, which the test holds.
 """
 
+import asyncio
 from contextlib import contextmanager
 
 from asgiref.sync import async_to_sync, sync_to_async
@@ -74,15 +75,16 @@ async def in_async_view(request, kind):
 
 async def call_by_call(request, kind):
     held = SHARED[kind]
+    acquired = []  # A cancelled call may never begin, or go on in its thread. Only that thread knows which.
     try:
-        await sync_to_async(held.acquire)()
+        await sync_to_async(lambda: acquired.append(held.acquire()))()
         with working(kind, token := held.token):
             for row in range(ROW_COUNT):
                 await sync_to_async(update_row)(token, row)
             await sync_to_async(pass_gate)()
             check(kind, token, held.token, await sync_to_async(held.owned)())
     finally:
-        await sync_to_async(held.release)()
+        await asyncio.shield(sync_to_async(lambda: acquired and held.release())())
     return HttpResponse("done")
 
 
