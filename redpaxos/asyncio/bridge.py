@@ -285,27 +285,22 @@ class AsyncIteration(Generic[S, P, T]):
     """A generator method of the wrapped object, for `async for`."""
 
     def __init__(self, method: Callable[Concatenate[S, P], Iterator[T]]) -> None:
-        self._method = method
+        name = method.__name__
 
-    def __set_name__(self, owner: type[AsyncWrapper[S]], name: str) -> None:
-        """Put a function into the class, as AsyncMethod does."""
-
-        @wraps(self._method)
-        def method(wrapper: AsyncWrapper[S], *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
-            return self.__get__(wrapper, owner)(*args, **kwargs)
-
-        setattr(owner, name, method)
-
-    def __get__(self, wrapper: AsyncWrapper[S], kind: type[AsyncWrapper[S]]) -> Callable[P, AsyncGenerator[T, None]]:
-        """Return a function whose asynchronous generator takes each step of the wrapped generator in a greenlet."""
-
-        @wraps(self._method)
-        def iterate(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
-            wrapped = wrapper._wrapped  # noqa: SLF001 - its own descriptor.
-            method: Callable[P, Iterator[T]] = getattr(wrapped, self._method.__name__)
+        @wraps(method)
+        def iterate(wrapper: AsyncWrapper[S], *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
+            method: Callable[P, Iterator[T]] = getattr(wrapper._wrapped, name)  # noqa: SLF001 - its own descriptor.
             return _AsyncItems(partial(method, *args, **kwargs))
 
-        return iterate
+        self._iterate = iterate
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        """Put the function into the class, as AsyncMethod does."""
+        setattr(owner, name, self._iterate)
+
+    def __get__(self, wrapper: AsyncWrapper[S], kind: type[AsyncWrapper[S]]) -> Callable[P, AsyncGenerator[T, None]]:
+        """Tell type checkers what the bound method takes and yields."""
+        return MethodType(self._iterate, wrapper)
 
 
 async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = lambda _: None) -> T:
