@@ -3,15 +3,15 @@
 A caller that wants a lock appends a key, its *claim*, to a queue in the key-value store. The first claim holds the
 lock.
 
-lock      one holder at a time, as callers use it
-leader    runs a function on one of many processes
-claims    reads the queue of claims, and decides which claim is first
-holding   one acquisition, from its claim to its end: what a lock, a permit, a place and a queue item have in common
-requests  the requests that make one claim, wait until it is first, and remove it
-event     the event that tells a holder of a loss
-losses    chooses the event that `lost` returns, also before a lock is acquired
-callers   tells callers apart, and knows which `with` ends
-lookalike lets an object that stands for a method pass for a function
+lock       one holder at a time, as callers use it
+leader     runs a function on one of many processes
+claims     reads the queue of claims, and decides which claim is first
+holding    one acquisition, from its claim to its end: what a lock, a permit, a place and a queue item have in common
+requests   the requests that make one claim, wait until it is first, and remove it
+event      the event that tells a holder of a loss
+losses     chooses the event that `lost` returns, also before a lock is acquired
+callers    tells callers apart, and knows which `with` ends
+lookalike  lets an object that stands for a method pass for a function
 """
 
 from redpaxos.locks.claims import LOCKS, Claim, guard_of, locks_of

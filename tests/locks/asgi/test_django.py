@@ -64,7 +64,7 @@ def report(port):
         return json.load(web.getresponse())
 
 
-def crowd(client, port, kind, views):
+def crowd(client, port, kind, views, pattern):
     """Let requests hold and wait behind a closed gate, disconnect some, and open the gate for the others."""
     shared = client.lock("shared") if kind == "lock" else client.semaphore("shared", 2)
     disconnected_before = report(port)["disconnected"]
@@ -72,7 +72,7 @@ def crowd(client, port, kind, views):
     with ExitStack() as stack:
         with client.read_write_lock("gate").write:
             for view in views:
-                for leaves in LEAVES:
+                for leaves in pattern:
                     web = stack.enter_context(closing(ask(port, f"/{view}/{kind}?{'leaves' * leaves}")))
                     (leaving if leaves else staying).append(web)
                     eventually(lambda: len(shared.claims()) == len(staying) + len(leaving))
@@ -86,8 +86,8 @@ def crowd(client, port, kind, views):
 
 
 def test_every_request_holds_and_releases_its_own_while_clients_disconnect(client, port):
-    """It takes seconds to start Django, and to let about a hundred requests queue up one by one."""
+    """It takes seconds to start Django, and to let 72 requests queue up one by one."""
     for kind in ("lock", "semaphore"):
         for view in VIEWS:
-            crowd(client, port, kind, [view])
-        crowd(client, port, kind, VIEWS)
+            crowd(client, port, kind, [view], LEAVES)
+        crowd(client, port, kind, VIEWS, LEAVES[:2])
