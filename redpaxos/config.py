@@ -76,6 +76,11 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     output: str | UnsetType = UNSET
     http: str | UnsetType = UNSET
     log_format: str | UnsetType = UNSET
+    listen: str | UnsetType = UNSET
+    users_file: str | UnsetType = UNSET
+    tls_cert_file: str | UnsetType = UNSET
+    tls_key_file: str | UnsetType = UNSET
+    calculator: str | UnsetType = UNSET
     settings: Settings = Settings()
 
     def options(self) -> dict[str, Any]:

@@ -30,6 +30,7 @@ from redpaxos.cli.commands.lock import lock
 from redpaxos.cli.commands.log import log
 from redpaxos.cli.commands.member import lead, member
 from redpaxos.cli.commands.node import node
+from redpaxos.cli.commands.port import port
 from redpaxos.cli.commands.propose import decide, propose
 from redpaxos.cli.commands.quota import quota
 from redpaxos.cli.commands.show import demo as demo_command  # `demo` is the folder.
@@ -80,7 +81,7 @@ def cli() -> None:
 
 
 _FOR_OPERATORS = (doctor, status, health, member, lead, quota, backup, restore)
-for command in (demo_command, node, propose, decide, decree, kv, lock, elect, log, trace, *_FOR_OPERATORS, sim):
+for command in (demo_command, node, port, propose, decide, decree, kv, lock, elect, log, trace, *_FOR_OPERATORS, sim):
     cli.add_command(command)
 
 

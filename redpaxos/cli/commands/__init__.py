@@ -1,6 +1,7 @@
 """The commands, one file for each group of them, and the options of those that ask a cluster.
 
 node     runs a node
+port/    runs a port for Redis clients, and hashes their passwords
 propose  `propose` and `decide`
 decree   lists and forgets decrees
 log      prints, follows and trims the log

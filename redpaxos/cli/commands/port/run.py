@@ -1,0 +1,151 @@
+"""`redpaxos port run`: run one port in the foreground, until a signal stops it."""
+
+import gc
+import logging
+import os
+import shutil
+import signal
+import sys
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+import click
+
+from redpaxos.cli.child_process import foreground_group
+from redpaxos.cli.options import Cluster, FilePath, connect_timeout_option, env_option, output_option, with_cluster
+from redpaxos.cli.output import print_json
+from redpaxos.cli.output_thread import write_in_background
+
+if TYPE_CHECKING:
+    from redpaxos.port.serving.server import Port
+
+_log = logging.getLogger("redpaxos")
+
+_SPARE_FILE_COUNT = 256
+
+
+@click.command(short_help="Run a port until SIGTERM or Ctrl-C.")
+@env_option(
+    "--listen",
+    default="127.0.0.1:6380",
+    metavar="HOST:PORT",
+    help="Where clients connect. Without --users-file it has to be on the loopback.",
+)
+@env_option(
+    "--users-file",
+    type=FilePath(),
+    default="",
+    metavar="FILE",
+    help="TOML file with the users, the hashes of their passwords, and their prefixes. It may change at any time.",
+)
+@env_option(
+    "--tls-cert-file",
+    type=FilePath(),
+    default="",
+    metavar="FILE",
+    help="Speak only TLS, with this certificate in PEM. It may change at any time.",
+)
+@env_option("--tls-key-file", type=FilePath(), default="", metavar="FILE", help="The key of that certificate.")
+@env_option(
+    "--calculator",
+    type=FilePath(),
+    default="",
+    metavar="PROGRAM",
+    help="The server that computes commands: Redis or Valkey 7 or newer.  "
+    "[default: that of the extra `server`, or redis-server or valkey-server on the PATH]",
+)
+@env_option(
+    "--http", default="", metavar="HOST:PORT", help="Serve /metrics, /live and /ready: read-only, with no password."
+)
+@env_option(
+    "--log-format",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    help="Log as text, or as one JSON object per line.",
+)
+@with_cluster
+@connect_timeout_option
+@output_option
+@click.pass_context
+def run(
+    context: click.Context, /, *, calculator: str, log_format: str, cluster: Cluster, as_json: bool, **options: str
+) -> None:
+    """Run a port until SIGTERM or Ctrl-C: a client of the cluster that answers as a Redis server does.
+
+    A lock library of any language only changes its URL. The port keeps no state, so any number may run. It prints one
+    line when it is up. Before it stops, it answers the commands that have begun.
+    """
+    import asyncio
+
+    from redpaxos.cli.logs import FoldingHandler, JsonLines
+    from redpaxos.port.serving.options import PortOptions
+    from redpaxos.port.serving.server import Port
+
+    port = Port(PortOptions(calculator=_find_calculator(calculator), **options))
+    write_in_background()  # A reader of the log that stands still must not stop the port.
+    handler = FoldingHandler(sys.stderr, JsonLines("port", cluster.name) if log_format == "json" else None)
+    context.call_on_close(handler.end_bursts)
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
+    _allow_files()
+    asyncio.run(_serve(port, cluster, as_json=as_json or log_format == "json"))
+    _log.info("the port has stopped", extra={"event": "stopped"})
+
+
+async def _serve(port: "Port", cluster: Cluster, *, as_json: bool) -> None:
+    import asyncio
+
+    def stop(number: signal.Signals) -> None:
+        _log.info("the port stops, because it got %s", number.name, extra={"event": "stopping"})
+        port.stop()
+
+    stop_signals = [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT]
+    # As for a node, SIGHUP means the end only if it is the terminal's. The port reads changed files without a signal.
+    if foreground_group() is not None and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        stop_signals.append(signal.SIGHUP)
+    for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
+        signal.signal(number, signal.SIG_IGN)
+    for number in stop_signals:
+        asyncio.get_running_loop().add_signal_handler(number, stop, number)
+    await port.run(cluster.connect, partial(_announce, cluster.name, as_json=as_json))
+
+
+def _announce(cluster: str, listen: str, http: str, *, as_json: bool) -> None:
+    """Print that the port is up."""
+    if http:
+        _log.info("the port serves http://%s/metrics", http, extra={"event": "serving"})
+    if as_json:
+        print_json({"cluster": cluster, "event": "up", "listen": listen, "http": http})
+    else:
+        click.echo(f"port {listen} of cluster {cluster} is up")
+    gc.freeze()  # The collector skips all objects that exist by now.
+    gc.set_threshold(20_000)
+    sys.setswitchinterval(0.001)  # By default the client's thread would wait 5 ms for a busy event loop.
+
+
+def _find_calculator(given: str) -> str:
+    """Return the absolute path of the calculator's program. Its absence is a usage error."""
+    from redpaxos.cli.demo.redis_server import ServerError, find_server
+
+    try:
+        found = shutil.which(given) if given else find_server()
+    except ServerError as error:
+        raise click.ClickException(f"the port needs a calculator, and there is {error}") from error
+    if found is None:
+        raise click.BadParameter(f"there is no program {given}", param_hint="--calculator")
+    return os.path.abspath(found)
+
+
+def _allow_files() -> None:
+    """Let the process open a file for each connection, as far as the system allows."""
+    import resource
+
+    from redpaxos.port.limits import CONNECTION_COUNT
+
+    allowed, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = CONNECTION_COUNT + _SPARE_FILE_COUNT
+    if most != resource.RLIM_INFINITY:
+        wanted = min(wanted, most)
+    if 0 <= allowed < wanted:
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, most))

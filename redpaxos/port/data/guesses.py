@@ -1,0 +1,78 @@
+"""What the port last knew of each key. Nothing depends on a guess being right, but a wrong one costs a round trip."""
+
+import math
+import time
+from collections import OrderedDict
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from redpaxos.kv import TimeLeft
+from redpaxos.port import limits
+from redpaxos.port.refusals import RefusalError
+
+_OVERHEAD_BYTES = 400
+"""The memory that a guess takes besides its key and value."""
+# A guess of a key's end may be so much too late, or too early, and still count as right.
+_LATE_SECONDS = 0.01
+_EARLY_SECONDS = 0.25
+
+
+class Guess(NamedTuple):
+    """A key as it was at some moment."""
+
+    revision: int  # 0 if the key does not exist.
+    value: bytes = b""
+    ends_at: float = math.inf  # By the monotonic clock, so that the port's date does not matter.
+
+    def agrees_with(self, truth: "Guess") -> bool:
+        """Return whether a reply that was computed from this guess holds for the key as it was just read.
+
+        The time may differ at the same revision, because the log's clock stands still while no node leads.
+        """
+        has_its_time = truth.ends_at - _EARLY_SECONDS <= self.ends_at <= truth.ends_at + _LATE_SECONDS
+        return self.revision == truth.revision and has_its_time
+
+
+ABSENT = Guess(0)
+
+
+def guess_from(found: TimeLeft) -> Guess:
+    """Return a key as the store has just reported it. Raises RefusalError if the store has left it out."""
+    if found.more:
+        raise RefusalError(f"the keys of one command contain at most {limits.READ_BYTES} bytes together")
+    if not found.items or found.ttl is None:
+        return ABSENT
+    # The time counts from the answer and not from the question, so that a script which adds to it never shortens it.
+    return Guess(found.items[0].revision, found.items[0].value, time.monotonic() + found.ttl)
+
+
+class Guesses:
+    """The keys that were used last. Any other key is guessed to be absent."""
+
+    def __init__(self) -> None:
+        self._by_key: OrderedDict[str, Guess] = OrderedDict()  # The key that was noted last comes last.
+        self._size_bytes = 0
+
+    def of(self, keys: Iterable[str]) -> dict[str, Guess]:
+        """Return a guess for each key. Together they are no larger than what one transaction can read."""
+        guesses = {key: self._by_key.get(key, ABSENT) for key in keys}
+        if sum(len(guess.value) for guess in guesses.values()) > limits.READ_BYTES:
+            return dict.fromkeys(guesses, ABSENT)
+        return guesses
+
+    def note(self, key: str, guess: Guess) -> None:
+        """Remember a key, and forget the oldest ones if that makes too many."""
+        self._forget(key)
+        if guess.revision:
+            self._by_key[key] = guess
+            self._size_bytes += _size_of(key, guess)
+        while self._size_bytes > limits.GUESS_BYTES:
+            self._forget(next(iter(self._by_key)))
+
+    def _forget(self, key: str) -> None:
+        if key in self._by_key:
+            self._size_bytes -= _size_of(key, self._by_key.pop(key))
+
+
+def _size_of(key: str, guess: Guess) -> int:
+    return len(key) + len(guess.value) + _OVERHEAD_BYTES

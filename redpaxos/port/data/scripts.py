@@ -1,0 +1,68 @@
+"""Find scripts by their SHA-1. A port remembers those that it has seen last, and the store has the loaded ones."""
+
+import hashlib
+from collections import OrderedDict
+
+from redpaxos.errors import RejectedError
+from redpaxos.kv import Expiring, Put
+from redpaxos.port import limits
+from redpaxos.port.calculator.batches import Calculator
+from redpaxos.port.calculator.computation import Computation, Instruction
+from redpaxos.port.data.asker import Asker
+from redpaxos.port.data.names import SCRIPTS
+from redpaxos.port.data.store import LoopStore
+from redpaxos.port.refusals import is_over_quota
+
+_SHA_LENGTH = 40
+_OVERHEAD_BYTES = 200
+
+
+class Scripts:
+    """The scripts of one port."""
+
+    def __init__(self, store: LoopStore, calculator: Calculator) -> None:
+        self._store = store
+        self._calculator = calculator
+        self._by_sha: OrderedDict[bytes, bytes] = OrderedDict()  # The script that was used last comes last.
+        self._size_bytes = 0
+
+    async def load(self, asker: Asker, script: bytes) -> bytes:
+        """Keep a script for all ports if it compiles, and return the reply to SCRIPT LOAD."""
+        computation = Computation([Instruction([b"SCRIPT", b"LOAD", script], [])], {}, asker.protocol)
+        (reply,) = (await self._calculator.compute(computation, asker.deadline)).replies
+        if reply.startswith(b"-"):
+            return reply
+        sha = self.remember(script)
+        try:
+            await self._store.execute(
+                asker, Expiring(Put(SCRIPTS + sha.decode(), script), limits.LOADED_SCRIPT_SECONDS)
+            )
+        except RejectedError as error:
+            # A library loads the script that releases its lock, which has to work in a full store too. This port knows
+            # the script now, and any other answers NOSCRIPT, so that the library loads it there.
+            if not is_over_quota(error):
+                raise
+        return reply
+
+    async def find(self, asker: Asker, sha: bytes) -> bytes | None:
+        """Return the script with this SHA-1, or None if neither this port nor the store has it."""
+        sha = sha.lower()
+        if sha not in self._by_sha and len(sha) == _SHA_LENGTH and sha.isalnum():
+            (found,) = await self._store.read(asker, [SCRIPTS + sha.decode()])
+            for item in found.items:
+                self.remember(item.value)  # Under its own SHA-1, so a key with other text is never run in its place.
+        if sha not in self._by_sha:
+            return None
+        self._by_sha.move_to_end(sha)
+        return self._by_sha[sha]
+
+    def remember(self, script: bytes) -> bytes:
+        """Keep a script in this port, and return its SHA-1."""
+        sha = hashlib.sha1(script, usedforsecurity=False).hexdigest().encode()
+        if sha not in self._by_sha:
+            self._by_sha[sha] = script
+            self._size_bytes += len(script) + _OVERHEAD_BYTES
+        while self._size_bytes > limits.KNOWN_SCRIPT_BYTES:
+            _, oldest = self._by_sha.popitem(last=False)
+            self._size_bytes -= len(oldest) + _OVERHEAD_BYTES
+        return sha

@@ -1,0 +1,156 @@
+"""Carry out one connection's computed commands, each alone or together between MULTI and EXEC."""
+
+from redpaxos.port import limits, resp
+from redpaxos.port.calculator.computation import Instruction
+from redpaxos.port.commands import KEY_FINDERS, SCRIPT_COMMANDS, wrong_arity
+from redpaxos.port.data.asker import Asker
+from redpaxos.port.refusals import RefusalError, shown
+from redpaxos.port.serving.shared import PortParts
+
+_BY_SHA = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
+_NO_SCRIPT = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
+_NOT_COMPILED = b"-ERR Error compiling"
+
+
+class Transactions:
+    """What one connection has queued and watches. Each request has its command in capitals."""
+
+    def __init__(self, parts: PortParts) -> None:
+        self._parts = parts
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget what is queued and watched."""
+        self.is_queueing = False  # From MULTI until EXEC.
+        self.has_refused = False  # Whether a command could not be queued, so that EXEC does none.
+        self._queued: list[list[bytes]] = []
+        self._queued_bytes = 0
+        self._queued_word_count = 0
+        self._watched: dict[str, int] = {}
+
+    async def run(self, asker: Asker, words: list[bytes]) -> bytes:
+        """Carry out one computed command."""
+        replies = await self._run_together(asker, [words], watched={})
+        assert replies is not None
+        return replies[0]
+
+    async def queue(self, asker: Asker, words: list[bytes]) -> bytes:
+        """Keep a command for EXEC."""
+        if words[0] != b"UNWATCH":
+            if words[0] not in KEY_FINDERS:
+                raise RefusalError(
+                    f"the port refuses {words[0].decode()} after MULTI: only commands for data are queued"
+                )
+            _checked_keys(asker, words)
+        self._queued_bytes += sum(map(len, words))
+        self._queued_word_count += len(words)
+        is_large = self._queued_bytes > limits.COMMAND_BYTES or self._queued_word_count > limits.WORD_COUNT
+        if is_large or len(self._queued) == limits.QUEUED_COUNT:
+            size = f"{limits.WORD_COUNT} words and {limits.COMMAND_BYTES} bytes"
+            raise RefusalError(f"MULTI queues at most {limits.QUEUED_COUNT} commands, with {size} together")
+        self._queued.append(words)
+        return b"+QUEUED\r\n"
+
+    async def multi(self, asker: Asker, words: list[bytes]) -> bytes:
+        """MULTI"""
+        if self.is_queueing:
+            return b"-ERR MULTI calls can not be nested\r\n"  # Not raised, because Redis lets the transaction go on.
+        self.is_queueing = True
+        self.has_refused = False
+        return resp.OK
+
+    async def execute(self, asker: Asker, words: list[bytes]) -> bytes:
+        """EXEC"""
+        if not self.is_queueing:
+            raise RefusalError("EXEC without MULTI")
+        queued = self._queued
+        watched = self._watched
+        has_refused = self.has_refused
+        self.reset()
+        if has_refused:
+            raise RefusalError("Transaction discarded because of previous errors.", "EXECABORT")
+        replies = await self._run_together(asker, queued, watched)
+        return resp.nil_array(asker.protocol) if replies is None else resp.array(replies)
+
+    async def discard(self, asker: Asker, words: list[bytes]) -> bytes:
+        """DISCARD"""
+        if not self.is_queueing:
+            raise RefusalError("DISCARD without MULTI")
+        self.reset()
+        return resp.OK
+
+    async def watch(self, asker: Asker, words: list[bytes]) -> bytes:
+        """WATCH key [key ...]"""
+        if self.is_queueing:
+            return b"-ERR WATCH inside MULTI is not allowed\r\n"  # As for MULTI.
+        self._watched = await self._parts.commits.watch(asker, words[1:], self._watched)
+        return resp.OK
+
+    async def unwatch(self, asker: Asker, words: list[bytes]) -> bytes:
+        """UNWATCH"""
+        self._watched = {}
+        return resp.OK
+
+    async def fence(self, asker: Asker, words: list[bytes]) -> bytes:
+        """FENCE key owner"""
+        token = await self._parts.commits.fence(asker, words[1], owner=words[2])
+        return resp.nil(asker.protocol) if token is None else resp.integer(token)
+
+    async def script(self, asker: Asker, words: list[bytes]) -> bytes:
+        """SCRIPT LOAD script, or SCRIPT EXISTS sha [sha ...]"""
+        scripts = self._parts.scripts
+        match [words[1].upper(), *words[2:]]:
+            case [b"LOAD", script]:
+                return await scripts.load(asker, script)
+            case [b"EXISTS", _, *_]:
+                return resp.array([resp.integer(await scripts.find(asker, sha) is not None) for sha in words[2:]])
+            case [b"LOAD" | b"EXISTS" as known, *_]:
+                raise wrong_arity(b"SCRIPT|" + known)
+            case _:
+                raise RefusalError(f"unknown subcommand {shown(words[1])}: the port has SCRIPT LOAD and EXISTS")
+
+    async def _run_together(
+        self, asker: Asker, requests: list[list[bytes]], watched: dict[str, int]
+    ) -> list[bytes] | None:
+        """Carry out commands in one step, and return their replies; None if a watched key has changed."""
+        prepared = [await self._prepared(asker, words) for words in requests]
+        instructions = [each for each in prepared if isinstance(each, Instruction)]
+        computed = await self._parts.commits.run(asker, instructions, watched)
+        if computed is None:
+            return None
+        replies = iter(computed)
+        return [
+            self._finished(words, next(replies)) if isinstance(each, Instruction) else each
+            for words, each in zip(requests, prepared, strict=True)
+        ]
+
+    async def _prepared(self, asker: Asker, words: list[bytes]) -> Instruction | bytes:
+        """Return what the calculator has to compute for a request, or the reply if there is nothing."""
+        command = words[0]
+        if command == b"UNWATCH":
+            return resp.OK
+        keys = _checked_keys(asker, words)
+        if command not in _BY_SHA:
+            return Instruction(words, keys)
+        script = await self._parts.scripts.find(asker, words[1])
+        return _NO_SCRIPT if script is None else Instruction([_BY_SHA[command], script, *words[2:]], keys)
+
+    def _finished(self, words: list[bytes], reply: bytes) -> bytes:
+        """Return the reply to a request that the calculator has computed."""
+        command = words[0]
+        if command == b"PUBLISH":
+            # As in a Redis cluster, the count is that of the server that was asked.
+            return resp.integer(self._parts.messages.receiver_count(words[1]))
+        if command in SCRIPT_COMMANDS and command not in _BY_SHA and not reply.startswith(_NOT_COMPILED):
+            self._parts.scripts.remember(words[1])  # Some libraries send EVAL once, and EVALSHA from then on.
+        return reply
+
+
+def _checked_keys(asker: Asker, words: list[bytes]) -> list[bytes]:
+    """Return a request's keys. Raises RefusalError if the user may not use one of them, or the channel."""
+    keys = KEY_FINDERS[words[0]](words)
+    for key in keys:
+        asker.user.key(key)
+    if words[0] == b"PUBLISH":
+        asker.user.channel(words[1])
+    return keys
