@@ -47,6 +47,13 @@ def write_users(path, **users):
     return str(path)
 
 
+def children_of(pid):
+    """Return the ids of a process's children."""
+    if sys.platform == "linux":  # A slim image has no `ps`.
+        return [int(word) for path in Path(f"/proc/{pid}/task").glob("*/children") for word in path.read_text().split()]
+    return list(map(int, subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, check=False).stdout.split()))
+
+
 class RawClient:
     """One connection. `client("GET", "a")` returns the reply's bytes, or b"" if the server has closed it."""
 
@@ -124,6 +131,10 @@ class ThreadPort(_Reachable):
         except Exception as error:
             self._up.set_exception(error)  # After the start this raises, and pytest reports that.
 
+    def calculator_pid(self):
+        (pid,) = children_of(self.port.parts.calculator._process._guard.pid)  # noqa: SLF001
+        return pid
+
     def stop(self):
         """End the port as SIGTERM does, and leave its clients open."""
         if self._thread.is_alive():
@@ -148,6 +159,11 @@ class ProcessPort(_Reachable):
         with self.process.stdout as output:
             up = json.loads(output.readline())
         self._note_addresses(up["listen"], up["http"])
+
+    def calculator_pid(self):
+        (shell,) = children_of(self.process.pid)
+        (pid,) = children_of(shell)
+        return pid
 
     def close(self):
         self._clients.close()

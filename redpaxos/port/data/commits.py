@@ -23,7 +23,7 @@ from redpaxos.port.calculator.computation import Computation, Computed, Instruct
 from redpaxos.port.contents import from_value
 from redpaxos.port.counts import PortCounts
 from redpaxos.port.data.asker import Asker
-from redpaxos.port.data.guesses import ABSENT, Guess, Guesses, guess_from
+from redpaxos.port.data.guesses import ABSENT, Guesses, KeyGuess, guess_from
 from redpaxos.port.data.names import MESSAGES
 from redpaxos.port.data.store import LoopStore
 from redpaxos.port.data.turns import Turn
@@ -51,7 +51,7 @@ class _Draft(NamedTuple):
 class _SharedRead(NamedTuple):
     began_at: float
     deadline: float
-    task: asyncio.Task[dict[str, Guess]]
+    task: asyncio.Task[dict[str, KeyGuess]]
 
 
 class Commits:
@@ -120,7 +120,7 @@ class Commits:
             guesses = truths
             is_confirmed = True
 
-    async def _draft(self, order: _Order, guesses: dict[str, Guess]) -> _Draft:
+    async def _draft(self, order: _Order, guesses: dict[str, KeyGuess]) -> _Draft:
         asker = order.asker
         asker.seconds_left()
         if any(guesses[key].revision != revision for key, revision in order.watched.items()):
@@ -139,7 +139,7 @@ class Commits:
         except RefusalError as refusal:
             return _Draft(refusal)
 
-    async def _commit(self, order: _Order, guesses: dict[str, Guess], draft: _Draft) -> dict[str, Guess]:
+    async def _commit(self, order: _Order, guesses: dict[str, KeyGuess], draft: _Draft) -> dict[str, KeyGuess]:
         """Write a draft if the guesses are right, and return nothing. Otherwise return the keys as they are."""
         conditions = tuple(Condition(key, Subject.REVISION, "=", guess.revision) for key, guess in guesses.items())
         transaction = Transaction(conditions, draft.operations, otherwise=tuple(map(GetTtl, guesses)))
@@ -150,10 +150,10 @@ class Commits:
         for name, value, seconds in draft.writes:
             key = order.store_keys[name]
             ends_at = guesses[key].ends_at if seconds is None else sent_at + seconds
-            self._guesses.note(key, ABSENT if value is None else Guess(branch.revision, value, ends_at))
+            self._guesses.note(key, ABSENT if value is None else KeyGuess(branch.revision, value, ends_at))
         return {}
 
-    async def _read(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, Guess]:
+    async def _read(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
         """Return the keys as they are. Those who poll one lock share a read that began after their commands did."""
         shared = self._reads.get(keys)
         if shared is None or shared.began_at < asker.began_at or shared.deadline > asker.deadline:
@@ -167,10 +167,10 @@ class Commits:
             if self._reads.get(keys) is shared:
                 del self._reads[keys]
 
-    async def _read_anew(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, Guess]:
+    async def _read_anew(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
         return self._learn(keys, await self._store.read(asker, keys))
 
-    def _learn(self, keys: Sequence[str], results: list[TimeLeft]) -> dict[str, Guess]:
+    def _learn(self, keys: Sequence[str], results: list[TimeLeft]) -> dict[str, KeyGuess]:
         truths = dict(zip(keys, map(guess_from, results), strict=True))
         for key, truth in truths.items():
             self._guesses.note(key, truth)

@@ -17,14 +17,14 @@ _LATE_SECONDS = 0.01
 _EARLY_SECONDS = 0.25
 
 
-class Guess(NamedTuple):
+class KeyGuess(NamedTuple):
     """A key as it was at some moment."""
 
     revision: int  # 0 if the key does not exist.
     value: bytes = b""
     ends_at: float = math.inf  # By the monotonic clock, so that the port's date does not matter.
 
-    def agrees_with(self, truth: "Guess") -> bool:
+    def agrees_with(self, truth: "KeyGuess") -> bool:
         """Return whether a reply that was computed from this guess holds for the key as it was just read.
 
         The time may differ at the same revision, because the log's clock stands still while no node leads.
@@ -33,34 +33,34 @@ class Guess(NamedTuple):
         return self.revision == truth.revision and has_its_time
 
 
-ABSENT = Guess(0)
+ABSENT = KeyGuess(0)
 
 
-def guess_from(found: TimeLeft) -> Guess:
+def guess_from(found: TimeLeft) -> KeyGuess:
     """Return a key as the store has just reported it. Raises RefusalError if the store has left it out."""
     if found.more:
         raise RefusalError(f"the keys of one command contain at most {limits.READ_BYTES} bytes together")
     if not found.items or found.ttl is None:
         return ABSENT
     # The time counts from the answer and not from the question, so that a script which adds to it never shortens it.
-    return Guess(found.items[0].revision, found.items[0].value, time.monotonic() + found.ttl)
+    return KeyGuess(found.items[0].revision, found.items[0].value, time.monotonic() + found.ttl)
 
 
 class Guesses:
     """The keys that were used last. Any other key is guessed to be absent."""
 
     def __init__(self) -> None:
-        self._by_key: OrderedDict[str, Guess] = OrderedDict()  # The key that was noted last comes last.
+        self._by_key: OrderedDict[str, KeyGuess] = OrderedDict()  # The key that was noted last comes last.
         self._size_bytes = 0
 
-    def of(self, keys: Iterable[str]) -> dict[str, Guess]:
+    def of(self, keys: Iterable[str]) -> dict[str, KeyGuess]:
         """Return a guess for each key. Together they are no larger than what one transaction can read."""
         guesses = {key: self._by_key.get(key, ABSENT) for key in keys}
         if sum(len(guess.value) for guess in guesses.values()) > limits.READ_BYTES:
             return dict.fromkeys(guesses, ABSENT)
         return guesses
 
-    def note(self, key: str, guess: Guess) -> None:
+    def note(self, key: str, guess: KeyGuess) -> None:
         """Remember a key, and forget the oldest ones if that makes too many."""
         self._forget(key)
         if guess.revision:
@@ -74,5 +74,5 @@ class Guesses:
             self._size_bytes -= _size_of(key, self._by_key.pop(key))
 
 
-def _size_of(key: str, guess: Guess) -> int:
+def _size_of(key: str, guess: KeyGuess) -> int:
     return len(key) + len(guess.value) + _OVERHEAD_BYTES

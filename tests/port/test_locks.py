@@ -1,0 +1,104 @@
+"""LOCK, RENEW and UNLOCK, beside Python's own lock."""
+
+import pytest
+
+from redpaxos.port.data import locks
+from tests.integration.cluster import eventually
+
+pytestmark = pytest.mark.server
+
+NIL = b"$-1\r\n"
+
+
+def await_holders(python, *holders):
+    eventually(lambda: [claim.holder for claim in python.lock("job").claims()] == list(holders))
+
+
+def seconds_left(python):
+    return python.kv.ttl(python.kv.ls("lock/job/").items[0].key)
+
+
+def test_lock_and_pythons_lock_exclude_each_other_and_share_their_tokens(port, other_port, python):
+    one, other = port.raw(), other_port.raw()
+    token = int(one("LOCK", "job", "me", 60_000)[1:])
+    assert python.guard("job", token)
+    assert not python.lock("job").acquire(blocking=False)
+    assert [other("RENEW", "job", owner, 600_000) for owner in ("you", "me")] == [b":0\r\n", b":1\r\n"]
+    assert seconds_left(python) > 500
+    assert [other("UNLOCK", "job", owner) for owner in ("you", "me", "me")] == [b":0\r\n", b":1\r\n", b":0\r\n"]
+    with python.lock("job", holder="me") as held:
+        assert held.token > token
+        assert (one("LOCK", "job", "me", 60_000), one("UNLOCK", "job", "me")) == (NIL, b":0\r\n")
+
+
+def test_a_repeated_lock_has_the_same_token_and_its_whole_time(port, other_port, python):
+    assert port.raw()("LOCK", "job", "me", 60_000) == other_port.raw()("LOCK", "job", "me", 600_000) != NIL
+    await_holders(python, "me")
+    assert seconds_left(python) > 500
+
+
+def test_waiters_get_the_lock_in_order_and_cannot_renew_before(port, other_port, python):
+    holder, first, second = port.raw(), other_port.raw(), port.raw()
+    tokens = [holder("LOCK", "job", "holder", 60_000)]
+    first.send("LOCK", "job", "first", 600_000, 60_000)
+    await_holders(python, "holder", "first")
+    second.send("LOCK", "job", "second", 600_000, 60_000)
+    await_holders(python, "holder", "first", "second")
+    assert holder("RENEW", "job", "first", 1000) == b":0\r\n"
+    for owner, successor in (("holder", first), ("first", second)):
+        holder("UNLOCK", "job", owner)
+        tokens.append(successor.read())
+        assert seconds_left(python) > 500
+    assert sorted(set(tokens), key=lambda token: int(token[1:])) == tokens
+
+
+def test_a_waiter_leaves_the_queue_when_its_time_is_over_or_its_connection_closes(port, python, monkeypatch):
+    monkeypatch.setattr(locks, "_WAITING_SECONDS", 600)
+    port.raw()("LOCK", "job", "holder", 600_000)
+    waiter = port.raw()
+    assert waiter("LOCK", "job", "waiter", 600_000, 50) == NIL
+    assert len(python.lock("job").claims()) == 1
+    waiter.send("LOCK", "job", "waiter", 600_000, 600_000)
+    await_holders(python, "holder", "waiter")
+    waiter.close()
+    await_holders(python, "holder")
+
+
+def test_a_waiter_that_asks_again_keeps_its_place_when_its_former_connection_closes(port, other_port, python):
+    holder, former, again = port.raw(), port.raw(), other_port.raw()
+    holder("LOCK", "job", "holder", 600_000)
+    former.send("LOCK", "job", "me", 600_000, 60_000)
+    await_holders(python, "holder", "me")
+    place = python.kv.ls("lock/job/").items[1]
+    again.send("LOCK", "job", "me", 600_000, 60_000)
+    eventually(lambda: python.kv.get(place.key).revision > place.revision)
+    former.close()
+    holder("UNLOCK", "job", "holder")
+    assert again.read() == b":%d\r\n" % place.created
+    eventually(lambda: not port.port.parts.locks.removals)
+    await_holders(python, "me")
+
+
+def test_a_waiter_renews_its_place(port, python, monkeypatch):
+    monkeypatch.setattr(locks, "_RENEWAL_SECONDS", 0.02)
+    port.raw()("LOCK", "job", "holder", 600_000)
+    waiter = port.raw()
+    waiter.send("LOCK", "job", "waiter", 600_000, 60_000)
+    await_holders(python, "holder", "waiter")
+    eventually(lambda: python.kv.ls("lock/job/").items[1].version > 2)
+    waiter.close()
+    await_holders(python, "holder")
+
+
+def test_the_lock_of_a_silent_owner_ends_with_its_time(port):
+    assert port.raw()("LOCK", "job", "silent", 1) != NIL
+    assert port.raw()("LOCK", "job", "next", 60_000, 20_000).startswith(b":")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [("", "me", 1), ("a/#", "me", 1), ("job", "", 1), ("job", "me", 0), ("job", "me", "x"), ("job", "me", 1, -1)],
+)
+def test_wrong_arguments_are_refused(port, python, words):
+    assert port.raw()("LOCK", *words).startswith(b"-ERR")
+    assert list(python.kv.items()) == []

@@ -1,0 +1,161 @@
+"""Users, their prefixes, the limits before a login, and TLS."""
+
+import ipaddress
+
+import pytest
+import redis
+from cryptography import x509
+
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.port import limits
+from redpaxos.port.serving import files
+from redpaxos.port.users import read_users
+from tests.integration.cluster import eventually
+from tests.port.ports import ThreadPort, encoded, write_users
+from tests.transport.tls import write_certificate
+
+pytestmark = pytest.mark.server
+
+OK = b"+OK\r\n"
+ADMIN = {"password": "one", "keys": [""], "channels": [""], "locks": [""]}
+SHOP = {"password": "two", "keys": ["shop:"], "channels": ["news:"], "locks": ["till/"]}
+
+
+@pytest.fixture(scope="module")
+def guarded(cluster, tmp_path_factory):
+    users = write_users(tmp_path_factory.mktemp("users") / "users.toml", default=ADMIN, shop=SHOP)
+    with ThreadPort(cluster.connect, users_file=users) as port:
+        yield port
+
+
+def logged_in(port, *login):
+    client = port.raw()
+    assert client("AUTH", *login) == OK
+    return client
+
+
+def test_nothing_works_before_a_login_and_a_wrong_one_tells_no_user_from_another(guarded):
+    client = guarded.raw()
+    for words in (("GET", "a"), ("PING",), ("HELLO", 3), ("MULTI",), ("LOCK", "a", "me", 1)):
+        assert client(*words).startswith(b"-NOAUTH")
+    logged_in(guarded, "shop", "two")
+    refusals = {client("AUTH", *login) for login in (("shop", "one"), ("nobody", "one"), ("two",), ("shop", ""))}
+    assert [refusal[:10] for refusal in refusals] == [b"-WRONGPASS"]
+    assert client("HELLO", 3, "AUTH", "shop", "two", "SETNAME", "till").startswith(b"%7")
+    assert client("CLIENT", "GETNAME") == b"$4\r\ntill\r\n"
+    assert client("RESET") == b"+RESET\r\n"
+    assert client("GET", "shop:a").startswith(b"-NOAUTH")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("GET", "bank:pin"),
+        ("MSET", "shop:a", 1, "bank:pin", 0),
+        ("ZUNIONSTORE", "shop:a", 1, "bank:pin"),
+        ("EVAL", "return 1", 1, "bank:pin"),
+        ("EVAL", "redis.call('set', KEYS[1], 1) redis.call('publish', 'bank:news', 1)", 1, "shop:a"),
+        ("WATCH", "bank:pin"),
+        ("FENCE", "bank:pin", "1234"),
+        ("PUBLISH", "shop:a", 1),
+        ("SUBSCRIBE", "news:a", "bank:news"),
+        ("PSUBSCRIBE", "*"),
+        ("LOCK", "shop:a", "me", 1000),
+        ("RENEW", "shop:a", "me", 1000),
+        ("UNLOCK", "shop:a", "me"),
+        ("FLUSHDB",),
+    ],
+    ids=lambda words: words[0],
+)
+def test_a_user_has_only_its_prefixes(guarded, words):
+    shop = logged_in(guarded, "shop", "two")
+    assert shop(*words).startswith(b"-NOPERM")
+    assert shop("EXISTS", "shop:a") == b":0\r\n"
+
+
+def test_a_user_uses_and_lists_what_is_its_own(guarded):
+    logged_in(guarded, "one")("SET", "bank:pin", 1234)
+    shop = logged_in(guarded, "shop", "two")
+    assert shop("SET", "shop:own", 1) == OK
+    assert shop("KEYS", "*") == encoded("shop:own")
+    assert shop("SCAN", 0) == b"*2\r\n$1\r\n0\r\n" + encoded("shop:own")
+    assert shop("PUBLISH", "news:a", 1) == b":0\r\n"
+    assert shop("LOCK", "till/1", "me", 1000).startswith(b":")
+
+
+def test_before_its_login_a_connection_may_send_little_and_not_for_long(guarded, monkeypatch):
+    large = guarded.raw()
+    large.socket.sendall(b"*2\r\n$4\r\nAUTH\r\n$5000\r\n")
+    assert (large.read()[:19], large.read()) == (b"-ERR Protocol error", b"")
+    many = guarded.raw()
+    many.socket.sendall(b"PING\r\n" * 100)
+    assert len(list(iter(many.read, b""))) == limits.LOGIN_COMMAND_COUNT
+    monkeypatch.setattr(limits, "LOGIN_SECONDS", 0.01)
+    assert guarded.raw().read() == b""
+
+
+def test_a_large_command_may_follow_its_login_at_once(guarded):
+    client = guarded.raw()
+    client.socket.sendall(encoded("AUTH", "one") + encoded("SET", "large", bytes(100_000)))
+    assert (client.read(), client.read()) == (OK, OK)
+
+
+def test_the_users_change_while_the_port_runs(start_port, tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "LOOK_SECONDS", 0.01)
+    path = tmp_path / "users.toml"
+    port = start_port(users_file=write_users(path, admin=ADMIN, shop=SHOP, gone=SHOP))
+    admin, shop, gone = logged_in(port, "admin", "one"), logged_in(port, "shop", "two"), logged_in(port, "gone", "two")
+    shop("HELLO", 3), shop("SUBSCRIBE", "news:old"), shop("SUBSCRIBE", "news:new")
+    same_password = {"password": read_users(path)[b"shop"].password}
+
+    path.write_text("[users.shop")
+    eventually(lambda: not port.port.has_valid_files)
+    assert admin("PING") == b"+PONG\r\n"
+
+    write_users(path, admin=ADMIN | {"password": "new"}, shop=same_password | {"channels": ["news:new"]})
+    assert (admin.read(), gone.read()) == (b"", b"")
+    assert port.raw()("AUTH", "admin", "one").startswith(b"-WRONGPASS")
+    assert shop("GET", "shop:a").startswith(b"-NOPERM")
+    admin = logged_in(port, "admin", "new")
+    admin("PUBLISH", "news:old", 1), admin("PUBLISH", "news:new", 2)
+    assert shop.read().endswith(b"news:new\r\n$1\r\n2\r\n")
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("", "no table"),
+        ("[users.a]\npassword = 'secret'", "is no hash"),
+        ("[users.a]\npassword = 'secret'\nkey = ['']", "unknown field `key`"),
+        ("[users.a]\npassword = 'secret'\nkeys = 'shop:'", "Expected `array`"),
+        ("[users.a]\npassword = secret", "line 2"),
+    ],
+)
+def test_an_invalid_file_is_explained_without_its_passwords(tmp_path, text, problem):
+    (tmp_path / "users.toml").write_text(text)
+    with pytest.raises(ConfigurationError, match=problem) as raised:
+        read_users(tmp_path / "users.toml")
+    assert "secret" not in str(raised.value).replace(str(tmp_path), "")
+
+
+def test_tls_with_a_certificate_that_changes(start_port, tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "LOOK_SECONDS", 0.01)
+    for name in ("served", "next"):
+        write_certificate(tmp_path / name, x509.IPAddress(ipaddress.ip_address("127.0.0.1")))
+    port = start_port(tls_cert_file=str(tmp_path / "served.pem"), tls_key_file=str(tmp_path / "served.key"))
+    client = port.redis(ssl=True, ssl_ca_certs=tmp_path / "served.pem")
+    assert client.set("secret", bytes(300_000))
+    assert port.raw()("PING") == b""
+
+    def is_served_anew():
+        try:
+            return port.redis(ssl=True, ssl_ca_certs=tmp_path / "next.pem").ping()
+        except redis.ConnectionError:
+            return False
+
+    assert not is_served_anew()
+    for suffix in ("pem", "key"):
+        (tmp_path / f"served.{suffix}").write_bytes((tmp_path / f"next.{suffix}").read_bytes())
+    eventually(is_served_anew)
+    assert client.get("secret") == bytes(300_000)
+    eventually(lambda: port.port.connection_count == 2)

@@ -1,0 +1,107 @@
+"""Scripts, and the calculator that runs them."""
+
+import os
+import signal
+import sys
+
+import pytest
+
+from redpaxos.port.commands import ARITIES, KEY_FINDERS
+
+pytestmark = pytest.mark.server
+
+GET = "return redis.call('get', ARGV[1])"
+
+
+def test_the_table_has_the_arities_and_keys_that_the_server_has(redis_server):
+    for name, find_keys in KEY_FINDERS.items():
+        (described,) = redis_server.cli("COMMAND", "INFO", name).values()
+        arity, first_key = described["arity"], described["first_key_pos"]
+        # WITHSCORE came with Redis 7.2.
+        assert ARITIES[name] == (-3 if name in (b"ZRANK", b"ZREVRANK") else arity), name
+        count = arity if arity > 0 else 7
+        words = [name, *(b"2" if place < 3 else b"k%d" % place for place in range(1, count))]
+        if find_keys(words):
+            assert sorted(find_keys(words)) == sorted(map(str.encode, redis_server.cli("COMMAND GETKEYS", *words))), (
+                name
+            )
+        else:
+            assert first_key == 0, name
+
+
+def test_a_loaded_script_runs_at_every_port_and_an_evaluated_one_at_its_own(port, other_port, python):
+    one, other = port.redis(), other_port.redis()
+    sha = one.script_load("return 7")
+    assert other.script_exists(sha, "0" * 40, "x") == [True, False, False]
+    assert other.evalsha(sha.upper(), 0) == 7
+    assert 86_000 < python.kv.ttl(f"redis/script/{sha}") <= 86_401
+    assert one.eval("return 8", 0) == one.evalsha("c2db959528781f82a78b455e9842f46a02a43b61", 0) == 8
+    assert port.raw()("SCRIPT", "LOAD", "return (").startswith(b"-ERR Error compiling")
+
+
+@pytest.mark.parametrize(("declared", "used"), [("a", "b"), ("*", "b"), ("[b]", "b"), ("a b", "a_b"), ("a b", "a\tb")])
+def test_an_undeclared_key_is_an_error_and_never_looks_absent(port, declared, used):
+    client = port.raw()
+    client("MSET", declared, 1, used, 2)
+    assert client("EVAL", GET, 1, declared, declared) == b"$1\r\n1\r\n"
+    assert b"only its declared keys" in client("EVAL", GET, 1, declared, used)
+
+
+def test_in_a_transaction_a_script_has_only_its_own_keys(port):
+    client = port.raw()
+    client("MULTI"), client("EVAL", GET, 1, "a", "a"), client("EVAL", GET, 0, "a")
+    assert client("EXEC").startswith(b"*2\r\n$-1\r\n-")
+
+
+@pytest.mark.parametrize("command", ["'keys', '*'", "'select', 0", "'flushall'", "'lpush', KEYS[1], 1", "'info'"])
+def test_a_script_has_only_the_commands_for_data(port, command):
+    assert port.raw()("EVAL", f"return redis.call({command})", 1, "a").startswith(b"-")
+
+
+def test_what_a_script_wrote_before_its_error_stays_as_in_redis(port):
+    client = port.raw()
+    assert client("EVAL", "redis.call('set', KEYS[1], 1) error('no')", 1, "a").startswith(b"-")
+    assert client("GET", "a") == b"$1\r\n1\r\n"
+
+
+def test_an_endless_script_is_stopped_and_the_commands_beside_it_are_done_once(port, python):
+    """The script runs for half a second, perhaps twice."""
+    endless, *counters = (port.raw() for _ in range(4))
+    counters[0]("GET", "n")
+    endless.send("EVAL", "redis.call('set', KEYS[1], 1) while true do end", 1, "half")
+    for counter in counters:
+        counter.send("INCR", "n")
+    assert b"was stopped, and has changed nothing" in endless.read()
+    assert sorted(counter.read() for counter in counters) == [b":1\r\n", b":2\r\n", b":3\r\n"]
+    assert [item.key for item in python.kv.items()] == ["redis/0/n"]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "return #string.rep('x', 300 * 2^20)" if sys.platform == "linux" else "while true do end",
+        "return string.rep('x', 9 * 2^20)",
+        "for i = 1, 65 do redis.call('publish', 'news', i) end",
+        "redis.call('set', 'a\\0b', 1)",
+    ],
+    ids=["memory", "result", "messages", "a key that the ACL cannot tell apart"],
+)
+def test_a_script_beyond_a_limit_changes_nothing(port, python, script):
+    client = port.raw()
+    assert client("EVAL", script, 1, "a b").startswith(b"-ERR")
+    assert client("EVAL", "return redis.call('exists', 'a\\0b')", 1, "a b") == b":0\r\n"
+    assert list(python.kv.items()) == []
+
+
+def test_a_calculator_that_is_killed_is_replaced_and_none_outlives_its_port(start_port):
+    port = start_port()
+    client = port.raw()
+    assert client("INCR", "killed") == b":1\r\n"
+    first = port.calculator_pid()
+    os.kill(first, signal.SIGKILL)
+    assert client("INCR", "killed") == b":2\r\n"
+    second = port.calculator_pid()
+    port.close()
+    for pid in (first, second):
+        with pytest.raises(ProcessLookupError):
+            os.kill(pid, 0)
