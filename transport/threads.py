@@ -41,7 +41,9 @@ def start_thread(name: str, run: Callable[[], object]) -> threading.Thread:
 def _run(run: Callable[[], object], process: int) -> None:
     """Be the body of a thread. If the thread is a greenlet, list it, so that a forked child can suspend it."""
     has_scheduler = any(name in sys.modules for name in _SCHEDULERS)
-    current = sys.modules["greenlet"].getcurrent() if has_scheduler else None
+    # Another thread may be importing the scheduler just now. Then greenlet is missing, or still empty.
+    get_current = getattr(sys.modules.get("greenlet"), "getcurrent", None)
+    current = get_current() if has_scheduler and get_current else None
     # A greenlet without a parent is the main one of a real thread, which a fork does not copy.
     if current is not None and current.parent is not None:
         _greenlets.add(current)
