@@ -15,7 +15,7 @@ refuses the second. Each vote names its value, so the owner counts none for the 
 promises counts only if no two of its votes contradict each other. A decree without such a quorum stays open.
 
 One member owns the ballots of all names. With an owner for each name, each node has less to batch, which costs 1.7
-times the CPU. While the owner is down, each client waits half a second for it once, and then asks the leader. Sooner,
+times the CPU. While the owner is down or cut off, each client waits half a second once, then asks the leader. Sooner,
 two nodes could hinder each other's decrees.
 """
 

@@ -203,6 +203,8 @@ class OutcomeKind(IntEnum):
 
 OVERLOADED = "overloaded, try later"
 """The reason in an outcome that is NOT_DONE because a queue is full."""
+NO_QUORUM = "no quorum of acceptors answered; redpaxos status shows which are missing, and why"
+"""The reason in an outcome for which the answering node has waited in vain."""
 
 
 class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):

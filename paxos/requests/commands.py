@@ -34,7 +34,7 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import OVERLOADED, FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit
+from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit
 from redpaxos.paxos.requests.waiting_commands import Key, WaitingCommand, WaitingCommands
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
@@ -46,7 +46,6 @@ SWEEP = "sweep"
 _SWEEPS_PER_PATIENCE = 4
 _WAITING_FOR_LEADER_COUNT = 1000
 _OVERTAKEN_COUNT = 10_000
-NO_QUORUM = "no quorum of acceptors answered; redpaxos status shows which are missing, and why"
 
 
 class CommandHandler:

@@ -35,8 +35,8 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
-from redpaxos.paxos.requests.commands import NO_QUORUM, rejection_reason
+from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
+from redpaxos.paxos.requests.commands import rejection_reason
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned

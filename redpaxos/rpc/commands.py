@@ -6,6 +6,7 @@
   not end as not done.
 - A decree goes first to the *owner* of first ballots, the one proposer that may skip phase 1. Clients that want the
   same name decided meet there, so their proposers do not compete.
+- A proposer may hear clients and no quorum. The leader has one, so a decree goes there if another proposer fails it.
 - A *group* is one instance of the protocol: the log, or one decree. A *decree* is a name that gets one value, once.
 
 An *incarnation* is one run of a node, from its start to its end.
@@ -21,7 +22,7 @@ from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
 from redpaxos.paxos.groups import LOG, is_decree
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
-from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, Query, Submit, WireMessage
+from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit, WireMessage
 from redpaxos.paxos.values import Command, Entry
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.futures import Reply
@@ -38,6 +39,8 @@ _FIRST_PAUSE_SECONDS = 0.02
 _LAST_PAUSE_SECONDS = 0.25
 _BUSY_SECONDS = 0.25
 """A proposer that has answered any command this recently is busy, and not away."""
+_STAY_SECONDS = 3.0
+"""How long a decree stays with a proposer that follows a leader, and does not get it decided."""
 _OWNER_SECONDS = 10.0
 """How often the client looks for an owner of first ballots that was away."""
 _UNKNOWN_COUNT = 10_000
@@ -49,7 +52,8 @@ _INTEGER_DIGITS = 4000
 class _Attempts:
     """The attempts of one call. `ended` gets the outcome."""
 
-    def __init__(self) -> None:
+    def __init__(self, first: ProposerId | None = None) -> None:
+        self.first = first  # The proposer to begin with; None for the usual one.
         self.ended: Reply[Outcome] = Reply()
         self.open: set[int] = set()  # The attempts whose command may have been chosen, or may be later.
         self.asked: ProposerId | None = None  # The proposer that got the last attempt.
@@ -109,7 +113,25 @@ class Commands:
 
     async def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Entry:
         """Have a command chosen in a group, and return its entry. Without a command, only ask for that entry."""
+        deadline = self._loop.now + timeout
         attempts = _Attempts()
+        try:
+            return await self._call(group, request_id, command, timeout, attempts)
+        except NotDoneError as error:
+            if str(error) != NO_QUORUM or self._only_node or not is_decree(group):
+                raise
+            # Not done means that no attempt is open, so a second call begins anew.
+            self._doubt(attempts.asked)
+            leader = await self._leaders.search(leads, min(deadline, self._loop.now + _SEARCH_SECONDS))
+            left_seconds = round(deadline - self._loop.now, 2)  # Rounded, because errors name it.
+            if leader in (None, attempts.asked) or left_seconds <= 0:
+                raise
+        return await self._call(group, request_id, command, left_seconds, _Attempts(first=leader))
+
+    async def _call(
+        self, group: str, request_id: str, command: Command | None, timeout: float, attempts: _Attempts
+    ) -> Entry:
+        """Make attempts until an answer or the timeout ends the call, and return the entry."""
         key = group, request_id
         value_bytes = len(command.value) if command is not None else 0
         flow_key = "entries" if group == LOG else "decrees"
@@ -163,17 +185,18 @@ class Commands:
     async def _keep_asking(
         self, group: str, request_id: str, command: Command | None, attempts: _Attempts, room: Room
     ) -> None:
-        """Ask one proposer after the other, until carry_out() cancels this task. `attempts` hears the answers."""
+        """Ask one proposer after the other, until _call() cancels this task. `attempts` hears the answers."""
         loop = self._loop
         connection = self._connection
         if room.turn is not None:
             await self._window.wait(room, math.inf)
-        proposer = self._first(group)
+        proposer = attempts.first or self._first(group)
+        stay_until = loop.now + _STAY_SECONDS
         patience = _FIRST_PATIENCE_SECONDS
         pause = 0.0
         while True:
             while proposer is None:
-                proposer = await self._search(group, attempts.asked)
+                proposer = await self._search(group, attempts.asked, may_stay=loop.now < stay_until)
             attempts.asked = proposer
             attempts.is_redirected = False
             number = next(connection.numbers)
@@ -187,7 +210,7 @@ class Commands:
                 message,
                 loop.now + patience,
                 group=group,
-                # Only a redirection ends this wait early. After any final answer, carry_out() cancels the task.
+                # Only a redirection ends this wait early. After any final answer, _call() cancels the task.
                 accept=lambda *_: attempts.is_redirected,
                 on_sent=partial(attempts.open.add, number),
             )
@@ -227,14 +250,20 @@ class Commands:
             self._loop.start(leaders.search(answers, now + _SEARCH_SECONDS))
         return other
 
-    async def _search(self, group: str, asked: ProposerId | None) -> ProposerId | None:
-        """Return the proposer for the next attempt, or None if none will do. `asked` got the last attempt."""
+    async def _search(self, group: str, asked: ProposerId | None, *, may_stay: bool) -> ProposerId | None:
+        """Return the proposer for the next attempt, or None if none will do.
+
+        `asked` got the last attempt. With `may_stay`, it may keep a decree although another proposer leads.
+        """
 
         def is_only_node(proposer: ProposerId, leader: str) -> bool:
             return proposer.node == self._only_node
 
         def was_asked(proposer: ProposerId, leader: str) -> bool:
             return proposer == asked
+
+        def was_asked_and_follows(proposer: ProposerId, leader: str) -> bool:
+            return proposer == asked and bool(leader)
 
         def knows_no_leader(proposer: ProposerId, leader: str) -> bool:
             return not leader
@@ -250,8 +279,10 @@ class Commands:
             # Without a leader, any node that knows none will do, because it keeps the command until there is one.
             # The node that has the command already is preferred.
             return await self._leaders.search(leads, until, keeps_command, knows_no_leader)
-        # Two proposers of one decree hinder each other, so another one is asked only if the last one does not answer.
-        return await self._leaders.search(leads if asked is None else was_asked, until, answers)
+        # Two proposers of one decree hinder each other, so the last one keeps it for a while. But one that knows no
+        # leader, while another leads, is cut off from the quorum.
+        wanted = was_asked_and_follows if asked is not None and may_stay else leads
+        return await self._leaders.search(wanted, until, leads, was_asked, answers)
 
 
 def _entry_in(outcome: Outcome) -> Entry:

@@ -225,7 +225,8 @@ class LeaderFinder:
         self._heard[source] = _LastAnswer(self._question_count, proposer, message.leader)
         # A new leader's announcement may list no members. The owner then stays the same.
         self._owner_name = first_ballot_owner(message.members) or self._owner_name
-        if source == self._owner_name:
+        is_cut_off = not message.leader and self.leader is not None
+        if source == self._owner_name and not is_cut_off:
             self.owner = proposer
         if message.leader == source:
             self.leader = proposer

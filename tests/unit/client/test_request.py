@@ -6,10 +6,10 @@ from redpaxos.errors import ForgottenError, NotDoneError, OutcomeUnknownError, R
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
-from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, Query, Submit
+from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.values import Command, Entry
 from redpaxos.transport.base import PayloadTooLargeError, TransportClosedError, TransportDownError, TransportError
-from tests.unit.client.rig import SEARCH, Rig
+from tests.unit.client.rig import MEMBERS, SEARCH, Rig
 
 BLUE = Command("r", b'"blue"')
 ENTRY = Entry(1, 0, Ballot(1, "n1"), "r", b'"blue"')
@@ -130,6 +130,68 @@ def test_a_decree_goes_to_another_proposer_only_if_the_first_is_silent():
     call.names("n2", "n2")
     assert call.wait_to_send() == 0.25
     call.asked("n2")
+
+
+def asks_the_owner(command=BLUE):
+    """Return a call for a decree, and the number of its attempt at the owner n1, which follows n2."""
+    call = Call("", command, DECREE)
+    call.names("n1", "n2", members=MEMBERS)
+    call.wait(0.25)
+    _search, (target, message) = call.sent()
+    assert target == "n1"
+    return call, message.attempt
+
+
+def test_decrees_go_to_the_leader_while_the_owner_knows_none():
+    call, _ = asks_the_owner()
+    call.searches()
+    call.names("n2", "n2", members=MEMBERS)
+    call.names("n1", "", members=MEMBERS)
+    assert call.wait_to_send() == 0.25
+    call.answer("n2", OutcomeKind.DONE, call.asked("n2"))
+    assert call.task.take() == ENTRY
+    call.begin()
+    assert [target for target, message in call.sent() if isinstance(message, Submit)] == ["n2"]
+
+
+def test_a_decree_stays_with_its_proposer_while_none_leads():
+    call, _ = asks_the_owner()
+    call.searches()
+    call.names("n2", "")
+    call.names("n1", "")
+    call.wait_to_send()
+    call.asked("n1")
+
+
+def test_a_decree_goes_to_the_leader_if_a_follower_does_not_get_it_decided():
+    call, _ = asks_the_owner()
+    for node in ("n1", "n1", "n1", "n2"):
+        call.searches()
+        call.names("n1", "n2")
+        call.names("n2", "n2")
+        call.asked(node)
+
+
+@pytest.mark.parametrize("command", [BLUE, None])
+def test_a_decree_goes_to_the_leader_if_another_proposer_has_no_quorum(command):
+    call, attempt = asks_the_owner(command)
+    call.answer("n1", OutcomeKind.NOT_DONE, attempt, reason=NO_QUORUM)
+    call.searches()
+    call.names("n2", "n2")
+    call.answer("n2", OutcomeKind.DONE, call.asked("n2"))
+    assert call.task.take() == ENTRY
+
+
+@pytest.mark.parametrize("leader", ["", "n1"])
+def test_without_another_leader_a_decree_is_not_done_for_want_of_a_quorum(leader):
+    call, attempt = asks_the_owner()
+    call.answer("n1", OutcomeKind.NOT_DONE, attempt, reason=NO_QUORUM)
+    call.searches()
+    call.names("n1", leader)
+    call.wait(0.25)
+    assert call.sent() == []
+    with pytest.raises(NotDoneError, match="no quorum"):
+        call.task.take()
 
 
 def test_a_node_named_by_the_caller_is_the_only_one_asked():

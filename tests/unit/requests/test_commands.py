@@ -16,9 +16,9 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import OVERLOADED, FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit
+from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.requests.commands import NO_QUORUM, SWEEP, CommandHandler
+from redpaxos.paxos.requests.commands import SWEEP, CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, RED, RIVAL, SETTINGS, batch, context, empty_store, end_cycle

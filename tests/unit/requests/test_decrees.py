@@ -23,9 +23,8 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
+from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.requests.commands import NO_QUORUM
 from redpaxos.paxos.requests.decrees import (
     DEFERRED,
     PATIENCE,
