@@ -1,0 +1,19 @@
+"""The library's threads, beside gevent. tests/cli/test_serve.py has whole programs."""
+
+import sys
+import threading
+from types import ModuleType
+
+import pytest
+
+from redpaxos.transport.threads import start_thread
+
+
+@pytest.mark.parametrize("begun", [["gevent"], ["gevent", "greenlet"]])
+def test_a_thread_runs_while_another_one_imports_gevent(monkeypatch, begun):
+    monkeypatch.delitem(sys.modules, "greenlet", raising=False)
+    for name in begun:
+        monkeypatch.setitem(sys.modules, name, ModuleType(name))
+    has_run = threading.Event()
+    start_thread("early", has_run.set).join()
+    assert has_run.is_set()
