@@ -39,6 +39,7 @@ from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, UndecidedError
 from redpaxos.node import Node, NodeConfig
+from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group
 from redpaxos.tracing.decoder import EventDecoder
@@ -64,6 +65,8 @@ class Network:
 
     connect: Callable[[], Transport]
     cluster: str = field(default_factory=lambda: f"textbook-{secrets.token_hex(6)}")
+    # The role of each member that runs, by its name.
+    _roles: dict[str, str] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __call__(self) -> Transport:
         return self.connect()
@@ -93,6 +96,10 @@ class Recording:
     def __init__(self, network: Network) -> None:
         self._transport = network()
         self._listener = Listener(self._transport, Channels(network.cluster), EventDecoder(network.cluster))
+        # An acceptor has its column even if it is so slow that the others decide without it.
+        # One that starts later is heard when it greets the others.
+        roles = network._roles.copy()  # noqa: SLF001
+        self._listener.decoder.audiences[ACCEPTORS].update(name for name in roles if roles[name] == Acceptor.role)
         self._events: list[ProtocolEvent] = []
         self._is_stopped = False
 
@@ -177,6 +184,8 @@ class Member:
     def __init__(self, node: Node, network: Network) -> None:
         self.name = node.config.name
         self._node = node
+        self._roles = network._roles  # noqa: SLF001
+        self._roles[self.name] = self.role
 
     @classmethod
     def start(cls, network: Network, name: str | int, acceptors: Iterable["str | int | Acceptor"]) -> Self:
@@ -201,6 +210,7 @@ class Member:
 
     def stop(self) -> None:
         """End the actor; idempotent."""
+        self._roles.pop(self.name, None)
         self._node.stop()
 
 

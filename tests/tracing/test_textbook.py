@@ -1,12 +1,14 @@
 """The textbook's actors take numbers as names and each other as lists, and their network records what they send."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import fakeredis
 import pytest
 
 from redpaxos import AddressError
-from redpaxos.textbook import Acceptor, Learner, Proposer, memory_network, redis_network
+from redpaxos.textbook import Acceptor, Learner, Network, Proposer, memory_network, redis_network
+from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
 
 @pytest.mark.parametrize(
@@ -27,6 +29,24 @@ def test_numbered_actors_decide_a_value_and_the_recording_shows_both_phases(make
     assert not any(event.inferred for event in events)
     assert f'p1 -> acceptors     accept    {ballot[0]}.p1 "\\u001b[2J"' in str(recording)
     assert len(str(recording).splitlines()) == len(events) == len(recording.ladder().splitlines()) - 3
+
+
+def test_an_acceptor_that_is_not_heard_has_its_column_unless_it_has_stopped():
+    class MuteAcceptors(MemoryTransport):
+        def publish(self, channel, payload):
+            if ":from:a" not in channel:
+                super().publish(channel, payload)
+
+    hub = MemoryHub()
+    network = Network(lambda: MuteAcceptors(hub))
+    with ThreadPoolExecutor() as threads, ExitStack() as running:
+        acceptors = [running.enter_context(Acceptor.start(network, number, [1, 2, 3])) for number in (1, 2, 3)]
+        acceptors[2].stop()
+        proposer = running.enter_context(Proposer.start(network, 1, acceptors))
+        with network.record() as recording:
+            threads.submit(proposer.propose, "blue", timeout=60)
+            recording.wait_for("prepare", timeout=60)
+    assert recording.ladder().splitlines()[0].split() == ["p1", "a1", "a2"]
 
 
 def test_an_empty_recording_prints_nothing_and_waiting_for_it_ends():
