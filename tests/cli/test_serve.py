@@ -89,6 +89,8 @@ with node.connect() as cluster, cluster.lock("job"), cluster.lead("chief", work)
 """
 PATCHES_LATE = """
 import os
+# gevent imports this for a thread's first wait. If two real threads do so after the patch, both may hang for good.
+import pprint
 import redpaxos
 
 node = redpaxos.serve()
@@ -165,6 +167,14 @@ def run(redis_server, tmp_path, monkeypatch):
     return run
 
 
+def assert_ends_well(program, printed=""):
+    """Require exit code 0 and this output. A failure shows the whole output."""
+    code = program.wait(60)
+    output = Path("output").read_text()
+    # On a busy machine, the node rightly warns of its disk.
+    assert (code, re.sub(r"(?m)^node n1: its disk is slow: .*\n", "", output)) == (0, printed), output
+
+
 def processes_that(did):
     return [int(found) for found in re.findall(rf"^(\d+) node n1 {did}", Path("output").read_text(), re.MULTILINE)]
 
@@ -219,19 +229,19 @@ def test_a_forked_child_neither_stops_the_node_nor_keeps_its_directory_and_port(
 
 def test_under_gevent_no_thread_goes_on_or_cleans_up_in_a_forked_child(run):
     with run(sys.executable, "-c", GREEN_FORKS) as program:
-        assert (program.wait(60), Path("output").read_text()) == (0, "the child ran: []\nwork ends in parent: True\n")
+        assert_ends_well(program, "the child ran: []\nwork ends in parent: True\n")
     assert stored_value() == b"after"
 
 
 def test_clients_work_if_gevent_patches_after_redpaxos_was_used(run):
     # Since 3.12, Python warns of each fork in a process that has threads.
     with run(sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", PATCHES_LATE) as program:
-        assert (program.wait(60), Path("output").read_text()) == (0, "b'child'\n")
+        assert_ends_well(program, "b'child'\n")
 
 
 def test_at_exit_a_node_outlasts_the_exit_handlers_and_the_last_releases(run):
     with run(sys.executable, "-c", HOLDS_AT_EXIT) as program:
-        assert (program.wait(60), Path("output").read_text()) == (0, "")
+        assert_ends_well(program)
     with redpaxos.serve() as node, node.connect() as client:
         assert not client.lock("released").locked()
         assert not client.lock("forgotten").locked()
@@ -239,7 +249,7 @@ def test_at_exit_a_node_outlasts_the_exit_handlers_and_the_last_releases(run):
 
 def test_a_node_outlives_the_main_thread_and_stops_in_order_at_exit(run):
     with run(sys.executable, "-c", OUTLIVES_MAIN) as program:
-        assert (program.wait(60), Path("output").read_text()) == (0, "")
+        assert_ends_well(program)
     assert not list(Path("redpaxos-data/n1").glob("*-wal"))
     assert stored_value().strip() == b"29"
 
