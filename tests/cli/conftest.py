@@ -19,6 +19,7 @@ from click.testing import CliRunner, Result
 from redpaxos.cli import cli
 from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
 from tests.forks import Fork
 from tests.histories import Chronicle
@@ -63,7 +64,8 @@ def cluster(
 ) -> Iterator[Redpaxos]:
     """Start three nodes in this process on a real server.
 
-    Return the command line with their address; its results are recorded.
+    Return the command line with their address; its results are recorded. The nodes hold no election, even if a busy
+    machine stalls their leader.
     """
 
     def run(*arguments: str, env: dict[str, str] | None = None, **options: Any) -> Result:
@@ -74,13 +76,13 @@ def cluster(
 
     with ExitStack() as running:
         for name in MEMBERS:
-            config = NodeConfig(name, CLUSTER, MEMBERS)
+            config = NodeConfig(name, CLUSTER, MEMBERS, settings=Settings(election_timeout_seconds=10.0))
             node = Node(
                 config, open_transport(redis_server.unix_url), disk_stores(tmp_path_factory.mktemp(name), config)
             )
             running.callback(node.stop)
             node.start()
-        eventually(lambda: run("status").exit_code == 0)
+        eventually(lambda: run("status").exit_code == 0, 60)
         yield run
 
 

@@ -29,6 +29,8 @@ from tests.servers import RedisServer
 pytestmark = pytest.mark.server
 
 CHANNEL_KEYS = ["group", "slot", "revision", "id", "value", "ballot"]
+# By default, `status` takes a node for silent after one second. It ends as soon as all have answered.
+STATUS = ("status", "--timeout", str(DEADLINE_SECONDS))
 
 
 def logged(cluster: Redpaxos, *options: str) -> list[dict[str, object]]:
@@ -223,18 +225,18 @@ def test_control_characters_of_a_value_do_not_reach_the_terminal(cluster: Redpax
 
 
 def test_status_shows_every_node_and_who_leads(cluster: Redpaxos) -> None:
-    result = cluster("status")
-    assert result.exit_code == 0
+    result = cluster(*STATUS)
+    assert result.exit_code == 0, result.output
     assert "leads with ballot" in result.stdout
     assert all(name in result.stdout for name in MEMBERS)
-    (record,) = lines_of(cluster("status", "-o", "json"))
+    (record,) = lines_of(cluster(*STATUS, "-o", "json"))
     assert record["leader"] in MEMBERS
     assert [(node["node"], sorted(node["actors"])) for node in record["nodes"]] == [
         (name, ["acceptor", "proposer"]) for name in MEMBERS
     ]
     leading = {node["node"] for node in record["nodes"] if node["actors"]["proposer"]["phase"] == "leading"}
     assert leading == {record["leader"]}
-    (node,) = lines_of(cluster("status", "-o", "json", "--node", "n2"))[0]["nodes"]
+    (node,) = lines_of(cluster(*STATUS, "-o", "json", "--node", "n2"))[0]["nodes"]
     assert (node["node"], node["members"], node["actors"]["acceptor"]["admitted"]) == ("n2", list(MEMBERS), True)
 
 
@@ -255,7 +257,7 @@ def test_an_actor_that_does_not_answer_is_null_in_its_node() -> None:
 
 
 def test_status_as_json_has_the_members_and_the_same_form_of_ballot_as_other_commands(cluster: Redpaxos) -> None:
-    (record,) = lines_of(cluster("status", "-o", "json"))
+    (record,) = lines_of(cluster(*STATUS, "-o", "json"))
     assert (record["members"], record["silent"]) == (list(MEMBERS), [])
     (proposed,) = lines_of(cluster("propose", "x", "-o", "json"))
     assert record["ballot"] == proposed["ballot"]
@@ -323,7 +325,7 @@ def test_status_reports_how_many_more_nodes_a_first_start_of_five_needs() -> Non
 
 
 def test_status_fits_into_80_columns_and_leaves_no_blanks_at_its_ends(cluster: Redpaxos) -> None:
-    lines = cluster("status").stdout.splitlines()
+    lines = cluster(*STATUS).stdout.splitlines()
     assert lines[0].split() == ["node", "actors", "phase", "leader", "ballot", "slots", "revision", "refused"]
     assert lines[1].split()[:2] == ["n1", "acceptor,proposer"]
     assert [line for line in lines if len(line) > 80 or line != line.rstrip()] == []
@@ -335,13 +337,13 @@ def test_status_lists_refused_messages_below_the_table(cluster: Redpaxos, redis_
 
     def is_listed() -> None:
         # At the first start n2 may also have refused a message that came too early.
-        assert re.search(r"^n2 refused: (.*, )?not a frame 2(,|$)", cluster("status").stdout, re.MULTILINE)
+        assert re.search(r"^n2 refused: (.*, )?not a frame 2(,|$)", cluster(*STATUS).stdout, re.MULTILINE)
 
     eventually(is_listed)
 
 
 def test_status_of_one_node_says_nothing_of_the_others(cluster: Redpaxos) -> None:
-    result = cluster("status", "--node", "n2")
+    result = cluster(*STATUS, "--node", "n2")
     assert result.exit_code == 0
     assert ("n2" in result.stdout, "no answer" in result.stdout, "quorum" in result.stdout) == (True, False, False)
     assert "n7 of cluster cli does not answer" in said(cluster("status", "--node", "n7", "--timeout", "0.2"))
@@ -354,9 +356,9 @@ def test_status_of_a_cluster_without_nodes_is_exit_code_4(cluster: Redpaxos) -> 
 
 
 def test_a_health_check_is_about_one_node(cluster: Redpaxos, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert cluster("status", "--check", env={"REDPAXOS_NAME": "n2"}).exit_code == 0
-    assert "node n2 is healthy" in cluster("status", "--check", "--node", "n2").stdout
-    assert "node n2 is healthy" in cluster("status", "--check", "--node", "n2", env={"REDPAXOS_NAME": "n7"}).stdout
+    assert cluster(*STATUS, "--check", env={"REDPAXOS_NAME": "n2"}).exit_code == 0
+    assert "node n2 is healthy" in cluster(*STATUS, "--check", "--node", "n2").stdout
+    assert "node n2 is healthy" in cluster(*STATUS, "--check", "--node", "n2", env={"REDPAXOS_NAME": "n7"}).stdout
     monkeypatch.setattr("redpaxos.cli.commands.status._CHECK_SECONDS", 0.2)
     result = cluster("status", "--check", "--name", "n7")
     assert result.exit_code == 4
