@@ -41,7 +41,7 @@ def test_lock_runs_a_command_without_the_word_run(cluster, before):
         (("lock", "release", "true"), "redpaxos lock run NAME COMMAND"),
         (("elect", "chief"), "either HOLDER"),
         (("--cluster", "demo", "health"), "options follow the command"),
-        (("set", "a", "1"), "Did you mean redpaxos kv set?"),
+        (("set", "a", "1"), "Did you mean redpaxos kv set or redpaxos quota set?"),
         (("endpoint", "health"), "Did you mean redpaxos health or redpaxos status?"),
     ],
 )
