@@ -123,21 +123,24 @@ class NodeEvents:
             # The first two begin a transfer, at the next leader and at the present one. The third says that it failed.
             self._is_transfer = not isinstance(message, local.ResumeProposing)
         elif isinstance(message, local.Following) and message.leader:
-            self._changes.append((now, message.leader, self._cause(now)))
+            self._changes.append((now, message.leader, self._cause(message.leader, now)))
             self._change_count += 1
             self._leaderless_since = None
             self._is_transfer = False
         elif isinstance(message, local.Following) and self._leaderless_since is None:
             self._leaderless_since = now
 
-    def _cause(self, now: int) -> str:
+    def _cause(self, leader: str, now: int) -> str:
         """Say why a term begins, as far as this node can tell."""
         if not self._changes:
             return "the first leader after this node's start"
         _, former, _ = self._changes[-1]
         if self._is_transfer:
             return f"{former} handed over: it was stopping, was asked to, or has a lower priority"
+        if self._leaderless_since is None and leader == former:
+            return f"{leader} was elected again"
         if self._leaderless_since is None:
-            return f"{former} handed over or fell silent, and was replaced before this node missed it"
+            # This node has heard the new leader before it missed the former one, so it cannot tell why.
+            return f"the leader changed from {former} to {leader}"
         election_seconds = (now - self._leaderless_since) / 1000
         return f"{former} fell silent or lost its quorum; the election took {election_seconds:.2f} s"
