@@ -10,7 +10,7 @@ import redpaxos
 project = "redpaxos"
 release = redpaxos.__version__
 root_doc = "README"
-include_patterns = ["*.md", "docs/*.md"]
+include_patterns = ["*.md", "docs/*.md", "tests/rules.md"]
 exclude_patterns = [".*", "build", "mutants", "proof"]
 extensions = ["myst_parser", "sphinx.ext.autodoc"]
 myst_heading_anchors = 3

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import redpaxos
 from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
+from redpaxos.paxos.storage import releases
 from redpaxos.paxos.storage.releases import RELEASE, snapshot_format, store_format, wire_version
 from tests.releases import EARLIER
 
@@ -37,10 +38,11 @@ def test_the_changelog_begins_with_that_version_and_says_whether_it_is_released(
     assert heading == f"Release {RELEASE} ({version})" + (", not released yet" if is_unfinished else "")
 
 
-def test_the_manual_has_the_formats_of_this_release():
+def test_the_table_of_formats_has_those_of_this_release():
     stores = [store_format(RELEASE, has_journal=has_journal) for has_journal in (False, True)]
-    row = " | ".join(map(str, (RELEASE, LATEST_WIRE_VERSION, *stores, int(snapshot_format(RELEASE)))))
-    assert f"| {row} |" in (ROOT / "docs" / "upgrading.md").read_text()
+    row = [RELEASE, LATEST_WIRE_VERSION, *stores, int(snapshot_format(RELEASE))]
+    rows = [[int(number) for number in re.findall(r"\d+", line)] for line in releases.__doc__.splitlines()]
+    assert row in rows
 
 
 def test_every_earlier_release_is_kept_for_the_tests():

@@ -6,7 +6,7 @@ transport's users see no difference.
 
 Each connection decides for itself, so only some servers of a cluster may lack the command. If only some users of one
 server do, the others add a folded copy for them. They know of such a client from its requests, and of such a node from
-the announcement with its heartbeats. Times are arguments.
+the announcement with its heartbeats, so a new process may need half a second to reach it. Times are arguments.
 
 The pattern also matches the folded channel. That gives no publisher a new right: an ACL that ties a user to one sender
 refuses the channel.

@@ -72,38 +72,6 @@ def first_ballot() -> str:
     return scene.draw()
 
 
-def two_proposers() -> str:
-    """Draw a proposer that loses to a higher ballot and learns the other's value."""
-    scene = Scene(_COLOUR, p1="proposer", **_three_acceptors(), p2="proposer")
-    scene.hidden = (Submit, Outcome)
-    with scene.delaying(lambda parcel, target: parcel.source == "p1" and isinstance(parcel.message, Accept)):
-        scene.client("client", "p1", _submit('"blue"'))
-        scene.remark("p1's Accept is late; meanwhile:")
-        scene.client("client", "p2", _submit('"red"'))
-    return scene.draw()
-
-
-def value_kept() -> str:
-    """Draw a proposer that finds a value which may be chosen, and proposes it again."""
-    scene = Scene(_COLOUR, p1="proposer", **_three_acceptors(), p2="proposer")
-    scene.hidden = (Submit, Outcome)
-    with scene.losing(lambda parcel, target: isinstance(parcel.message, Accept) and target != "a1"):
-        scene.client("client", "p1", _submit('"blue"'))
-    scene.crash("p1")
-    with scene.losing(lambda parcel, target: parcel.source == "a3"):
-        scene.client("client", "p2", _submit('"red"'))
-    return scene.draw()
-
-
-def steady_state() -> str:
-    """Draw a leader that needs one round trip for each slot."""
-    scene = _led_log()
-    for value in ('"x"', '"y"'):
-        scene.client("client", "p1", _submit(value))
-    scene.expire("p1", BROADCAST, "tell_seconds after the last Decided")
-    return scene.draw()
-
-
 def election() -> str:
     """Draw how a node replaces a dead leader."""
     scene = _led_log()
@@ -294,6 +262,38 @@ def one_phase(*hidden: type) -> str:
     return (_without(scene, "p2") if Decided in hidden else scene).draw()
 
 
+def two_proposers() -> str:
+    """Draw a proposer that loses to a higher ballot and learns the other's value."""
+    scene = Scene(_COLOUR, p1="proposer", **_three_acceptors(), p2="proposer")
+    scene.hidden = (Submit, Outcome)
+    with scene.delaying(lambda parcel, target: parcel.source == "p1" and isinstance(parcel.message, Accept)):
+        scene.client("client", "p1", _submit('"blue"'))
+        scene.remark("p1's Accept is late; meanwhile:")
+        scene.client("client", "p2", _submit('"red"'))
+    return scene.draw()
+
+
+def value_kept() -> str:
+    """Draw a proposer that finds a value which may be chosen, and proposes it again."""
+    scene = Scene(_COLOUR, p1="proposer", **_three_acceptors(), p2="proposer")
+    scene.hidden = (Submit, Outcome)
+    with scene.losing(lambda parcel, target: isinstance(parcel.message, Accept) and target != "a1"):
+        scene.client("client", "p1", _submit('"blue"'))
+    scene.crash("p1")
+    with scene.losing(lambda parcel, target: parcel.source == "a3"):
+        scene.client("client", "p2", _submit('"red"'))
+    return scene.draw()
+
+
+def steady_state() -> str:
+    """Draw a leader that needs one round trip for each slot."""
+    scene = _led_log()
+    for value in ('"x"', '"y"'):
+        scene.client("client", "p1", _submit(value))
+    scene.expire("p1", BROADCAST, "tell_seconds after the last Decided")
+    return scene.draw()
+
+
 def put() -> str:
     """Draw a write to the key-value store."""
     scene = _store("client")
@@ -347,6 +347,9 @@ LESSONS: dict[str, Callable[[], str]] = {
     "no-phase-one": no_phase_1,
     "phase-one": partial(one_phase, Accept, Accepted, Decided),
     "phase-two": partial(one_phase, Prepare, Promise),
+    "two-proposers": two_proposers,
+    "value-kept": value_kept,
+    "steady-state": steady_state,
     "put": put,
     "linearizable-read": linearizable_read,
     "lock": lock,
@@ -355,9 +358,6 @@ LESSONS: dict[str, Callable[[], str]] = {
 SCENES: dict[str, Callable[[], str]] = {
     "one-proposer": one_proposer,
     "first-ballot": first_ballot,
-    "two-proposers": two_proposers,
-    "value-kept": value_kept,
-    "steady-state": steady_state,
     "election": election,
     "cut-off": cut_off,
     "catch-up": catch_up,

@@ -195,6 +195,7 @@ class Codec:
         body = frame[_HEADER_BYTES + _TAG_BYTES :]
         if hmac.compare_digest(tag, _tag(self._secret, channel, body)):
             return body
+        # Only a frame that does not fit the first secret costs a second check.
         if self._second_secret and hmac.compare_digest(tag, _tag(self._second_secret, channel, body)):
             return body
         raise MalformedError("signature", "the tag is wrong: the sender has another secret, or the frame was changed")

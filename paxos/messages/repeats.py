@@ -6,6 +6,9 @@ original, and only then checks it. So the checks and the roles get what they wou
 
 A receiver that lacks the original, because it has just started or a frame was lost, asks for it. The sender then sends
 its last message again at once, as a new original.
+
+A repeat has nine bytes, so most of the idle traffic is the names of channels. Two thirds of that traffic are the
+leader's heartbeats, which go to six actors in a cluster of three.
 """
 
 from hashlib import blake2b

@@ -53,7 +53,7 @@ class LeaderChange(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True):
-    """The state of one node. docs/monitoring.md explains the fields."""
+    """The state of one node. docs/monitoring-reference.md explains the fields."""
 
     node: str
     actors: tuple[str, ...] = ()

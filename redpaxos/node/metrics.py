@@ -1,4 +1,4 @@
-"""Turn the report of one node into metrics for Prometheus. docs/monitoring.md lists them."""
+"""Turn the report of one node into metrics for Prometheus. docs/monitoring-reference.md lists them."""
 
 from collections.abc import Iterator, Mapping
 from itertools import accumulate

@@ -1,7 +1,8 @@
 """Hear the frames of a cluster on a transport. The listener changes nothing in the cluster.
 
 An idle cluster sends *repeats* of earlier heartbeats and echoes. A listener that needs those asks for their originals.
-Any other only subscribes, so no node knows of it.
+Any other only subscribes, so no node knows of it. If an ACL forbids the question, heartbeats may show only after half a
+minute, and echoes after a minute and a half.
 
 The transport's thread only queues frames, and the reader's thread decodes them. A slow reader therefore loses frames
 here, where they are counted, and never fills the buffers of the server.

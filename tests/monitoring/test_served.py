@@ -18,7 +18,7 @@ from tests.monitoring.nodes import address_of, ask, logged
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 ROOT = Path(__file__).parents[2]
-MANUAL = (ROOT / "docs/monitoring.md").read_text()
+MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("monitoring.md", "monitoring-reference.md"))
 
 
 def metrics(cluster, node):

@@ -12,6 +12,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = (
     "README.md",
     *(str(path.relative_to(ROOT)) for path in sorted([*ROOT.glob("CONTRIBUTING.md"), *ROOT.glob("docs/**/*.md")])),
+    "tests/rules.md",
 )
 
 _BLOCK = re.compile(
@@ -85,19 +86,20 @@ def anchors(page):
     }
 
 
-def _cells_of(row):
+def cells_of(row):
+    """Return the cells of one row of a table."""
     return [cell.strip() for cell in re.split(r"(?<!\\)\|", row)[1:-1]]
 
 
 def cells(page):
     """Return the cells of all tables of a page."""
-    return [cell for line in prose(page).splitlines() if line.startswith("|") for cell in _cells_of(line)]
+    return [cell for line in prose(page).splitlines() if line.startswith("|") for cell in cells_of(line)]
 
 
 def table(page, header):
     """Return the cells of each row of every table whose first line begins with `header`."""
     tables = [part.partition("\n\n")[0] for part in read(page).split(f"\n{header}")[1:]]
-    return [_cells_of(row) for rows in tables for row in rows.splitlines()[2:]]
+    return [cells_of(row) for rows in tables for row in rows.splitlines()[2:]]
 
 
 def quoted(text):

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.readme.pages import PAGES, ROOT, anchors, blocks, cells, links, prose, read
+from tests.readme.pages import PAGES, ROOT, anchors, blocks, cells, cells_of, links, prose, read
 
 _RIDDLE = re.compile(
     r"\b(?:whoever|nobody|somebody|anybody|everybody|for ever|anew|besides)\b|(?:^|[.:;] )who\b[^?|\n]*[.,]",
@@ -13,6 +13,19 @@ _RIDDLE = re.compile(
 _DIARY = re.compile(
     r"20\d\d-\d\d-\d\d|\b(?:at|since) [0-9a-f]{7}\b|(?:on|of) (?:a|another) (?:faster|slower|busy) (?:day|machine)"
 )
+# A release by its number, and a cluster's turn to a release. Hosts may still take turns, and a disk may turn up.
+_HISTORY = re.compile(
+    r"\breleases?\s+\d|\b(?:the|its|last)[\s*\[]+turn\b|\bha(?:s|ve)[\s\[]+turned\b|\bturns\s+(?:to|the)\b",
+    re.IGNORECASE,
+)
+# These pages still name releases.
+_WITH_HISTORY = {
+    f"docs/{name}.md"
+    for name in (
+        *("api", "jobs", "locks", "migration", "paxos", "performance", "python", "recipes", "state-machines"),
+        *("port", "testing-your-program", "tutorial"),
+    )
+}
 
 
 @pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
@@ -44,7 +57,7 @@ def test_a_cell_of_a_table_has_at_most_25_words(page):
 
 def test_the_words_of_a_cell_are_counted_as_a_reader_sees_them():
     assert word_count('run `redpaxos log tail`, or [this test](../a.py "test_a")') == 5
-    assert any(cell.endswith(r"`head -n -1 FILE \| sha256sum` prints it") for cell in cells("docs/backup.md"))
+    assert cells_of(r"| a pipe | `ls \| wc` |") == ["a pipe", r"`ls \| wc`"]
 
 
 @pytest.mark.parametrize("page", PAGES)
@@ -52,6 +65,25 @@ def test_a_page_names_who_acts_and_keeps_no_diary(page):
     # Messages are quoted as the programs print them, and addresses as they are.
     text = re.sub(r"`[^`\n]+`|https://\S+", "", prose(page))
     assert _RIDDLE.findall(text) + _DIARY.findall(text) == []
+
+
+@pytest.mark.parametrize("page", sorted(set(PAGES) - _WITH_HISTORY - {"docs/upgrading.md"}))
+def test_only_the_page_on_upgrading_names_a_release_or_the_turn(page):
+    assert _HISTORY.findall(read(page)) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "is_history"),
+    [
+        ("It needs release\n2 or later.", True),
+        ("Clients of releases 1 to 3", True),
+        ("after the [turn](upgrading.md)", True),
+        ("once the cluster has turned", True),
+        ("Hosts take turns, and each releases its lock in turn.", False),
+    ],
+)
+def test_history_is_told_from_other_uses_of_its_words(text, is_history):
+    assert bool(_HISTORY.search(text)) == is_history
 
 
 def test_the_readme_is_short_enough_to_be_read():

@@ -11,7 +11,8 @@ A server may end a connection whose token has expired, or ignore it. So when a c
 connects with that one first, and only then lets the old contact go.
 
 Both steps need a further connection, which a full server would refuse and count. So the dialer first asks over the old
-one whether there is room.
+one whether there is room. If INFO is forbidden or names no limit, as before Redis 7, the dialer tries anyway: a refusal
+does no harm, but counts in the server's `rejected_connections`. Without room, a new login is taken up at the expiry.
 
 The *polling thread* is the one that reads and writes over the contacts (polled.py). The dialer must not touch a link in
 use, so it leaves that thread an *errand* to send something. An *echo* is a heartbeat that has come back. The *finder*

@@ -6,6 +6,9 @@ overhead. Every replica has to come to the same decision, so none of these rules
 *Leftovers* are the items of removed keys, which each replica frees at its own pace (items.py). They count until they
 are freed, so a replica frees them before it rejects a write. A *claim* is the key by which a caller holds or awaits a
 lock or an item of a queue. Claims count too, but are never rejected, so that a full store can be emptied under a lock.
+
+Freeing takes about 1.5 s for a million leftovers. So while the state is far beyond its quota, a write that follows a
+large removal can pause each replica for that long.
 """
 
 import math
