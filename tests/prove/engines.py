@@ -118,6 +118,7 @@ ENGINES = (
     _nemesis("kills", 2_000),
     _nemesis("crowd", 10_000_000),
     _nemesis("soak", 120),
+    _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 60, "tests.prove.lasting"),
     _in_parts("frames", "spoiled frames", 10_000_000, "tests.fuzz"),
     _in_parts("members", "seeds of clusters whose members change", 20_000, "tests.simulation.changing_members"),
     _in_parts("truncation", "clusters that truncate their logs", 20_000, "tests.simulation.truncated_logs"),

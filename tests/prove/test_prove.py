@@ -15,6 +15,7 @@ from tests.planted.catalogue.all import BY_NAME, EQUIVALENT
 from tests.planted.planting import planted
 from tests.prove import __main__ as prove
 from tests.prove.engines import ENGINES, Engine
+from tests.prove.lasting import ALLOWED_GROWTH, judge
 from tests.prove.planted import find_again
 from tests.prove.search import look
 from tests.prove.standing import share
@@ -138,3 +139,12 @@ def test_a_mistake_that_no_engine_finds_any_more_is_told(monkeypatch: pytest.Mon
     monkeypatch.setitem(BY_NAME, "harmless", EQUIVALENT[0])
     monkeypatch.setattr("tests.prove.planted.PATIENT_SHARES", (0.005,))
     assert find_again("harmless", "simulation").is_wrong
+
+
+@pytest.mark.parametrize("what", ALLOWED_GROWTH)
+def test_a_process_that_goes_on_growing_is_told_and_one_that_warms_up_is_not(what: str) -> None:
+    """Each round leaks two kB, or one of anything else."""
+    step = 2 if what == "kB" else 1
+    growing = [step * number for number in range(3600)]
+    assert judge({what: growing}).is_wrong
+    assert not judge({what: [min(value, growing[900]) for value in growing]}).is_wrong
