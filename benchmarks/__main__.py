@@ -191,6 +191,32 @@ def classes(*, before: Path | None, json_path: Path | None, data_dir: Path | Non
 
 
 @main.command()
+@click.option("--quick", is_flag=True, help="A few short rounds: does it work?")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/port.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
+)
+def port(*, quick: bool, json_path: Path | None, data_dir: Path | None) -> None:
+    """Take redis-py's lock through the port, beside cluster.lock(); then among 100 waiters. It takes a minute."""
+    from benchmarks.port import Plan as Port
+    from benchmarks.port import port_tables, run_port
+
+    console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+    with console.status("starting") as status:
+        outcome = run_port(Port(round_count=4, polling_seconds=1.0) if quick else Port(), status.update, data_dir)
+    console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
+    click.echo("".join(f"\n{table}\n" for table in port_tables(outcome)))
+    write_json(outcome, json_path or _RESULTS / "port.json")
+
+
+@main.command()
 @click.option("--minutes", default=10, show_default=True, type=click.IntRange(1), help="How long.")
 @click.option(
     "--outstanding", default=1000, show_default=True, type=click.IntRange(1), help="Puts that wait at any time."
