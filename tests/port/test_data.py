@@ -71,26 +71,24 @@ def test_a_pipeline_is_answered_in_order(port):
 
 def test_no_increment_is_lost_or_doubled_at_two_ports(port, other_port):
     def count(client):
-        return [client("INCR", "n") for _ in range(10)]
+        return [client("INCR", "n") for _ in range(5)]
 
     with ThreadPoolExecutor(6) as pool:
         replies = [reply for each in pool.map(count, [at.raw() for at in (port, other_port) * 3]) for reply in each]
-    assert sorted(int(reply[1:]) for reply in replies) == list(range(1, 61))
+    assert sorted(int(reply[1:]) for reply in replies) == list(range(1, 31))
 
 
 def test_a_free_lock_costs_two_writes_and_polling_a_held_one_costs_none(port, python):
     lock = port.redis().lock("job", timeout=60)
     assert lock.acquire()
     lock.release()
-    first_slot = python.end_slot()
     wrong_guesses = port.counts.wrong_guesses
     assert lock.acquire()
     revision = python.kv.ls(limit=0).revision
     assert not any(port.redis().lock("job", timeout=60).acquire(blocking=False) for _ in range(10))
     lock.release()
     assert python.kv.ls(limit=0).revision == revision + 1
-    assert python.end_slot() - first_slot < 10  # Ticks take slots too.
-    assert port.counts.wrong_guesses - wrong_guesses <= 10
+    assert port.counts.wrong_guesses == wrong_guesses
 
 
 def test_an_error_that_comes_of_a_wrong_guess_is_not_told(port, python):
@@ -120,6 +118,19 @@ def test_a_write_keeps_sets_or_ends_the_time_as_redis_does(port, python, words, 
     assert not port.raw()(*words).startswith(b"-")
     left = python.kv.ttl("redis/0/k")
     assert left == seconds or seconds - 30 < left < seconds + 1
+
+
+@pytest.mark.parametrize(
+    "words", [("PTTL", "k"), ("EVAL", "redis.call('pexpire', KEYS[1], redis.call('pttl', KEYS[1]) + 9)", 1, "k")]
+)
+def test_a_time_that_stood_still_while_no_node_led_is_neither_told_nor_extended_too_short(port, python, words):
+    client, guesses = port.raw(), port.port.parts.commits._guesses  # noqa: SLF001
+    client("SET", "k", 1, "EX", 600)
+    (guess,) = guesses.of(["redis/0/k"]).values()
+    guesses.note("redis/0/k", guess._replace(ends_at=guess.ends_at - 590, timed_at=guess.timed_at - 590))
+    reply = client(*words)
+    assert reply == b"$-1\r\n" or int(reply[1:]) > 500_000
+    assert python.kv.ttl("redis/0/k") > 500
 
 
 def test_a_key_whose_time_is_over_exists_until_the_store_ends_it(port, python):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from redpaxos.errors import OutcomeUnknownError
 from redpaxos.port.data import locks
 from tests.integration.cluster import eventually
 
@@ -35,6 +36,31 @@ def test_a_repeated_lock_has_the_same_token_and_its_whole_time(port, other_port,
     assert port.raw()("LOCK", "job", "me", 60_000) == other_port.raw()("LOCK", "job", "me", 600_000) != NIL
     await_holders(python, "me")
     assert seconds_left(python) > 500
+
+
+def test_a_repeated_lock_never_shortens_the_time(port, python):
+    """It may be one that a paused port carries out after the owner has renewed the lock."""
+    client = port.raw()
+    assert client("LOCK", "job", "me", 600_000) == client("LOCK", "job", "me", 1)
+    assert seconds_left(python) > 500
+
+
+@pytest.mark.parametrize("words", [("UNLOCK", "job", "me"), ("RENEW", "job", "me", 1)])
+def test_a_command_that_is_executed_late_does_not_end_what_the_owner_was_granted_since(
+    port, python, monkeypatch, words
+):
+    client, delayed = port.raw(), []
+    client("LOCK", "job", "me", 600_000)
+
+    async def delay(asker, transaction):
+        delayed.append(transaction)
+        raise OutcomeUnknownError("no answer", request_id="")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(port.port.parts.store, "transact", delay)
+        assert client(*words).startswith(b"-UNKNOWN")
+    assert client("LOCK", "job", "me", 600_000) != NIL
+    assert not python.kv.submit(*delayed).result().succeeded
 
 
 def test_waiters_get_the_lock_in_order_and_cannot_renew_before(port, other_port, python):

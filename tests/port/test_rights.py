@@ -1,9 +1,9 @@
 """Users, their prefixes, the limits before a login, and TLS."""
 
 import ipaddress
+import ssl
 
 import pytest
-import redis
 from cryptography import x509
 
 from redpaxos.paxos.errors import ConfigurationError
@@ -100,12 +100,14 @@ def test_a_large_command_may_follow_its_login_at_once(guarded):
     assert (client.read(), client.read()) == (OK, OK)
 
 
-def test_the_users_change_while_the_port_runs(start_port, tmp_path, monkeypatch):
+def test_the_users_change_while_the_port_runs(start_port, python, tmp_path, monkeypatch):
     monkeypatch.setattr(files, "LOOK_SECONDS", 0.01)
     path = tmp_path / "users.toml"
     port = start_port(users_file=write_users(path, admin=ADMIN, shop=SHOP, gone=SHOP))
     admin, shop, gone = logged_in(port, "admin", "one"), logged_in(port, "shop", "two"), logged_in(port, "gone", "two")
     shop("HELLO", 3), shop("SUBSCRIBE", "news:old"), shop("SUBSCRIBE", "news:new")
+    admin("LOCK", "till/busy", "admin", 600_000), gone.send("LOCK", "till/busy", "gone", 600_000, 600_000)
+    eventually(lambda: len(python.lock("till/busy").claims()) == 2)
     same_password = {"password": read_users(path)[b"shop"].password}
 
     path.write_text("[users.shop")
@@ -113,7 +115,7 @@ def test_the_users_change_while_the_port_runs(start_port, tmp_path, monkeypatch)
     assert admin("PING") == b"+PONG\r\n"
 
     write_users(path, admin=ADMIN | {"password": "new"}, shop=same_password | {"channels": ["news:new"]})
-    assert (admin.read(), gone.read()) == (b"", b"")
+    assert (admin.read(), gone.read()[:9], gone.read()) == (b"", b"-TRYAGAIN", b"")
     assert port.raw()("AUTH", "admin", "one").startswith(b"-WRONGPASS")
     assert shop("GET", "shop:a").startswith(b"-NOPERM")
     admin = logged_in(port, "admin", "new")
@@ -143,19 +145,23 @@ def test_tls_with_a_certificate_that_changes(start_port, tmp_path, monkeypatch):
     for name in ("served", "next"):
         write_certificate(tmp_path / name, x509.IPAddress(ipaddress.ip_address("127.0.0.1")))
     port = start_port(tls_cert_file=str(tmp_path / "served.pem"), tls_key_file=str(tmp_path / "served.key"))
-    client = port.redis(ssl=True, ssl_ca_certs=tmp_path / "served.pem")
-    assert client.set("secret", bytes(300_000))
-    assert port.raw()("PING") == b""
 
-    def is_served_anew():
+    def secured(trusted):
+        """Return a connection that trusts this certificate alone, or None if the port shows another."""
+        context = ssl.create_default_context(cafile=tmp_path / trusted)
+        client = port.raw()
         try:
-            return port.redis(ssl=True, ssl_ca_certs=tmp_path / "next.pem").ping()
-        except redis.ConnectionError:
-            return False
+            client.socket = context.wrap_socket(client.socket, server_hostname="127.0.0.1")
+        except ssl.SSLCertVerificationError:
+            return None
+        return client
 
-    assert not is_served_anew()
+    client = secured("served.pem")
+    assert client("SET", "secret", bytes(300_000)) == OK
+    assert port.raw()("PING") == b""
+    assert secured("next.pem") is None
     for suffix in ("pem", "key"):
         (tmp_path / f"served.{suffix}").write_bytes((tmp_path / f"next.{suffix}").read_bytes())
-    eventually(is_served_anew)
-    assert client.get("secret") == bytes(300_000)
+    eventually(lambda: secured("next.pem") is not None)
+    assert client("GET", "secret") == b"$300000\r\n%b\r\n" % bytes(300_000)
     eventually(lambda: port.port.connection_count == 2)

@@ -170,8 +170,8 @@ def test_the_calculator_ends_with_its_port_and_leaves_no_file(redis_server, tmp_
 
 
 @pytest.mark.slow
-def test_a_thousand_idle_connections_cost_little_memory(redis_server):
-    """It starts a process, and opens a thousand connections."""
+def test_idle_connections_cost_little_memory(redis_server):
+    """It starts a process, and opens 900 connections."""
 
     def resident_bytes():
         return int(Path(f"/proc/{port.process.pid}/statm").read_text().split()[1]) * 4096

@@ -5,6 +5,7 @@ import signal
 import sys
 
 import pytest
+import redis
 
 from redpaxos.port.commands import ARITIES, KEY_FINDERS
 
@@ -13,18 +14,22 @@ pytestmark = pytest.mark.server
 GET = "return redis.call('get', ARGV[1])"
 
 
-def test_the_table_has_the_arities_and_keys_that_the_server_has(redis_server):
+@pytest.fixture
+def server(redis_server):
+    with redis.Redis.from_url(redis_server.unix_url) as client:
+        yield client.execute_command
+
+
+def test_the_table_has_the_arities_and_keys_that_the_server_has(server):
     for name, find_keys in KEY_FINDERS.items():
-        (described,) = redis_server.cli("COMMAND", "INFO", name).values()
+        (described,) = server("COMMAND", "INFO", name).values()
         arity, first_key = described["arity"], described["first_key_pos"]
         # WITHSCORE came with Redis 7.2.
         assert ARITIES[name] == (-3 if name in (b"ZRANK", b"ZREVRANK") else arity), name
         count = arity if arity > 0 else 7
         words = [name, *(b"2" if place < 3 else b"k%d" % place for place in range(1, count))]
         if find_keys(words):
-            assert sorted(find_keys(words)) == sorted(map(str.encode, redis_server.cli("COMMAND GETKEYS", *words))), (
-                name
-            )
+            assert sorted(find_keys(words)) == sorted(map(str.encode, server("COMMAND GETKEYS", *words))), name
         else:
             assert first_key == 0, name
 
@@ -79,7 +84,10 @@ def test_an_endless_script_is_stopped_and_the_commands_beside_it_are_done_once(p
 @pytest.mark.parametrize(
     "script",
     [
-        "return #string.rep('x', 300 * 2^20)" if sys.platform == "linux" else "while true do end",
+        pytest.param(
+            "return #string.rep('x', 300 * 2^20)" if sys.platform == "linux" else "while true do end",
+            marks=pytest.mark.slow,
+        ),
         "return string.rep('x', 9 * 2^20)",
         "for i = 1, 65 do redis.call('publish', 'news', i) end",
         "redis.call('set', 'a\\0b', 1)",

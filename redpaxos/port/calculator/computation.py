@@ -94,7 +94,9 @@ class Computation:
 
     def __init__(self, instructions: list[Instruction], loaded: dict[bytes, Loaded], protocol: int) -> None:
         self.protocol = protocol
+        # What the calculator compiles, to run it or for SCRIPT LOAD.
         self.scripts = [words[1] for words, _ in instructions if words[0] in SCRIPT_COMMANDS]
+        self.scripts += [words[2] for words, _ in instructions if words[0] == b"SCRIPT"]
         self._keys = list(dict.fromkeys(key for instruction in instructions for key in instruction.keys))
         self._ends = {name: key.ends_at for name, key in loaded.items() if key.ends_at < math.inf}
         self._loads = [_load_command(name, key.value) for name, key in loaded.items()]

@@ -7,10 +7,12 @@ keyspace events, and the *marks* by which computations divide these into *sectio
 import asyncio
 import os
 import secrets
+import signal
 import socket
 import subprocess
 import tempfile
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
 
@@ -112,6 +114,9 @@ class CalculatorProcess:
                 connection.close()
         if self._guard is not None:
             self._guard.communicate()  # Closes the standard input, and waits until the shell has killed the server.
+            if self._guard.returncode < 0:  # The shell was killed before it could.
+                with suppress(ProcessLookupError, PermissionError):
+                    os.killpg(self._guard.pid, signal.SIGKILL)
             self._guard = None
 
     # ---- starting ----------------------------------------------------------------------------------------------------

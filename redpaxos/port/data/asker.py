@@ -18,13 +18,15 @@ class Asker(Struct, frozen=True):
     user: User
     protocol: int
     database: int
-    gone: asyncio.Future[None]  # Is done when the connection has closed.
+    ending: asyncio.Future[None]  # Is done when the connection has closed, or is to close after this command.
+    gone: asyncio.Future[None]  # Is done when it has closed.
     began_at: float  # By the monotonic clock.
 
     @classmethod
     def of_port(cls) -> "Asker":
         """Return an asker for what the port does on its own."""
-        return cls(ANYONE, 2, 0, asyncio.get_running_loop().create_future(), time.monotonic())
+        never = asyncio.get_running_loop().create_future()
+        return cls(ANYONE, protocol=2, database=0, ending=never, gone=never, began_at=time.monotonic())
 
     @property
     def deadline(self) -> float:

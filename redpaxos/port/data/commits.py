@@ -99,26 +99,27 @@ class Commits:
             draft = await self._draft(order, guesses)
             if not draft.operations:
                 turn.leave()
-                if is_confirmed:
-                    return draft.outcome
-                truths = await self._read(order.asker, keys)
+                truths = guesses if is_confirmed else await self._read(order.asker, keys)
                 if all(guesses[key].agrees_with(truths[key]) for key in keys):
                     return draft.outcome
+            elif not is_confirmed and _replaces_old_time(order, guesses, draft):
+                truths = await self._read(order.asker, keys)
+            elif not turn.is_taken and await self._is_overtaken(order, guesses, turn):
+                guesses = self._guesses.of(keys)
+                is_confirmed = False
+                continue
             else:
-                if not turn.is_taken:
-                    await turn.take(order.asker.deadline)
-                    latest = self._guesses.of(keys)
-                    if any(guesses[key].revision != latest[key].revision for key in keys):
-                        # The commands ahead have changed the keys, so the write would fail.
-                        guesses = latest
-                        is_confirmed = False
-                        continue
                 truths = await self._commit(order, guesses, draft)
                 if not truths:
                     return draft.outcome
-            self._counts.wrong_guesses += 1
+            self._counts.wrong_guesses += any(guesses[key].revision != truths[key].revision for key in keys)
             guesses = truths
             is_confirmed = True
+
+    async def _is_overtaken(self, order: _Order, guesses: dict[str, KeyGuess], turn: Turn) -> bool:
+        """Wait for the turn, and return whether the commands ahead have changed a key, so that a write would fail."""
+        await turn.take(order.asker.deadline)
+        return any(guesses[key].revision != latest.revision for key, latest in self._guesses.of(guesses).items())
 
     async def _draft(self, order: _Order, guesses: dict[str, KeyGuess]) -> _Draft:
         asker = order.asker
@@ -147,16 +148,15 @@ class Commits:
         branch = await self._store.transact(order.asker, transaction)
         if not branch.succeeded:
             return self._learn(list(guesses), [expect(result, TimeLeft) for result in branch.results])
-        for name, value, seconds in draft.writes:
-            key = order.store_keys[name]
-            ends_at = guesses[key].ends_at if seconds is None else sent_at + seconds
-            self._guesses.note(key, ABSENT if value is None else KeyGuess(branch.revision, value, ends_at))
+        for write in draft.writes:
+            key = order.store_keys[write.name]
+            self._guesses.note(key, _after(write, guesses[key], branch.revision, sent_at))
         return {}
 
     async def _read(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
         """Return the keys as they are. Those who poll one lock share a read that began after their commands did."""
         shared = self._reads.get(keys)
-        if shared is None or shared.began_at < asker.began_at or shared.deadline > asker.deadline:
+        if shared is None or shared.began_at <= asker.began_at or shared.deadline > asker.deadline:
             # The read goes on for the others if this asker's connection closes.
             task = asyncio.create_task(self._read_anew(asker.detached(), keys))
             shared = _SharedRead(time.monotonic(), asker.deadline, task)
@@ -183,6 +183,21 @@ def _counted(keys: list[str]) -> tuple[str, ...]:
     if len(distinct) > limits.KEY_COUNT:
         raise RefusalError(f"a command or transaction has at most {limits.KEY_COUNT} keys, found {len(distinct)}")
     return distinct
+
+
+def _replaces_old_time(order: _Order, guesses: dict[str, KeyGuess], draft: _Draft) -> bool:
+    """Return whether a new time may have been computed from one that is too short. No condition would notice that."""
+    timed = [write.name for write in draft.writes if write.seconds not in (None, math.inf)]
+    return any(guesses[order.store_keys[name]].has_old_time for name in timed)
+
+
+def _after(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float) -> KeyGuess:
+    """Return a key as a write has left it."""
+    if write.value is None:
+        return ABSENT
+    if write.seconds is None:
+        return before._replace(revision=revision, value=write.value)
+    return KeyGuess(revision, write.value, ends_at=sent_at + write.seconds, timed_at=sent_at)
 
 
 def _operations(order: _Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:

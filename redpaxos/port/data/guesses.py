@@ -23,12 +23,15 @@ class KeyGuess(NamedTuple):
     revision: int  # 0 if the key does not exist.
     value: bytes = b""
     ends_at: float = math.inf  # By the monotonic clock, so that the port's date does not matter.
+    timed_at: float = 0.0  # When the port has set or read that time.
+
+    @property
+    def has_old_time(self) -> bool:
+        """Whether the key may have much longer than guessed, because the log's clock stands while no node leads."""
+        return self.ends_at < math.inf and time.monotonic() - self.timed_at > _EARLY_SECONDS
 
     def agrees_with(self, truth: "KeyGuess") -> bool:
-        """Return whether a reply that was computed from this guess holds for the key as it was just read.
-
-        The time may differ at the same revision, because the log's clock stands still while no node leads.
-        """
+        """Return whether a reply that was computed from this guess holds for the key as it was just read."""
         has_its_time = truth.ends_at - _EARLY_SECONDS <= self.ends_at <= truth.ends_at + _LATE_SECONDS
         return self.revision == truth.revision and has_its_time
 
@@ -43,7 +46,8 @@ def guess_from(found: TimeLeft) -> KeyGuess:
     if not found.items or found.ttl is None:
         return ABSENT
     # The time counts from the answer and not from the question, so that a script which adds to it never shortens it.
-    return KeyGuess(found.items[0].revision, found.items[0].value, time.monotonic() + found.ttl)
+    now = time.monotonic()
+    return KeyGuess(found.items[0].revision, found.items[0].value, ends_at=now + found.ttl, timed_at=now)
 
 
 class Guesses:

@@ -4,12 +4,14 @@ A *claim* is the key that holds or waits for a lock, and the first claim holds i
 the drop-in lock, a claim's value is its owner, and the holder's claim has a time to live. So it outlasts its port, and
 the owner can go on at any other. A waiting claim has a short time, which its port renews.
 
-An owner that sends LOCK again takes its claim over, while the former command may still run at another port. So LOCK
-writes or removes a claim only at the revision that it has seen, and can never shorten what the other has granted.
+An owner that sends LOCK again takes its claim over, while its former command may still run at another port, or be
+executed late. So each command writes or removes a claim only at the revision that it has read, and LOCK never shortens
+a time that another command has given.
 """
 
 import asyncio
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from redpaxos.errors import NotDoneError, RedpaxosError
@@ -28,7 +30,6 @@ from redpaxos.kv import (
     Transaction,
     appended_key,
 )
-from redpaxos.locks.claims import guard_for
 from redpaxos.port import limits, resp
 from redpaxos.port.data.asker import Asker
 from redpaxos.port.data.store import LoopStore
@@ -46,12 +47,7 @@ class FairLocks:
 
     def __init__(self, store: LoopStore) -> None:
         self._store = store
-        self._stopping: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.removals: set[asyncio.Task[None]] = set()  # Of the claims of those who wait no longer.
-
-    def stop(self) -> None:
-        """End all waiting, because the port ends."""
-        self._stopping.set_result(None)
 
     async def lock(self, asker: Asker, words: list[bytes]) -> bytes:
         """LOCK name owner ms [wait-ms]"""
@@ -60,7 +56,7 @@ class FairLocks:
         prefix = self._prefix(asker, words)
         seconds = _seconds_in(words[3], least=1)
         wait_seconds = _seconds_in(words[4], least=0) if words[4:] else 0.0
-        waiter = _Waiter(self._store, asker, prefix, owner=words[2], stopping=self._stopping)
+        waiter = _Waiter(self._store, asker, prefix, owner=words[2])
         try:
             token = await waiter.acquire(seconds, wait_until=asker.began_at + wait_seconds)
         finally:
@@ -74,17 +70,11 @@ class FairLocks:
     async def renew(self, asker: Asker, words: list[bytes]) -> bytes:
         """RENEW name owner ms"""
         seconds = _seconds_in(words[3], least=1)
-        claim = await self._held_claim(asker, words)
-        if claim is None:
-            return resp.integer(0)
-        return await self._while_held(asker, claim, Expiring(Put(claim.key, claim.value), seconds))
+        return await self._if_held(asker, words, lambda claim: Expiring(Put(claim.key, claim.value), seconds))
 
     async def unlock(self, asker: Asker, words: list[bytes]) -> bytes:
         """UNLOCK name owner"""
-        claim = await self._held_claim(asker, words)
-        if claim is None:
-            return resp.integer(0)
-        return await self._while_held(asker, claim, Delete(claim.key))
+        return await self._if_held(asker, words, lambda claim: Delete(claim.key))
 
     def _prefix(self, asker: Asker, words: list[bytes]) -> str:
         """Check a command's name and owner, and return what the lock's claims begin with."""
@@ -92,13 +82,14 @@ class FairLocks:
             raise RefusalError(f"the owner of a lock has 1 to {limits.OWNER_BYTES} bytes, found {len(words[2])}")
         return self._store.claims_prefix(asker.user.lock(words[1]))
 
-    async def _held_claim(self, asker: Asker, words: list[bytes]) -> Item | None:
-        first = await self._store.page(asker, Range(self._prefix(asker, words), limit=1))
-        return _claim_of(words[2], first)
-
-    async def _while_held(self, asker: Asker, claim: Item, operation: Operation) -> bytes:
-        branch = await self._store.transact(asker, Transaction((guard_for(claim),), (operation,), ()))
-        return resp.integer(int(branch.succeeded))
+    async def _if_held(self, asker: Asker, words: list[bytes], change: Callable[[Item], Operation]) -> bytes:
+        """Change the first claim and reply 1 if it is the owner's, and otherwise reply 0."""
+        first = Range(self._prefix(asker, words), limit=1)
+        while claim := _claim_of(words[2], await self._store.page(asker, first)):
+            branch = await self._store.transact(asker, _unless_changed(claim, change(claim)))
+            if branch.succeeded:
+                return resp.integer(1)
+        return resp.integer(0)
 
     async def _remove(self, claim: Item) -> None:
         with suppress(RedpaxosError):  # Then the claim's time ends it.
@@ -108,15 +99,12 @@ class FairLocks:
 class _Waiter:
     """One LOCK, from its beginning until it has the lock or gives up."""
 
-    def __init__(
-        self, store: LoopStore, asker: Asker, prefix: str, *, owner: bytes, stopping: asyncio.Future[None]
-    ) -> None:
+    def __init__(self, store: LoopStore, asker: Asker, prefix: str, *, owner: bytes) -> None:
         self.asker = asker  # Gets its whole time again after each wait.
         self.written: Item | None = None  # The claim as this command has written it last, unless it is granted.
         self._store = store
         self._prefix = prefix
         self._owner = owner
-        self._stopping = stopping
         self._renew_at = 0.0
 
     async def acquire(self, seconds: float, wait_until: float) -> int | None:
@@ -136,20 +124,30 @@ class _Waiter:
                     await self._stand_in_line(queue, claim, wait_until)
             except NotDoneError:
                 # While it may wait, a caller also waits for the cluster to come back.
-                if time.monotonic() >= wait_until or self.asker.gone.done() or self._stopping.done():
+                if time.monotonic() >= wait_until or self.asker.ending.done():
                     raise
                 await asyncio.sleep(_PAUSE_SECONDS)
                 self.asker = self.asker.anew()
 
     async def _take(self, claim: Item | None, seconds: float) -> int:
         """Take a lock that was free, or whose first claim is the owner's. Return the token, or 0 after a race."""
-        is_held = await self._append(seconds) if claim is None else await self._write_again(claim, seconds)
+        if claim is None:
+            is_held = await self._append(seconds)
+        else:
+            is_held = await self._write_again(claim, max(seconds, await self._seconds_given(claim)))
         if not is_held:
             return 0
         assert self.written is not None
         token = self.written.created
         self.written = None
         return token
+
+    async def _seconds_given(self, claim: Item) -> float:
+        """Return what is left of a time that another command has given the claim. The owner may count on it."""
+        if self.written is not None and self.written.revision == claim.revision:
+            return 0.0
+        (found,) = await self._store.read(self.asker, [claim.key])
+        return min(found.ttl or 0.0, limits.TIME_SECONDS)
 
     async def _stand_in_line(self, queue: Found, claim: Item | None, wait_until: float) -> None:
         """Take one step as a waiter: make a claim, renew it, or wait for the one before it to go."""
@@ -176,9 +174,8 @@ class _Waiter:
 
     async def _write_again(self, claim: Item, seconds: float) -> bool:
         """Give a claim this time, and return True, unless it has been written or removed since it was read."""
-        is_as_read = Condition(claim.key, Subject.REVISION, "=", claim.revision)
         renewal = Expiring(Put(claim.key, claim.value), seconds)
-        branch = await self._store.transact(self.asker, Transaction((is_as_read,), (renewal,), ()))
+        branch = await self._store.transact(self.asker, _unless_changed(claim, renewal))
         if branch.succeeded:
             self.written = Item(claim.key, claim.value, branch.revision, claim.created, claim.version + 1)
         return branch.succeeded
@@ -192,13 +189,17 @@ class _Waiter:
 
     async def _await_removal(self, ahead: Item, revision: int, until: float) -> None:
         watching = asyncio.create_task(self._store.await_removal(ahead.key, revision, until - time.monotonic()))
-        await asyncio.wait([watching, self.asker.gone, self._stopping], return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait([watching, self.asker.ending], return_when=asyncio.FIRST_COMPLETED)
         self.asker = self.asker.anew()
         if watching.done():
             watching.result()  # Raises what the watch has raised.
         watching.cancel()
-        if self._stopping.done():
-            raise NotDoneError("the port is stopping: ask another")
+        if self.asker.ending.done():
+            raise NotDoneError("the port closes this connection, so the lock is awaited no longer")
+
+
+def _unless_changed(claim: Item, operation: Operation) -> Transaction:
+    return Transaction((Condition(claim.key, Subject.REVISION, "=", claim.revision),), (operation,), ())
 
 
 def _claim_of(owner: bytes, queue: Found) -> Item | None:

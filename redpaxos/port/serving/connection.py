@@ -29,10 +29,10 @@ class PortConnection(asyncio.BufferedProtocol):
         self._chunk = chunk
         self.closed: asyncio.Future[None] = self._loop.create_future()
         self.answering: asyncio.Task[None] | None = None  # While there are requests.
-        self._dialogue = Dialogue(parts, self, self.closed)
+        self._ending: asyncio.Future[None] = self._loop.create_future()  # Once it is done, no further command begins.
+        self._dialogue = Dialogue(parts, self, ending=self._ending, gone=self.closed)
         self._parser = resp.RequestParser(most_bytes=limits.LOGIN_COMMAND_BYTES, skips=False)
         self._transport: asyncio.Transport | None = None  # None during the handshake of TLS.
-        self._is_ending = False  # Whether no further command begins.
         self._timer: asyncio.TimerHandle | None = None  # For the login, or for the closing.
         self._anonymous_count = 0  # The commands that have come without a login.
 
@@ -41,7 +41,7 @@ class PortConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._follow_login()
-        if self._is_ending:
+        if self._ending.done():
             self._close()
 
     def get_buffer(self, sizehint: int) -> memoryview:
@@ -49,7 +49,7 @@ class PortConnection(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         assert self._transport is not None
-        if self._is_ending:
+        if self._ending.done():
             return
         self._parser.buffer += self._chunk[:nbytes]
         if self.answering is None:
@@ -59,11 +59,11 @@ class PortConnection(asyncio.BufferedProtocol):
 
     def eof_received(self) -> None:
         assert self._transport is not None
-        self._is_ending = True
+        self._begin_no_command()
         self._transport.abort()  # As for Redis, a client that sends no more has left.
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._is_ending = True
+        self._begin_no_command()
         self.closed.set_result(None)
         self._set_timer(None)
         self._dialogue.end()
@@ -83,12 +83,12 @@ class PortConnection(asyncio.BufferedProtocol):
         """Close the connection at once."""
         assert self._transport is not None
         self._counts.cuts[reason] += 1
-        self._is_ending = True
+        self._begin_no_command()
         self._transport.abort()
 
     def end(self) -> None:
         """Close the connection as soon as the present command is answered, and begin no other."""
-        self._is_ending = True
+        self._begin_no_command()
         if self.answering is None and self._transport is not None:
             self._close()
 
@@ -104,12 +104,12 @@ class PortConnection(asyncio.BufferedProtocol):
         """Answer the requests that have come, and those that come meanwhile."""
         assert self._transport is not None
         count = 0
-        while not self._is_ending and await self._answer_next():
+        while not self._ending.done() and await self._answer_next():
             count += 1
             if count % _TURN_COUNT == 0:
                 await asyncio.sleep(0)
         self.answering = None
-        if self._is_ending:
+        if self._ending.done():
             self._close()
         else:
             self._transport.resume_reading()
@@ -122,12 +122,13 @@ class PortConnection(asyncio.BufferedProtocol):
             self.send(self._dialogue.refuse(error))
             if isinstance(error, resp.ProtocolError):
                 self._counts.cuts["protocol"] += 1
-                self._is_ending = True
+                self._begin_no_command()
             return True
         if words is None:
             return False
         self.send(await self._dialogue.answer(words))
-        self._is_ending |= self._dialogue.has_quit
+        if self._dialogue.has_quit:
+            self._begin_no_command()
         self._follow_login()
         return True
 
@@ -139,7 +140,7 @@ class PortConnection(asyncio.BufferedProtocol):
         if has_login:
             self._anonymous_count = 0
             self._set_timer(None)
-        elif not self._is_ending:
+        elif not self._ending.done():
             if not self._anonymous_count:
                 self._set_timer(self._loop.call_later(limits.LOGIN_SECONDS, self._end_without_login))
             self._anonymous_count += 1
@@ -149,6 +150,10 @@ class PortConnection(asyncio.BufferedProtocol):
     def _end_without_login(self) -> None:
         self._counts.cuts["no_login"] += 1
         self.end()
+
+    def _begin_no_command(self) -> None:
+        if not self._ending.done():
+            self._ending.set_result(None)
 
     def _close(self) -> None:
         assert self._transport is not None

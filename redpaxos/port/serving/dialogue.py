@@ -34,10 +34,13 @@ _WHILE_SUBSCRIBED = (b"SUBSCRIBE", b"PSUBSCRIBE", b"UNSUBSCRIBE", b"PUNSUBSCRIBE
 class Dialogue:
     """The state of one connection, and its commands."""
 
-    def __init__(self, parts: PortParts, wire: Wire, gone: asyncio.Future[None]) -> None:
+    def __init__(
+        self, parts: PortParts, wire: Wire, *, ending: asyncio.Future[None], gone: asyncio.Future[None]
+    ) -> None:
         self.greeting = Greeting(parts)
         self.has_quit = False
         self._counts = parts.counts
+        self._ending = ending
         self._gone = gone
         self._transactions = Transactions(parts)
         self._topics = Topics(parts.messages, self.greeting, wire)
@@ -74,7 +77,8 @@ class Dialogue:
     async def answer(self, words: list[bytes]) -> bytes:
         """Carry out a request, and return its reply. This raises nothing: a client that lost its connection repeats."""
         greeting = self.greeting
-        asker = Asker(greeting.user or _NOBODY, greeting.protocol, greeting.database, self._gone, time.monotonic())
+        user = greeting.user or _NOBODY
+        asker = Asker(user, greeting.protocol, greeting.database, self._ending, self._gone, time.monotonic())
         try:
             words[0] = checked_command(words)
             reply = await self._handler_for(words[0])(asker, words)

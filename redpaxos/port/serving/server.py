@@ -182,7 +182,6 @@ class Port:
 
     async def _finish_commands(self) -> None:
         """Answer the commands that have begun, and close all connections. A client that gets no answer would repeat."""
-        self.parts.locks.stop()
         for connection in self._connections:
             connection.end()
         answering = [connection.answering for connection in self._connections if connection.answering is not None]
