@@ -7,6 +7,7 @@ write-ahead log.
 import contextlib
 import shutil
 from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -121,6 +122,12 @@ def test_every_flip_in_a_synced_log_is_found(sample: Sample, directory: Path) ->
 def test_every_flip_in_the_guard_is_found(sample: Sample, directory: Path) -> None:
     offsets = range(len(sample.closed[GUARD]))
     assert check_flips(sample, directory, sample.closed, GUARD, offsets) == len(offsets)
+    # Those flips nearly always break the line's form. One of a digit's four low bits leaves a lower count in good form,
+    # which only the checksum finds.
+    for offset, bit in product(offsets[-len("0 checksum\n") :], range(4)):
+        content = bytearray(sample.closed[GUARD])
+        content[offset] ^= 1 << bit
+        assert answers_of(directory, sample.closed | {GUARD: bytes(content)}) is None, f"bit {bit} of byte {offset}"
 
 
 def test_a_database_that_was_cut_is_found(sample: Sample, directory: Path) -> None:
