@@ -77,6 +77,23 @@ def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
         finder.move_to_next()  # Closes the connection to a Sentinel.
 
 
+def server_version(address: Address) -> str:
+    """Return the name and the version of a server, as far as it tells them."""
+    finder = make_finder(address)
+    try:
+        facts = _facts(finder.find())
+    except TransportDownError:
+        facts = {}
+    finally:
+        finder.move_to_next()  # Closes the connection to a Sentinel.
+    # Valkey has a redis_version too, for old clients.
+    for name in ("valkey", "redis"):
+        if version := facts.get(f"{name}_version"):
+            return f"{name} {version}"
+    # A server that forbids INFO may allow HELLO.
+    return f"{facts.get('server', '')} {facts.get('version', '')}".strip() or _NOT_TOLD
+
+
 def _failed_check(reason: str) -> str:
     """Return the check to which the reason for a failed connection belongs."""
     if _ABOUT_TLS.search(reason):

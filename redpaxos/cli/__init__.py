@@ -24,7 +24,7 @@ import click
 from redpaxos.cli.commands.backup import backup, restore
 from redpaxos.cli.commands.decree import decree
 from redpaxos.cli.commands.elect import elect
-from redpaxos.cli.commands.health import doctor, health
+from redpaxos.cli.commands.health import doctor, health, report
 from redpaxos.cli.commands.kv import kv
 from redpaxos.cli.commands.lock import lock
 from redpaxos.cli.commands.log import log
@@ -80,7 +80,7 @@ def cli() -> None:
     """
 
 
-_FOR_OPERATORS = (doctor, status, health, member, lead, quota, backup, restore)
+_FOR_OPERATORS = (doctor, status, health, report, member, lead, quota, backup, restore)
 for command in (demo_command, node, port, propose, decide, decree, kv, lock, elect, log, trace, *_FOR_OPERATORS, sim):
     cli.add_command(command)
 

@@ -11,7 +11,7 @@ elect    holds a lock as a leader, or prints who does
 member   lists and changes the members; `lead` transfers leadership
 quota    shows and changes how large the state may grow
 status   prints the reports of the nodes
-health   says in one line whether the cluster works; `doctor` tries its Redis
+health   says in one line whether the cluster works; `doctor` tries its Redis; `report` is for reporting a fault
 backup   `backup` and `restore`
 show     `demo` shows three nodes that lose their leader; `trace` prints the messages of Paxos
 sim      runs simulated clusters

@@ -1,4 +1,10 @@
-"""`redpaxos health` says in one line whether the cluster works, and `redpaxos doctor` whether its Redis would do."""
+"""Examine a cluster and its Redis.
+
+`redpaxos health` says in one line whether the cluster works, and `redpaxos doctor` whether its Redis would do.
+`redpaxos report` gathers what a report of a fault needs.
+"""
+
+from typing import Any
 
 import click
 
@@ -97,3 +103,72 @@ def doctor(
     if failed:
         say(f"a node could not use {', '.join(failed)}")
     return ExitCode.NOT_DONE if failed else ExitCode.DONE
+
+
+@click.command()
+@client_options(timeout=_REPORT_SECONDS)
+def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Print versions, settings and status, for a report of a fault.
+
+    It leaves out secrets, passwords, the login command, and all keys and values. It shows the names of the cluster, its
+    nodes and its classes, and the addresses of its servers. It changes nothing, and exits with 0 even if Redis or the
+    cluster is down. Give it a node's --config and variables, since nodes do not tell their settings.
+    """
+    from redpaxos.admin.bug_report import changed_settings, server_findings, shown_options, versions
+    from redpaxos.channels.names import check_name
+    from redpaxos.config import read_options
+    from redpaxos.transport.redis.urls import find_addresses
+
+    check_name("cluster", cluster.name)
+    servers = cluster.servers
+    addresses = find_addresses(servers)
+    options = read_options(cluster.config_file) | _options_of(cluster)
+    settings = options.pop("settings")
+    parts = {
+        "versions": versions(),
+        "options": shown_options(options),
+        "settings": changed_settings(settings),
+        "servers": {address.name: server_findings(address, cluster.name, servers) for address in addresses},
+        "status": _status(cluster, timeout),
+    }
+    if as_json:
+        print_json(parts)
+    else:
+        _print_outline(parts)
+
+
+def _options_of(cluster: Cluster) -> dict[str, Any]:
+    """Return the options that name the cluster, as they are after the command line has had its say."""
+    return {
+        "cluster": cluster.name,
+        "cluster_id": cluster.id,
+        "redis": cluster.redis,
+        "secret_file": cluster.secret_file,
+        "second_secret_file": cluster.second_secret_file,
+        "login_file": cluster.login_file,
+        "login_command": cluster.login_command,
+    }
+
+
+def _status(cluster: Cluster, timeout: float) -> dict[str, Any]:
+    """Return the state of the nodes, or why they cannot be asked."""
+    from redpaxos.admin.bug_report import cluster_status, without_login_command
+
+    try:
+        with cluster.connect() as client:
+            return cluster_status(client.status(timeout=timeout))
+    except NotDoneError as error:  # There is no connection to Redis.
+        return {"well": False, "line": without_login_command(str(error), cluster.servers)}
+
+
+def _print_outline(parts: dict[str, Any], indent: str = "") -> None:
+    """Print a line for each name and its value, and indent the parts of a part."""
+    import json
+
+    for name, value in parts.items():
+        if isinstance(value, dict) and value:
+            print_line(f"{indent}{name}:")
+            _print_outline(value, indent + "  ")
+        else:
+            text = value if isinstance(value, str) and value else json.dumps(value, ensure_ascii=False)
+            print_line(f"{indent}{name}: {text}")
