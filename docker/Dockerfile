@@ -9,7 +9,7 @@ FROM python:3.11-slim-bookworm AS builder
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_CACHE_DIR=/var/cache/pip
 RUN python -m venv /opt/redpaxos
 WORKDIR /source
-COPY LICENSE README.md pyproject.toml ./
+COPY DESCRIPTION.md LICENSE pyproject.toml ./
 COPY paxos paxos
 COPY transport transport
 COPY actors actors

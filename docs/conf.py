@@ -11,7 +11,7 @@ project = "redpaxos"
 release = redpaxos.__version__
 root_doc = "README"
 include_patterns = ["*.md", "docs/*.md", "tests/rules.md"]
-exclude_patterns = [".*", "build", "mutants", "proof"]
+exclude_patterns = [".*", "build", "mutants", "proof", "DESCRIPTION.md"]
 extensions = ["myst_parser", "sphinx.ext.autodoc"]
 myst_heading_anchors = 3
 

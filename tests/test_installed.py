@@ -6,15 +6,22 @@ import re
 import subprocess
 import sys
 import sysconfig
+import tarfile
+import tomllib
 import venv
 import zipfile
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 import redis
 
 from redpaxos.cli.demo.redis_server import start_child
+from redpaxos.version import __version__
+from tests.readme.pages import blocks, links, quoted, table
+from tests.readme.reader import Reader, matches
+from tests.releases import EARLIER, wheel_of
 from tests.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
@@ -64,6 +71,19 @@ def test_the_wheel_from_the_source_archive_is_the_same(wheel: Path, tmp_path: Pa
     subprocess.run(["tar", "-xzf", sdist, "-C", tmp_path], check=True)
     second = build("wheel", tmp_path / sdist.name.removesuffix(".tar.gz"), tmp_path / "wheel")
     assert sorted(zipfile.ZipFile(second).namelist()) == sorted(zipfile.ZipFile(wheel).namelist())
+    with tarfile.open(sdist) as archive:
+        files = {name.partition("/")[2] for name in archive.getnames()}
+    assert {"README.md", *(target.partition("#")[0] for target in links("README.md"))} <= files
+
+
+def test_the_description_needs_no_file_of_the_repository_and_has_the_readmes_program_and_every_extra() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    description = project["readme"]
+    assert links(description) == []
+    (program,) = (block.text for block in blocks(description) if block.language == "python")
+    assert program in [block.text for block in blocks("README.md") if block.is_run]
+    listed = {quoted(extra)[0] for extra, _ in table(description, "| extra")}
+    assert listed == project["optional-dependencies"].keys() - {"dev"}
 
 
 class Environment:
@@ -77,18 +97,7 @@ class Environment:
             path = self.packages / name
             path.parent.mkdir(exist_ok=True)
             path.write_text(text)
-        install = [
-            sys.executable,
-            "-m",
-            "pip",
-            "--python",
-            str(self.bin / "python"),
-            "install",
-            "--no-deps",
-            "--no-index",
-            str(wheel),
-        ]
-        subprocess.run(install, capture_output=True, check=True)
+        self.install("--no-deps", str(wheel))
         # What redpaxos depends on comes from this environment, after all that is installed in the fresh one.
         (self.packages / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
         celery = self.bin / "celery"
@@ -96,6 +105,13 @@ class Environment:
         celery.chmod(0o755)
         self._processes: list[subprocess.Popen[bytes]] = []
         self.directory = directory
+
+    def install(self, *arguments: str) -> None:
+        """Run `pip install` for the environment, without an index."""
+        pip = [sys.executable, "-m", "pip", "--python", str(self.bin / "python")]
+        command = [*pip, "install", "--no-index", *arguments]
+        done = subprocess.run(command, cwd=self.bin, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
 
     def run(self, *command: str, **variables: str) -> str:
         """Run a command of the environment, and return what it prints."""
@@ -192,3 +208,64 @@ with redpaxos.connect({redis_server.url!r}, cluster="installed") as client:
     await_line(
         environment.start("redpaxos", "lock", "run", "beat", "--", *beat, **variables), "Sending due task invoices"
     )
+
+
+def source_of(kind: str, wheel: Path, directory: Path) -> str:
+    """Return the URL from which pip installs this checkout. That of git has the last commit."""
+    if kind == "git":
+        return f"git+{ROOT.as_uri()}"
+    archive = wheel if kind == "wheel" else build("sdist", ROOT, directory / "sdist")
+    return archive.as_uri()
+
+
+def run_on_the_kept_node(environment: Environment, server: RedisServer, *command: str) -> str:
+    """Start a cluster of one node on its directory, run a command of redpaxos, and stop the node."""
+    variables = {"REDPAXOS_CLUSTER": "kept", "REDPAXOS_REDIS": server.url}
+    node = environment.start("redpaxos", "node", "run", "n1", "--members", "n1", "--data-dir", "kept", **variables)
+    await_line(node, "is up")
+    printed = environment.run("redpaxos", *command, **variables)
+    node.terminate()
+    assert node.wait(DEADLINE_SECONDS) == 0
+    return printed
+
+
+def modules_in(folder: Path) -> set[str]:
+    return {str(path.relative_to(folder)) for path in folder.glob("redpaxos/**/*.py")}
+
+
+@pytest.mark.prove
+@pytest.mark.needs("redis-cli")
+@pytest.mark.parametrize("kind", ["wheel", "sdist", pytest.param("git", marks=pytest.mark.needs("git"))])
+def test_it_is_installed_over_the_last_release_keeps_the_data_and_runs_the_readme(
+    kind: str, wheel: Path, tmp_path: Path
+) -> None:
+    """Two releases are installed, and five nodes start."""
+    environment = Environment(tmp_path / "environment", wheel_of(EARLIER[-1]))
+    with RedisServer() as server, closing(environment):
+        assert __version__ not in environment.run("redpaxos", "--version")
+        run_on_the_kept_node(environment, server, "kv", "put", "written by", "the last release")
+
+        requirement = f"redpaxos[apscheduler,asyncio,celery,fast,pytest] @ {source_of(kind, wheel, tmp_path)}"
+        environment.install("--upgrade", "--no-build-isolation", requirement)
+        assert environment.run("redpaxos", "--version") == f"redpaxos {__version__}\n"
+        imported = environment.run("python", "-c", "import redpaxos; print(redpaxos.__file__)")
+        assert imported.startswith(str(environment.packages))
+        shipped = {name for name in zipfile.ZipFile(wheel).namelist() if name.endswith(".py")}
+        assert modules_in(environment.packages) == shipped
+        assert run_on_the_kept_node(environment, server, "kv", "get", "written by").strip() == "the last release"
+
+        follow_the_readme(environment, server, tmp_path / "reader")
+
+
+def follow_the_readme(environment: Environment, server: RedisServer, directory: Path) -> None:
+    """Run the README's commands, its program and its test with what the environment has installed."""
+    directory.mkdir()
+    readme = blocks("README.md")
+    with Reader(server, directory, is_recorded=False, python=str(environment.bin / "python")) as reader:
+        results = list(reader.read(readme))
+    assert len(results) == sum(block.is_run for block in readme)
+    assert [(str(block), printed) for block, expected, printed in results if not matches(expected, printed)] == []
+    (test,) = (block for block in readme if block.mark == "test")
+    (directory / "test_readme.py").write_text(test.text)
+    command = ("python", "-m", "pytest", "-q", str(directory / "test_readme.py"))
+    assert "1 passed" in environment.run(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")

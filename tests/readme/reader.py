@@ -74,7 +74,11 @@ def matches(expected: str, printed: str) -> bool:
 class Reader:
     """Run the blocks of one page in their order; use it in a `with` statement."""
 
-    def __init__(self, server: RedisServer, directory: Path, *, is_recorded: bool) -> None:
+    def __init__(
+        self, server: RedisServer, directory: Path, *, is_recorded: bool, python: str = sys.executable
+    ) -> None:
+        """The blocks use the redpaxos that is installed for this `python`."""
+        self._python = python
         self.server = server
         self._directory = directory
         self._nodes: list[subprocess.Popen[str]] = []
@@ -88,7 +92,7 @@ class Reader:
         (scripts / "redis-cli").write_text(f'#!/bin/sh\nexec {shutil.which("redis-cli")} -p {server.port} "$@"\n')
         (scripts / "redis-cli").chmod(0o755)
         ours = {name: value for name, value in os.environ.items() if not name.startswith("REDPAXOS_")}
-        path = os.pathsep.join((str(scripts), str(Path(sys.executable).parent), ours["PATH"]))
+        path = os.pathsep.join((str(scripts), str(Path(python).parent), ours["PATH"]))
         self._environment = ours | {"PATH": path}
         self._histories = directory / "histories"
         self._histories.mkdir()
@@ -223,7 +227,7 @@ class Reader:
         return self._nodes[int(number.removeprefix("%")) - 1]
 
     def _run_python(self, block: Block, following: Block | None) -> tuple[Block, str, str]:
-        printed = self._run([sys.executable, "-c", self._replaced(block.text)])
+        printed = self._run([self._python, "-c", self._replaced(block.text)])
         return (
             block,
             following.text if following is not None and (following.language, following.mark) == ("text", "") else "",
