@@ -58,8 +58,8 @@ oldest: $(VENV)-oldest/.ready ## Run the transports' tests with the oldest redis
 site: $(VENV)/.ready-dev ## Build the documentation with its API reference in build/site
 	@$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs . build/site
 
-prove: $(VENV)/.ready-dev ## Before a release, hours: everything that looks for faults; stopped, it goes on where it was
-	@$(BIN)/python -m tests.prove
+prove: $(VENV)/.ready-dev ## Before a release, hours: everything that looks for faults; it goes on after a stop; LARGE=1 takes days
+	@$(BIN)/python -m tests.prove $(if $(LARGE),--large --directory proof/large)
 
 # `make mutate MUTANTS='paxos.consensus.acceptor*'` changes a part; it goes on where it was stopped.
 mutate: $(VENV)/.ready-dev ## When tests have changed, hours: change the protocol, and see what tests notice

@@ -3,6 +3,7 @@ or killed.
 """
 
 import os
+from math import ceil
 from typing import Any
 
 import pytest
@@ -119,7 +120,7 @@ class ForgetfulMachine(Machine):
 def test_what_paxos_promises_holds_whatever_is_lost_repeated_reordered_or_killed() -> None:
     """Hypothesis plays many long schedules."""
     budget = (
-        settings(max_examples=3000, stateful_step_count=150)
+        settings(max_examples=ceil(0.6 * settings().max_examples), stateful_step_count=150)
         if THOROUGH
         else settings(max_examples=60, stateful_step_count=50)
     )

@@ -1,6 +1,7 @@
 """The long proof: `python -m tests.prove`, or `make prove`.
 
-It takes hours, and may be stopped at any time; it goes on where it was.
+It is sized for three hours on two cores, and with `--large` for days. It may be stopped at any time, and goes on where
+it was.
 
 Every engine runs up to its count, one after the other. How far it is can be watched; all that it says is in
 proof/ENGINE.log, and how it ended in proof/results.json. With `--scale 0.01` each does a hundredth, which shows that
@@ -25,7 +26,7 @@ import msgspec
 from msgspec import Struct
 
 from tests.parts import REPEAT, write_json
-from tests.prove.engines import ENGINES, Engine
+from tests.prove.engines import ENGINES, LARGE_COUNTS, Engine
 from tests.prove.standing import Tell, last_line, shown
 
 _NAMES = [engine.name for engine in ENGINES]
@@ -112,6 +113,7 @@ def write_proof(directory: Path, proof: Proof) -> None:
 
 
 @click.command(help=__doc__)
+@click.option("--large", is_flag=True, help="Take the large counts.")
 @click.option("--scale", default=1.0, show_default=True, help="What share of each engine's count.")
 @click.option("--only", type=click.Choice(_NAMES), multiple=True, help="Only these engines.")
 @click.option(
@@ -121,13 +123,14 @@ def write_proof(directory: Path, proof: Proof) -> None:
     show_default=True,
     help="Where everything is kept.",
 )
-def main(scale: float, only: tuple[str, ...], directory: Path) -> None:
+def main(*, large: bool, scale: float, only: tuple[str, ...], directory: Path) -> None:
     """Run what has not ended well yet."""
     proof = read_proof(directory)
     write_proof(directory, proof)
     results = proof.results
     for engine in ENGINES:
-        count = max(1, round(engine.count * scale))
+        whole_count = LARGE_COUNTS.get(engine.name, engine.count) if large else engine.count
+        count = max(1, round(whole_count * scale))
         known = results.get(engine.name)
         if (only and engine.name not in only) or (known is not None and known.code == 0 and known.count >= count):
             continue

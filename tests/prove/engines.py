@@ -86,6 +86,11 @@ def _crashes(count: int, directory: Path, seed: int) -> Command:
     )
 
 
+def _properties(count: int, directory: Path, seed: int) -> Command:
+    # The file is named by the count, because a test that has passed with fewer examples has to run again.
+    return _module("tests.prove.properties", count, directory / f"properties-{count}.txt", seed)
+
+
 ENGINES = (
     Engine(
         "long-tests",
@@ -93,6 +98,7 @@ ENGINES = (
         1_000,
         lambda count, directory, seed: _module("tests.prove.long_tests", count, directory / "long-tests.txt", seed),
     ),
+    Engine("properties", "examples for each test with hypothesis", 500, _properties),
     _in_parts(
         "planted",
         "planted mistakes that the general engines find again",
@@ -102,42 +108,73 @@ ENGINES = (
     _in_parts(
         "search",
         "states each of a decree and of a log of two slots, with the real roles",
-        1_000_000,
+        200_000,
         "tests.prove.search",
     ),
-    _in_parts("graphs", "link graphs of five nodes", 2_000, "tests.simulation.link_graphs"),
-    Engine("crashes", "per cent of 20,000 crash points of the stores, and of the bytes of small ones", 100, _crashes),
-    _nemesis("each-position", 600),
-    _nemesis("positions", 310),
-    _nemesis("disks", 20),
-    _nemesis("full-disks", 20),
-    _nemesis("volumes", 40),
-    _nemesis("namesakes", 10),
-    _nemesis("redis", 100),
-    _nemesis("network", 20),
-    _nemesis("kills", 2_000),
-    _nemesis("crowd", 10_000_000),
-    _nemesis("soak", 120),
-    _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 60, "tests.prove.lasting"),
-    _in_parts("frames", "spoiled frames", 10_000_000, "tests.fuzz"),
-    _in_parts("members", "seeds of clusters whose members change", 20_000, "tests.simulation.changing_members"),
-    _in_parts("truncation", "clusters that truncate their logs", 20_000, "tests.simulation.truncated_logs"),
-    _in_parts("classes", "clusters with versions of a replicated class", 10_000, "tests.simulation.classes"),
-    _in_parts("library", "clusters with real clients", 20_000, "tests.simulation.library"),
-    _in_parts("recipes", "clusters in which real clients use a recipe", 20_000, "tests.recipes.simulation"),
+    _in_parts("graphs", "link graphs of five nodes", 300, "tests.simulation.link_graphs"),
+    Engine("crashes", "per cent of 20,000 crash points of the stores, and of the bytes of small ones", 10, _crashes),
+    _nemesis("each-position", 20),
+    _nemesis("positions", 40),
+    _nemesis("disks", 8),
+    _nemesis("full-disks", 2),
+    _nemesis("volumes", 2),
+    _nemesis("namesakes", 2),
+    _nemesis("redis", 6),
+    _nemesis("network", 6),
+    _nemesis("kills", 200),
+    _nemesis("crowd", 120_000),
+    _nemesis("soak", 10),
+    _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 15, "tests.prove.lasting"),
+    _in_parts("frames", "spoiled frames", 500_000, "tests.fuzz"),
+    _in_parts("members", "seeds of clusters whose members change", 500, "tests.simulation.changing_members"),
+    _in_parts("truncation", "clusters that truncate their logs", 400, "tests.simulation.truncated_logs"),
+    _in_parts("classes", "clusters with versions of a replicated class", 400, "tests.simulation.classes"),
+    _in_parts("library", "clusters with real clients", 400, "tests.simulation.library"),
+    _in_parts("recipes", "clusters in which real clients use a recipe", 400, "tests.recipes.simulation"),
     _in_parts(
         "late-writes",
         "times each that the holder of every recipe is stopped, killed and cut off",
-        200,
+        10,
         "tests.recipes.processes",
     ),
-    _simulation("rounds", "clusters in lossy rounds", 100_000),
+    _simulation("rounds", "clusters in lossy rounds", 400),
     Engine(
         "model",
         "cases of the model, searched whole by TLC",
         len(CASES),
         lambda count, directory, seed: _module("tests.spec", "--kept", directory / "model.json", *CASES[:count]),
     ),
-    _simulation("walk", "clusters on a random walk", 1_000_000),
+    _simulation("walk", "clusters on a random walk", 2_000),
 )
-"""The quick ones first, so that what is easily found is found early."""
+"""The quick ones first, so that what is easily found is found early. Together they have to fit into four hours on two
+cores.
+"""
+
+LARGE_COUNTS = {
+    "properties": 5_000,
+    "search": 1_000_000,
+    "graphs": 2_000,
+    "crashes": 100,
+    "each-position": 600,
+    "positions": 310,
+    "disks": 20,
+    "full-disks": 20,
+    "volumes": 40,
+    "namesakes": 10,
+    "redis": 100,
+    "network": 20,
+    "kills": 2_000,
+    "crowd": 10_000_000,
+    "soak": 120,
+    "lasting": 60,
+    "frames": 10_000_000,
+    "members": 20_000,
+    "truncation": 20_000,
+    "classes": 10_000,
+    "library": 20_000,
+    "recipes": 20_000,
+    "late-writes": 200,
+    "rounds": 100_000,
+    "walk": 1_000_000,
+}
+"""The counts of `--large`, which take days. Any other engine does the same in both sizes."""

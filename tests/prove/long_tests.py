@@ -1,5 +1,4 @@
-"""`python -m tests.prove.long_tests 1000 FILE SEED`: run the tests marked `prove`, and those with hypothesis on many
-examples.
+"""`python -m tests.prove.long_tests 1000 FILE SEED`: run the tests marked `prove`.
 
 Stopped, it goes on with those that FILE does not name.
 """
@@ -13,16 +12,15 @@ import pytest
 
 from tests.parts import REPEAT
 
-_SELECTED = ("-m", "prove or hypothesis", "--timeout=7200")
-
 
 class LongTests:
     """A plugin that leaves out what has passed before, and prints the command that repeats a failure."""
 
-    def __init__(self, count: int, kept: Path, options: list[str]) -> None:
+    def __init__(self, count: int | None, kept: Path, options: list[str], variables: dict[str, str]) -> None:
         self._count = count
         self._kept = kept
         self._options = options
+        self._assignments = [f"{name}={value}" for name, value in variables.items()]
         self._not_passed: set[str] = set()
 
     @pytest.hookimpl(trylast=True)
@@ -39,17 +37,17 @@ class LongTests:
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         for report in (report for outcome in ("failed", "error") for report in terminalreporter.getreports(outcome)):
-            command = shlex.join(["python", "-m", "pytest", *self._options, report.nodeid])
-            terminalreporter.write_line(f"{REPEAT}REDPAXOS_HYPOTHESIS=thorough {command}")
+            command = shlex.join([*self._assignments, "python", "-m", "pytest", *self._options, report.nodeid])
+            terminalreporter.write_line(f"{REPEAT}{command}")
 
 
-def main(count: int, kept: Path, seed: int, tests: list[str]) -> int:
-    """Run them one after the other, since many take all cores; 1 if any failed."""
-    os.environ["REDPAXOS_HYPOTHESIS"] = "thorough"
-    options = [*_SELECTED, f"--hypothesis-seed={seed}"]
-    code = pytest.main(["-v", *options, *tests], plugins=[LongTests(count, kept, options)])
+def run_tests(marks: str, kept: Path, seed: int, tests: list[str], count: int | None = None, **variables: str) -> int:
+    """Run the first `count` tests with these marks one after the other, since many take all cores; 1 if any failed."""
+    os.environ.update(variables)
+    options = ["-m", marks, "--timeout=7200", f"--hypothesis-seed={seed}"]
+    code = pytest.main(["-v", *options, *tests], plugins=[LongTests(count, kept, options, variables)])
     return int(code not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED))
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[3]), sys.argv[4:]))
+    sys.exit(run_tests("prove", Path(sys.argv[2]), int(sys.argv[3]), sys.argv[4:], count=int(sys.argv[1])))

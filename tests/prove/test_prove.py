@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from tests.planted.catalogue.all import BY_NAME, EQUIVALENT
 from tests.planted.planting import planted
 from tests.prove import __main__ as prove
-from tests.prove.engines import ENGINES, Engine
+from tests.prove.engines import ENGINES, LARGE_COUNTS, Engine
 from tests.prove.lasting import ALLOWED_GROWTH, judge
 from tests.prove.planted import find_again
 from tests.prove.search import look
@@ -30,7 +30,7 @@ def engine_of(program: str) -> Engine:
 
 def test_engines_run_up_to_a_share_of_their_count_and_not_again(tmp_path: Path) -> None:
     prove.write_proof(tmp_path, prove.Proof(SEED))
-    asked = ["--scale", "0.0005", "--only", "frames", "--directory", str(tmp_path)]
+    asked = ["--large", "--scale", "0.0005", "--only", "frames", "--directory", str(tmp_path)]
     ran = CliRunner().invoke(prove.main, asked)
     assert ran.exit_code == 0, ran.output
     results = prove.read_proof(tmp_path).results
@@ -38,6 +38,11 @@ def test_engines_run_up_to_a_share_of_their_count_and_not_again(tmp_path: Path) 
     assert "seed 1, shots 0 to 4,999" in (tmp_path / "frames.log").read_text()
     again = CliRunner().invoke(prove.main, asked)
     assert again.output == f"1 of {len(ENGINES)} engines have run\n"
+
+
+def test_each_large_count_is_that_of_an_engine_and_above_its_default() -> None:
+    defaults = {engine.name: engine.count for engine in ENGINES}
+    assert [name for name, count in LARGE_COUNTS.items() if count <= defaults[name]] == []
 
 
 def test_each_proof_draws_from_a_seed_of_its_own_and_keeps_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
