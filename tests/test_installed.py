@@ -213,7 +213,8 @@ with redpaxos.connect({redis_server.url!r}, cluster="installed") as client:
 def source_of(kind: str, wheel: Path, directory: Path) -> str:
     """Return the URL from which pip installs this checkout. That of git has the last commit."""
     if kind == "git":
-        return f"git+{ROOT.as_uri()}"
+        # An older pip takes no git URL without a host.
+        return ROOT.as_uri().replace("file://", "git+file://localhost", 1)
     archive = wheel if kind == "wheel" else build("sdist", ROOT, directory / "sdist")
     return archive.as_uri()
 
