@@ -23,7 +23,7 @@ def report_of(result):
 def test_it_has_versions_settings_servers_and_nodes_but_no_key_or_value(cluster, tmp_path):
     (tmp_path / "n1.toml").write_text('members = ["n1", "n2", "n3"]\n[settings]\nheartbeat_seconds = 0.07\n')
     assert cluster("kv", "put", "hush", "hush").exit_code == 0
-    options = ("--config", str(tmp_path / "n1.toml"), "-o", "json")
+    options = ("--config", str(tmp_path / "n1.toml"), "--timeout", "20", "-o", "json")
     report = report_of(cluster("report", *options, env={"REDPAXOS_STORAGE": "sqlite"}))
     assert {"python", "sqlite", "redis", "pykka"} <= report["versions"].keys()
     assert report["options"] == {"cluster": "cli", "members": "n1,n2,n3", "storage": "sqlite", "redis": "(left out)"}
