@@ -124,6 +124,7 @@ ENGINES = (
     _nemesis("kills", 200),
     _nemesis("crowd", 120_000),
     _nemesis("soak", 10),
+    # In a quarter of an hour it finds a leak of three objects a round, and in the large size one of a single object.
     _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 15, "tests.prove.lasting"),
     _in_parts("frames", "spoiled frames", 500_000, "tests.fuzz"),
     _in_parts("members", "seeds of clusters whose members change", 500, "tests.simulation.changing_members"),
