@@ -15,7 +15,8 @@ _DIARY = re.compile(
 )
 # A release by its number, and a cluster's turn to a release. Hosts may still take turns, and a disk may turn up.
 _HISTORY = re.compile(
-    r"\breleases?\s+\d|\b(?:the|its|last)[\s*\[]+turn\b|\bha(?:s|ve)[\s\[]+turned\b|\bturns\s+(?:to|the)\b",
+    r"\breleases?\s+\d|\b(?:the|its|last)[\s*\[]+turn\b|\bha(?:s|ve)[\s\[]+turned\b"
+    r"|\b(?:cluster\s+turns|turns\s+the\s+(?:cluster|log))\b",
     re.IGNORECASE,
 )
 # These pages still name releases.
@@ -79,6 +80,8 @@ def test_only_the_page_on_upgrading_names_a_release_or_the_turn(page):
         ("Clients of releases 1 to 3", True),
         ("after the [turn](upgrading.md)", True),
         ("once the cluster has turned", True),
+        ("The decision also turns the cluster.", True),
+        ("A client turns to the leader.", False),
         ("Hosts take turns, and each releases its lock in turn.", False),
     ],
 )
