@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Sequence
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -77,6 +78,25 @@ def test_a_demo_whose_terminal_is_closed_leaves_no_files(tmp_path: Path) -> None
             assert process.poll() is None
         process.send_signal(signal.SIGHUP)
         assert process.wait(DEADLINE_SECONDS) == 128 + signal.SIGHUP
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.slow
+@pytest.mark.needs("redis-cli")
+def test_the_kept_demo_prints_a_line_that_takes_a_lock_and_its_port_ends_with_it(tmp_path: Path) -> None:
+    """It runs the whole demo."""
+    command = [sys.executable, "-m", "redpaxos", "demo", "--keep"]
+    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment, text=True) as process:
+        try:
+            invitation = takewhile(lambda line: "Ctrl-C stops it" not in line, process.stdout)
+            (lock,) = [line.split() for line in invitation if " LOCK " in line]
+            assert int(subprocess.check_output(lock)) > 0
+            assert subprocess.check_output(["you" if word == "me" else word for word in lock]) == b"\n"
+        finally:
+            process.terminate()
+        assert process.wait(DEADLINE_SECONDS) == 128 + signal.SIGTERM
+    assert b"Connection refused" in subprocess.run(lock, capture_output=True, check=False).stderr
     assert list(tmp_path.iterdir()) == []
 
 

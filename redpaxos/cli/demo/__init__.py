@@ -61,6 +61,9 @@ def _make_stage(*, in_process: bool) -> Stage:
 
 def _keep(stage: Stage, narrator: Narrator) -> None:
     """Keep the stage, which is the demo's cluster, running for the user until Ctrl-C."""
+    # This is no failure of the demo: the nodes also run on a server that is too old to be a port's calculator.
+    if problem := stage.start_port():
+        narrator.say(f"There is no port for Redis clients: {problem}")
     narrator.next_commands("The cluster keeps running. Try it in another terminal:", stage.invitation(program()))
     narrator.say("Ctrl-C stops it and removes its data.")
     try:

@@ -21,6 +21,7 @@ class ProcessStage(Stage):
         super().__init__()
         self._config = self._directory / "demo.toml"
         self._nodes: dict[str, subprocess.Popen[bytes]] = {}
+        self._port_number = ""  # Empty while no port runs.
 
     def open(self) -> list[str]:
         """Start the servers, and write their addresses to the configuration file for nodes and users."""
@@ -45,13 +46,9 @@ class ProcessStage(Stage):
 
     def start(self, node: str) -> str:
         """Start `redpaxos node run` as a process."""
-        # -P keeps Python from importing modules of the user's directory that have the names of ours.
-        command = [sys.executable, "-P", "-m", "redpaxos", "node", "run", node]
-        command += ["--config", str(self._config), "--data-dir", str(self._directory / node)]
-        # The user's own REDPAXOS_ variables are for other clusters.
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("REDPAXOS_")}
+        arguments = ["node", "run", node, "--data-dir", str(self._directory / node)]
         with self._log(node).open("ab") as log:
-            self._nodes[node] = start_child(command, log.fileno(), environment=environment)
+            self._nodes[node] = self._start_redpaxos(arguments, output=log.fileno(), errors=log.fileno())
         return f"process {self._nodes[node].pid}"
 
     def kill(self, node: str) -> str:
@@ -66,8 +63,28 @@ class ProcessStage(Stage):
         process = self._nodes.get(node)
         if process is not None and process.poll() is None:
             return ""
-        lines = self._log(node).read_text(errors="replace").strip().splitlines()
-        return lines[-1] if lines else "it wrote nothing"
+        return self._last_line(node)
+
+    def start_port(self) -> str:
+        """Start `redpaxos port run` on a free port of the loopback. Return why that has failed, or an empty string."""
+        arguments = ["port", "run", "--listen", "127.0.0.1:0", "--output", "json"]
+        with self._log("port").open("ab") as log:
+            process = self._start_redpaxos(arguments, output=subprocess.PIPE, errors=log.fileno())
+        self.callback(end_child, process, _STOP_SECONDS)
+        assert process.stdout is not None
+        announcement = self.enter_context(process.stdout).readline()
+        if not announcement:
+            return self._last_line("port")
+        self._port_number = json.loads(announcement)["listen"].rpartition(":")[2]
+        return ""
+
+    def _start_redpaxos(self, arguments: list[str], *, output: int, errors: int) -> "subprocess.Popen[bytes]":
+        """Start a command for the demo's cluster."""
+        # -P keeps Python from importing modules of the user's directory that have the names of ours.
+        command = [sys.executable, "-P", "-m", "redpaxos", *arguments, "--config", str(self._config)]
+        # The user's own REDPAXOS_ variables are for other clusters.
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("REDPAXOS_")}
+        return start_child(command, output, errors=errors, environment=environment)
 
     def _stop_nodes(self) -> None:
         for process in self._nodes.values():
@@ -76,21 +93,27 @@ class ProcessStage(Stage):
             end_child(process, _STOP_SECONDS)
 
     def invitation(self, program: str) -> list[tuple[str, str]]:
-        """Return commands that follow the log, propose a value and show the leader."""
+        """Return commands that follow the log, propose a value, take a lock and show the leader."""
         proposal = '\'{"value": "Hello, Paxos!"}\''
         propose = f"{program} propose 'Hello, Paxos!' --config {self._config}"
         # Where it can, the demo shows that a plain PUBLISH is enough to propose.
         if shutil.which("redis-cli"):
             propose = f"redis-cli -s {self._servers[-1].socket} PUBLISH redpaxos:{CLUSTER}:propose {proposal}"
         nodes = ", ".join(f"{process.pid} ({node})" for node, process in sorted(self._nodes.items()))
-        return [
+        commands = [
             (f"{program} log tail --config {self._config}", "print every value that is chosen"),
             (propose, "propose a value"),
-            (
-                f"{program} status --config {self._config}",
-                f"see which node leads; then kill -9 one of {nodes}, and look again",
-            ),
         ]
+        if self._port_number:
+            lock = f"redis-cli -p {self._port_number} LOCK invoices me 30000"
+            commands.append((lock, "take a lock for 30 s, as any Redis client can; the answer is its fencing token"))
+        status = f"{program} status --config {self._config}"
+        commands.append((status, f"see which node leads; then kill -9 one of {nodes}, and look again"))
+        return commands
 
-    def _log(self, node: str) -> Path:
-        return self._directory / f"{node}.log"
+    def _log(self, name: str) -> Path:
+        return self._directory / f"{name}.log"
+
+    def _last_line(self, name: str) -> str:
+        lines = self._log(name).read_text(errors="replace").strip().splitlines()
+        return lines[-1] if lines else "it wrote nothing"

@@ -52,6 +52,10 @@ class Stage(ExitStack, ABC):
         """Kill one of several servers without notice, and describe how. Return an empty string if there is only one."""
         return ""
 
+    def start_port(self) -> str:
+        """Start a port for the user's Redis clients. Return why that has failed, or an empty string."""
+        return "this cluster cannot be reached from outside its process"
+
     def invitation(self, program: str) -> list[tuple[str, str]]:
         """Return commands for the user to try on the cluster, each with its purpose. `program` runs redpaxos."""
         return []
