@@ -76,7 +76,7 @@ bench-peers: $(VENV)/.ready-dev ## The same beside etcd, ZooKeeper and others; i
 	@$(BIN)/python -m benchmarks peers
 	@$(BIN)/python -m benchmarks port
 
-up: ## Start three nodes and two Redis servers in Docker; PIP_CONF=FILE names a package mirror
+up: ## Start three nodes, two Redis servers and a port in Docker; PIP_CONF=FILE names a package mirror
 	@docker/up
 
 replace: ## After one of them has lost its volume: NODE=n3 takes its place again, empty

@@ -1,4 +1,4 @@
-# The image of one redpaxos command line: a node, or any other subcommand.
+# The image of one redpaxos command line: a node, a port, or any other subcommand. The extra `server` is the port's calculator.
 #
 #   docker build -f docker/Dockerfile -t redpaxos .
 #
@@ -43,6 +43,6 @@ ENV PATH=/opt/redpaxos/bin:$PATH \
     REDPAXOS_DATA_DIR=/var/lib/redpaxos
 USER 10001:10001
 # No VOLUME: an anonymous volume would be thrown away with its container, and an acceptor may not forget. Mount one by name.
-# No HEALTHCHECK: what is healthy depends on the subcommand. For a node it is /ready, as compose.yaml has it.
+# No HEALTHCHECK: what is healthy depends on the subcommand. For a node or a port it is /ready, as compose.yaml has it.
 ENTRYPOINT ["redpaxos"]
 CMD ["--help"]

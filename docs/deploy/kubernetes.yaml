@@ -1,4 +1,6 @@
-# Three nodes to start from. Build docker/Dockerfile, push the image to your registry, and name it below. Then:
+# Three nodes, and an application with a port, to start from.
+#
+# Build docker/Dockerfile, push the image to your registry, and name it below. Then:
 #
 #   head -c 32 /dev/urandom | base64 > secret
 #   kubectl create secret generic redpaxos --from-file=secret --from-literal=redis="redis://a:6379 redis://b:6379"
@@ -123,3 +125,75 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
+---
+# An application that takes locks with its Redis library, through a port in its own pod (docs/port.md). Copy the sidecar and its
+# volumes to your own pods, and remove this Deployment. To try it:
+#
+#   kubectl exec deployment/redpaxos-example -c application -- redis-cli -p 6380 LOCK invoices me 30000
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: redpaxos-example
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: redpaxos-example}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: redpaxos-example}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        # Such a sidecar starts before the application, and stops after it has released its locks. It needs Kubernetes 1.29.
+        - name: port
+          restartPolicy: Always
+          image: registry.example/redpaxos:latest
+          # Only this pod can reach its loopback, so the port needs no users.
+          args: [port, run, --listen, "127.0.0.1:6380", --http, "0.0.0.0:9401", --log-format, json]
+          env:
+            - name: REDPAXOS_REDIS
+              valueFrom:
+                secretKeyRef: {name: redpaxos, key: redis}
+            - {name: REDPAXOS_CLUSTER, value: main}
+            - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}
+          ports:
+            - {name: port-http, containerPort: 9401}
+          # No readiness probe: /ready fails while the cluster has no leader, and the whole pod would then get no requests.
+          startupProbe:
+            httpGet: {path: /live, port: port-http}
+            periodSeconds: 1
+            failureThreshold: 60
+          livenessProbe:
+            httpGet: {path: /live, port: port-http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: secret, mountPath: /etc/redpaxos, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      containers:
+        # It stands for your application, and has redis-cli.
+        - name: application
+          image: redis:7-bookworm
+          command: [sleep, infinity]
+          env:
+            - {name: LOCKS_URL, value: "redis://127.0.0.1:6380"}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+      volumes:
+        - name: secret
+          secret: {secretName: redpaxos, defaultMode: 288} # 0440
+        - name: tmp
+          emptyDir: {}
