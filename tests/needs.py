@@ -15,8 +15,9 @@ from pathlib import Path
 
 from tests.servers import find_server
 
-NODE_PATH = os.environ.get("NODE_PATH", "/usr/share/nodejs")
-"""Where Node.js finds the package `redis`; by default where Debian puts it."""
+_FROM_NPM = Path(__file__).resolve().parents[1] / "build/node/node_modules"
+NODE_PATH = os.environ.get("NODE_PATH", "/usr/share/nodejs") + os.pathsep + str(_FROM_NPM)
+"""Where Node.js finds packages: by default where Debian puts them, and where .ci/run puts those from npm."""
 
 
 def find_uwsgi() -> str | None:
@@ -29,13 +30,18 @@ def _succeeds(*command: str) -> bool:
     return is_there(command[0]) and subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
+def _has_node_package(name: str) -> bool:
+    return _succeeds("env", f"NODE_PATH={NODE_PATH}", "node", "--eval", f"require('{name}')")
+
+
 ABILITIES: dict[str, Callable[[], bool]] = {
     "root": lambda: os.geteuid() == 0,
     # Root in a container often lacks these.
     "mount namespaces": lambda: is_there("mount") and _succeeds("unshare", "--mount", "true"),
     "network namespaces": lambda: os.access("/dev/net/tun", os.W_OK) and _succeeds("unshare", "--net", "true"),
     "user namespaces": lambda: is_there("mount") and _succeeds("unshare", "--map-root-user", "--mount", "true"),
-    "node-redis": lambda: _succeeds("env", f"NODE_PATH={NODE_PATH}", "node", "--eval", "require('redis')"),
+    "node-redis": lambda: _has_node_package("redis"),
+    "redis-semaphore": lambda: _has_node_package("redis-semaphore") and _has_node_package("ioredis"),
     "uWSGI": lambda: find_uwsgi() is not None,
     # The server in the wheel is built without it.
     "redis-server with TLS": lambda: b"SSL_CTX_new" in Path(find_server()).read_bytes(),

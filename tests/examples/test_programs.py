@@ -13,12 +13,15 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+import redis
 
 import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
 from redpaxos.testing.contract import TransportContract
 from tests.needs import NODE_PATH
+from tests.port.ports import ThreadPort
+from tests.readme.pages import blocks
 from tests.transport.inbox import wait_until
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -105,6 +108,41 @@ def test_javascript_repeats_until_the_nodes_answer_and_appends_once(redis_server
         assert (other.returncode, other.stdout) == (1, "")
         assert "the id order-42 was used for another value, at revision 1" in other.stderr
         assert [entry.value for entry in nodes.connect().log()] == [{"pizzas": 2}]
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.needs("redis-semaphore")
+def test_javascript_takes_a_lock_at_the_port_and_its_late_write_is_refused(redis_server):
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with LocalCluster(transport="memory") as nodes, ThreadPort(nodes.connect) as port:
+        command = ("node", "fenced_write.js", f"redis://127.0.0.1:{port.number}", redis_server.url)
+        start = partial(subprocess.Popen, command, cwd=EXAMPLES, env=ENVIRONMENT, text=True, **pipes)
+        with start() as former:
+            former_token = int(former.stdout.readline().split()[-1])
+            assert port.redis().delete("mutex:report") == 1  # As when its time ends during a pause.
+            with start() as successor:
+                output, errors = successor.communicate("new\n")
+            assert successor.returncode == 0, errors
+            assert int(output.splitlines()[0].split()[-1]) > former_token
+            assert port.redis().exists("mutex:report") == 0
+            _, errors = former.communicate("old\n")
+        assert former.returncode == 1
+        assert "a later holder has written" in errors
+    with redis.Redis.from_url(redis_server.url) as storage:
+        assert storage.hget("report", "text") == b"new"
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.needs("redis-semaphore")
+def test_the_javascript_of_the_ports_page_prints_a_token():
+    (block,) = [block for block in blocks("docs/port.md") if block.language == "js"]
+    with LocalCluster(transport="memory") as nodes, ThreadPort(nodes.connect) as port:
+        body = block.text.replace(":6380", f":{port.number}")
+        done = run("node", "--eval", f"(async () => {{ {body} port.disconnect(); }})()")
+    assert done.returncode == 0, done.stderr
+    assert int(done.stdout) > 0
 
 
 @pytest.fixture(scope="module")

@@ -1,7 +1,7 @@
 """Do what a page says, from top to bottom, in an empty directory, with a real server and a new cluster.
 
 The server is not on port 6379, so the URL is replaced in the text, and `redis-cli` is a script on the PATH that adds
-the port.
+the port. A page's `redpaxos port` gets a free number in place of 6380.
 """
 
 import os
@@ -26,9 +26,10 @@ from redpaxos.simulation.linearizability.history import read_history
 from redpaxos.transport.open import open_transport
 from tests.histories import DECREE, LOG, Chronicle, label_of
 from tests.readme.pages import Block
-from tests.servers import RedisServer
+from tests.servers import RedisServer, free_port
 
 WRITTEN_URL = "redis://localhost:6379"
+_WRITTEN_PORT = re.compile(r"(?:(?<=127\.0\.0\.1:)|(?<=-p ))6380\b")
 _MEMBERS = ("n1", "n2", "n3")
 _HERE = Path(__file__).resolve().parent
 _READY_SECONDS = _BLOCK_SECONDS = _SILENCE_SECONDS = 60.0
@@ -38,7 +39,7 @@ _JOB = re.compile(r"(?<= )%\d+$", re.MULTILINE)
 
 # What differs from run to run: who led at which ballot and slot, ids that were drawn, the width of columns.
 _VARYING = (
-    (re.compile(r"\(integer\) "), ""),
+    (re.compile(r"\(integer\) |\(nil\)"), ""),
     (re.compile(r'\[\d+,"n\d"\]'), "[BALLOT]"),
     (re.compile(r"\(\d+, 'n\d'\)"), "(BALLOT)"),
     (re.compile(r"\b\d+\.n\d\b"), "BALLOT"),
@@ -81,6 +82,7 @@ class Reader:
         self._python = python
         self.server = server
         self._directory = directory
+        self._port_number = free_port()
         self._nodes: list[subprocess.Popen[str]] = []
         self._nodes_here: list[Node] = []
         self._listeners: list[subprocess.Popen[str]] = []
@@ -176,7 +178,7 @@ class Reader:
             for script in scripts
         ]
         self._nodes += started
-        expected = [line for _, line in commands]
+        expected = [self._replaced(line) for _, line in commands]
         heard = "".join(map(_await_lines, started, expected))
         if "node run n1 " in block.text:
             self._await_leader(len(started))
@@ -249,7 +251,7 @@ class Reader:
         return finished.stdout
 
     def _replaced(self, text: str) -> str:
-        return text.replace(WRITTEN_URL, self.server.url)
+        return _WRITTEN_PORT.sub(str(self._port_number), text).replace(WRITTEN_URL, self.server.url)
 
 
 def _await_lines(process: "subprocess.Popen[str]", expected: str) -> str:
