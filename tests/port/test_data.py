@@ -199,6 +199,8 @@ def test_scan_goes_on_at_any_port_and_finds_each_key_once(port, other_port, pyth
     assert port.raw()("SCAN", 999_999).startswith(b"-ERR invalid cursor")
     assert one.flushdb()
     assert (one.keys(), port.redis(db=1).keys()) == ([], [b"k"])
+    assert one.flushall()
+    assert {item.key.rpartition("/")[0] for item in python.kv.items()} == {"redis/cursor"}
 
 
 def test_a_scan_of_a_large_hash_ends_in_one_call(port):

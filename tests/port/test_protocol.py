@@ -118,6 +118,12 @@ def test_the_guesses_keep_to_their_limit_and_lose_the_oldest():
     assert kept == list(range(69, 100))
 
 
+def test_a_time_does_not_rise_by_the_moment_until_the_store_starts_it_but_does_after_a_stall():
+    guesses = Guesses()
+    guesses.note("k", KeyGuess(1, ends_at=10))
+    assert [guesses.learn("k", KeyGuess(1, ends_at=told)).ends_at for told in (10.1, 9, 12)] == [10, 9, 12]
+
+
 def test_a_hash_has_its_own_salt_and_one_of_this_release_stays_valid():
     assert make_hash(b"two", cost=10) != make_hash(b"two", cost=10)
     kept = "scrypt:10:77893e85a51ab1fc09f39369de000090:bbec805ab87d683bdccc9d7e7b1d2be5ef1f494d7a913eee7b5a4c7e7ccdf46f"

@@ -64,6 +64,7 @@ def test_nothing_works_before_a_login_and_a_wrong_one_tells_no_user_from_another
         ("RENEW", "shop:a", "me", 1000),
         ("UNLOCK", "shop:a", "me"),
         ("FLUSHDB",),
+        ("FLUSHALL",),
     ],
     ids=lambda words: words[0],
 )

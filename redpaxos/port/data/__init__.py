@@ -4,7 +4,7 @@ commits   runs a computed command: guesses, computes, and commits or confirms
 guesses   what the port last knew of each key
 turns     lets one command at a time write a key
 scripts   finds scripts by their SHA-1
-listing   SCAN, KEYS and FLUSHDB
+listing   SCAN, KEYS, FLUSHDB and FLUSHALL
 messages  watches the store for messages, and hands them to subscribers
 locks     LOCK, RENEW and UNLOCK: the cluster's own fair lock
 store     the cluster's key-value store, for the port's event loop

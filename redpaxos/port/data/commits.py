@@ -171,10 +171,7 @@ class Commits:
         return self._learn(keys, await self._store.read(asker, keys))
 
     def _learn(self, keys: Sequence[str], results: list[TimeLeft]) -> dict[str, KeyGuess]:
-        truths = dict(zip(keys, map(guess_from, results), strict=True))
-        for key, truth in truths.items():
-            self._guesses.note(key, truth)
-        return truths
+        return {key: self._guesses.learn(key, guess_from(found)) for key, found in zip(keys, results, strict=True)}
 
 
 def _counted(keys: list[str]) -> tuple[str, ...]:

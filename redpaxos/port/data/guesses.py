@@ -64,6 +64,17 @@ class Guesses:
             return dict.fromkeys(guesses, ABSENT)
         return guesses
 
+    def learn(self, key: str, truth: KeyGuess) -> KeyGuess:
+        """Remember a key as it was just read, and return it.
+
+        The store starts a time a moment after its write. A guess that agrees keeps its end, so that PTTL does not rise.
+        """
+        known = self._by_key.get(key, ABSENT)
+        if known.agrees_with(truth):
+            truth = truth._replace(ends_at=min(known.ends_at, truth.ends_at))
+        self.note(key, truth)
+        return truth
+
     def note(self, key: str, guess: KeyGuess) -> None:
         """Remember a key, and forget the oldest ones if that makes too many."""
         self._forget(key)

@@ -1,4 +1,4 @@
-"""SCAN, KEYS and FLUSHDB. A user sees only the keys with its own prefixes.
+"""SCAN, KEYS, FLUSHDB and FLUSHALL. A user sees only the keys with its own prefixes.
 
 SCAN returns one page of the store at a time, in order, whatever its COUNT. Clients take a cursor for a number, and may
 bring it to any port. So the store keeps the last name of the page, and the cursor is the revision of that write.
@@ -6,7 +6,7 @@ bring it to any port. So the store keeps the last name of the page, and the curs
 
 from typing import NamedTuple
 
-from redpaxos.kv import Append, Delete, Expiring, Range, Written, appended_key
+from redpaxos.kv import Append, Delete, Expiring, Range, Transaction, Written, appended_key
 from redpaxos.port import limits, resp
 from redpaxos.port.contents import from_value
 from redpaxos.port.data.asker import Asker
@@ -53,13 +53,15 @@ async def keys(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
         after = page.last_name
 
 
-async def flushdb(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
-    """FLUSHDB [SYNC|ASYNC]"""
+async def flush(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
+    """FLUSHDB [SYNC|ASYNC], or FLUSHALL for all databases. Neither touches a claim of LOCK."""
     if [word.upper() for word in words[1:]] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise RefusalError("syntax error")
     if "" not in asker.user.keys:
-        raise RefusalError("this user has no permissions to run FLUSHDB, which needs the right to all keys", "NOPERM")
-    await store.execute(asker, Delete(database_prefix(asker.database), prefix=True))
+        raise RefusalError("this user has no permissions to flush, which needs the right to all keys", "NOPERM")
+    databases = range(limits.DATABASE_COUNT) if words[0] == b"FLUSHALL" else [asker.database]
+    removals = tuple(Delete(database_prefix(database), prefix=True) for database in databases)
+    await store.transact(asker, Transaction((), removals, ()))
     return resp.OK
 
 
