@@ -75,6 +75,35 @@ class Lock(ClaimQueue):
     Once acquired, the lock is held until it is released or the client is closed, even if nothing refers to this object
     any more. It is lost earlier if the cluster has not heard from the client for the lock's `ttl`; `lost` is set before
     that happens.
+
+    **Sharing one object.** A *caller* is a thread or task together with its `contextvars` context. A caller that
+    acquires the lock twice gets RejectedError, unless the lock is reentrant.
+
+    Two jobs on one thread are two callers if their pool copies the context, as `asyncio.to_thread` and FastAPI do. A
+    plain `ThreadPoolExecutor` does not copy it, so each of its jobs has to release what it acquires. All calls that one
+    Django request makes through `sync_to_async` are one caller.
+
+    Each acquisition has its own `token`, `guard` and `lost`:
+
+    - A caller that has used the object reads those of its own acquisition. Its `token` is 0 after the release.
+    - A task or thread that a holder has started with its context reads those of that holder.
+    - Any other thread reads those of the only holder. If several callers have acquired the object, the thread gets
+      RejectedError, so pass it the token or the guard instead.
+
+    A `with` releases what it has acquired, even if it ends on another thread, as a dependency of FastAPI does.
+
+    **When a program ends.** You may release a lock, a permit or a queue item anywhere: in a signal handler, in
+    `__del__`, in a generator that the garbage collector closes, and in an exit handler.
+
+    - An exception, Ctrl-C or `sys.exit()` that leaves a `with` releases the lock.
+    - So does an exception from another thread, such as dramatiq's time limit. It ends a wait for the lock within half a
+      second.
+    - If the program ends without a release, the lock is released after the last exit handler. That also holds in a
+      child of `multiprocessing`. The program waits up to two seconds for the cluster; after that, `ttl` frees the lock.
+    - If a daemon thread holds the lock at the end, the lock stays for its `ttl`, because the thread may still work.
+    - If a signal kills the program, as with `Pool.terminate()`, the lock stays for its `ttl`. A handler that calls
+      `sys.exit()` avoids that.
+    - After a fork the lock stays with the parent. In the child, `token` is 0 and `lost` is set.
     """
 
     IS_COUNTED = False  # Whether one caller may hold it several times, each time with a claim of its own.
@@ -225,7 +254,9 @@ class Lock(ClaimQueue):
         - Any caller may release a lock that is not reentrant. If it has not acquired the lock, it releases the oldest
           acquisition. Of a semaphore or a read lock, it first takes those without a `with`, and of these its thread's.
         - With `confirm_release=False` this returns at once, unless `lost` is set.
-        - It also returns at once where no answer can arrive, as in some finalizers.
+        - It also returns at once, and reports no loss, in a finalizer that runs on the client's own thread, because no
+          answer can arrive there.
+        - A release after the caller's own failed acquire() is likely a mistake. It logs a warning, or raises as below.
 
         Raises
 

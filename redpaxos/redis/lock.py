@@ -1,4 +1,4 @@
-"""Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`; see docs/locks.md.
+"""Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`; see docs/migration.md.
 
 An *acquisition* is one time of holding the lock, and the lock's `local` knows which one is the caller's. A *block* is
 one `with` statement on the lock.
@@ -24,6 +24,16 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
 
         with Lock(redis.Redis(), "invoices", timeout=60, blocking_timeout=5) as lock:
             send_invoices(lock.fencing_token)
+
+    With `thread_local=False`, a thread that has not acquired the lock may release or extend the latest acquisition, as
+    in redis-py. That raises LockError if two acquisitions are unreleased and one of them is in a `with`::
+
+        with lock:  # The lock's timeout ends inside this block, and a second caller acquires the same object.
+            pool.submit(lock.release)  # Refused, because it could release the second caller's lock.
+
+    extend() adds to the time that the lock has left, whichever object has set that time.
+
+    A forked child has no token. Pass it `lock.local.token`, and call `do_release(token)` there.
     """
 
     def acquire(

@@ -19,14 +19,6 @@ _HISTORY = re.compile(
     r"|\b(?:cluster\s+turns|turns\s+the\s+(?:cluster|log))\b",
     re.IGNORECASE,
 )
-# These pages still name releases.
-_WITH_HISTORY = {
-    f"docs/{name}.md"
-    for name in (
-        *("api", "jobs", "locks", "migration", "paxos", "performance", "python", "recipes", "state-machines"),
-        *("port", "testing-your-program", "tutorial"),
-    )
-}
 
 
 @pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
@@ -68,7 +60,7 @@ def test_a_page_names_who_acts_and_keeps_no_diary(page):
     assert _RIDDLE.findall(text) + _DIARY.findall(text) == []
 
 
-@pytest.mark.parametrize("page", sorted(set(PAGES) - _WITH_HISTORY - {"docs/upgrading.md"}))
+@pytest.mark.parametrize("page", sorted(set(PAGES) - {"docs/upgrading.md"}))
 def test_only_the_page_on_upgrading_names_a_release_or_the_turn(page):
     assert _HISTORY.findall(read(page)) == []
 
