@@ -7,6 +7,21 @@ import shutil
 
 import redpaxos
 
+INTERNAL_MEMBERS = (
+    "CHECK_NAME_AND_SECRET",
+    "carry_out",
+    "give_back",
+    "hand_in",
+    "is_closed",
+    "keep_alive",
+    "seconds",
+    "session",
+    "why_silent",
+)
+"""The reference leaves these out, because they are public only for other modules of redpaxos."""
+REFERENCE_SECTION = re.compile(r"<!-- site\n(?P<directives>.*?)-->\n.*?(?=\n## |\Z)", re.DOTALL)
+"""The directives of a section in api.md, and the tables that drawing/reference.py has written from them."""
+
 project = "redpaxos"
 release = redpaxos.__version__
 root_doc = "README"
@@ -16,14 +31,7 @@ extensions = ["myst_parser", "sphinx.ext.autodoc"]
 myst_heading_anchors = 3
 
 default_role = "code"  # Docstrings write `name` in single backquotes.
-autodoc_default_options = {
-    "members": True,
-    "inherited-members": True,
-    # These are public for other modules of redpaxos only.
-    "exclude-members": (
-        "CHECK_NAME_AND_SECRET, carry_out, give_back, hand_in, is_closed, keep_alive, seconds, session, why_silent"
-    ),
-}
+autodoc_default_options = {"members": True, "inherited-members": True, "exclude-members": ", ".join(INTERNAL_MEMBERS)}
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
 suppress_warnings = [
@@ -46,6 +54,12 @@ def add_contents(app, name, source):
         for caption, cell in re.findall(r"^\| \*\*(.+)\*\* \| (.+) \|$", source[0], re.MULTILINE):
             pages = "\n".join(re.findall(r"\]\((\S+)\.md\)", cell))
             source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```\n"
+
+
+def use_directives(app, name, source):
+    """Show whole docstrings in the API reference, in place of its tables of first sentences."""
+    if name == "docs/api":
+        source[0] = REFERENCE_SECTION.sub(r"```{eval-rst}\n\g<directives>```\n", source[0])
 
 
 def drop_maps(app, kind, name, member, options, lines):  # noqa: PLR0917 - those of Sphinx.
@@ -72,6 +86,7 @@ def add_front_page(app, error):
 def setup(app):
     """Register the steps above."""
     app.connect("source-read", add_contents)
+    app.connect("source-read", use_directives)
     app.connect("autodoc-process-docstring", drop_maps)
     app.connect("autodoc-skip-member", skip_foreign)
     app.connect("build-finished", add_front_page)

@@ -14,8 +14,9 @@ from docutils import nodes
 from docutils.core import publish_doctree
 
 import redpaxos
+from docs.drawing.reference import rewritten
 from tests.readme.api import REFERENCE
-from tests.readme.pages import ROOT
+from tests.readme.pages import ROOT, read
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 
@@ -59,6 +60,12 @@ def test_the_reference_has_all_that_the_package_offers_to_users():
     assert offered
     assert [name for name in offered if name not in shown] == []
     assert [name for name in redpaxos.__all__ if getattr(redpaxos, name) not in NAMES.values()] == []
+
+
+def test_the_page_has_the_signatures_and_first_sentences_of_the_source():
+    page = read("docs/api.md")
+    assert "Write a value, and return the revision of the write." in page
+    assert rewritten(page) == page, "run python -m docs.drawing.reference"
 
 
 def test_every_name_and_method_has_a_docstring():

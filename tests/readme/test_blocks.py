@@ -102,10 +102,7 @@ def test_every_block_is_run_or_says_why_not(page):
             f"{block}: only {MARKS_WITH_ARGUMENT} have a colon, and must"
         )
         is_output = block.language == "text" and before is not None and before.is_run and before.language == "python"
-        is_for_sphinx = block.language.startswith("{")
-        assert block.is_run or block.mark or is_output or is_for_sphinx, (
-            f"{block}: no test runs it; say why, or which test checks it"
-        )
+        assert block.is_run or block.mark or is_output, f"{block}: no test runs it; say why, or which test checks it"
 
 
 def test_every_test_that_is_said_to_check_a_block_exists():
