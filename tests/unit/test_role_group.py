@@ -17,6 +17,7 @@ from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.joining.state_transfer import StateSource
 from redpaxos.paxos.json_channels import JsonAnnouncer
 from redpaxos.paxos.messages.local import Begin, Deposed, FindDecision, Following, Message, Undecided
+from redpaxos.paxos.replica.compaction import Compaction
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.replica import Replica
@@ -170,6 +171,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         DecreeSource,
         Retention,
         KeyExpiry,
+        Compaction,
         Transferee,
         LeadershipTransfer,
         ConsistencyCheck,
