@@ -97,8 +97,8 @@ class NotAwaitedError(RejectedError, AttributeError):
 class NotDoneError(RedpaxosError):
     """The request was not carried out, and never will be.
 
-    An earlier request with the same id may still have been done. If this client remembers one with an unknown outcome,
-    it raises OutcomeUnknownError instead. A client of a restarted program remembers none.
+    An earlier request with the same id may still have been done. If this client has made one whose outcome is unknown,
+    it raises OutcomeUnknownError instead. A client of a restarted program knows of none.
     """
 
 

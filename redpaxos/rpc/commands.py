@@ -17,6 +17,7 @@ import math
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any
+from zlib import crc32
 
 from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
@@ -43,10 +44,49 @@ _STAY_SECONDS = 3.0
 """How long a decree stays with a proposer that follows a leader, and does not get it decided."""
 _OWNER_SECONDS = 10.0
 """How often the client looks for an owner of first ballots that was away."""
-_UNKNOWN_COUNT = 10_000
-"""The client remembers this many calls whose outcome is unknown."""
+_EXACT_COUNT = 10_000
+"""The client remembers this many unknown outcomes by their ids, and older ones by a bit each."""
+_BIT_COUNT = 2**23
 _INTEGER_DIGITS = 4000
 """By default Python converts no text of over 4300 digits to an int."""
+
+_Key = tuple[str, str]
+"""The group and the id of a call."""
+
+
+class _UnknownCalls:
+    """The calls that have ended with an open attempt. This takes bounded memory, and forgets none of them.
+
+    An older call is a bit, which several ids share. So the client may take a call for unknown that is not done, which
+    is safe.
+    """
+
+    def __init__(self) -> None:
+        self.latest: dict[_Key, None] = {}
+        self._bits = bytearray()  # Empty until it is needed.
+
+    def __contains__(self, key: _Key) -> bool:
+        if key in self.latest:
+            return True
+        index, mask = _bit_of(key)
+        return bool(self._bits and self._bits[index] & mask)
+
+    def add(self, key: _Key) -> None:
+        """Remember a call, so that its repetition does not end as not done."""
+        self.latest[key] = None
+        if len(self.latest) <= _EXACT_COUNT:
+            return
+        oldest = next(iter(self.latest))
+        del self.latest[oldest]
+        self._bits = self._bits or bytearray(_BIT_COUNT // 8)
+        index, mask = _bit_of(oldest)
+        self._bits[index] |= mask
+
+
+def _bit_of(key: _Key) -> tuple[int, int]:
+    """Return the index of the byte that has this call's bit, and the bit's mask."""
+    index, place = divmod(crc32(ascii(key).encode()) % _BIT_COUNT, 8)
+    return index, 1 << place
 
 
 class _Attempts:
@@ -109,7 +149,8 @@ class Commands:
         self._answered: ProposerId | None = None
         self._answered_at = -math.inf
         self._owner_sought_at = -math.inf  # When the client last looked for an owner that was away.
-        self._unknown: dict[tuple[str, str], None] = {}  # The groups and ids of calls that ended with an open attempt.
+        self._running: dict[_Key, list[_Attempts]] = {}  # Several calls at a time may have one id.
+        self._unknown = _UnknownCalls()
 
     async def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Entry:
         """Have a command chosen in a group, and return its entry. Without a command, only ask for that entry."""
@@ -142,6 +183,8 @@ class Commands:
         # That task never returns. If it raises, its error ends the call. A reply calls the keys of `wakers` when done.
         asking.wakers[lambda: attempts.ended.finish(*asking.outcomes[0])] = None
         self._connection.listen(key, attempts.hear)
+        namesakes = self._running.setdefault(key, [])
+        namesakes.append(attempts)
         try:
             await self._loop.wait(attempts.ended, self._loop.now + timeout)
             if room.turn is not None and not attempts.ended.outcomes:
@@ -159,28 +202,25 @@ class Commands:
                 when = "before the client was closed" if str(error) == CLOSED else f"within {timeout} s"
                 advice = f"the value may be chosen, now or later; ask again with id {request_id}"
                 raise self._connection.doubt(f"no answer {when}: {advice}", request_id) from None
-            if key in self._unknown:
+            is_open_elsewhere = key in self._unknown or any(other.may_succeed_unseen for other in namesakes)
+            if command is not None and is_open_elsewhere:
                 problem = f"{error}; but an earlier request with id {request_id} may have succeeded"
                 raise OutcomeUnknownError(problem, request_id) from error
             raise
         finally:
             self._connection.stop_listening(key, attempts.hear)
+            namesakes.remove(attempts)
+            if not namesakes:
+                del self._running[key]
             asking.wakers.clear()  # Or the cancellation would become the outcome in `attempts`.
             self._loop.cancel(asking)
             self._window.give_back(room, answer_bytes)
             if command is not None and attempts.may_succeed_unseen:
-                self._remember_unknown(key)
-        self._unknown.pop(key, None)  # The entry settles the earlier calls with this id too.
+                self._unknown.add(key)
+        self._unknown.latest.pop(key, None)  # The entry settles the earlier calls with this id too.
         if group == LOG:  # Later reads of the log have to include the entry.
             self._reads.told_revision = max(self._reads.told_revision, entry.revision)
         return entry
-
-    def _remember_unknown(self, key: tuple[str, str]) -> None:
-        """Remember a call that has ended with an open attempt, so that its repetition does not end as not done."""
-        self._unknown[key] = None
-        if len(self._unknown) > _UNKNOWN_COUNT:
-            oldest = next(iter(self._unknown))
-            del self._unknown[oldest]
 
     async def _keep_asking(
         self, group: str, request_id: str, command: Command | None, attempts: _Attempts, room: Room

@@ -331,6 +331,32 @@ def test_a_repetition_is_not_called_not_done_while_an_earlier_call_is_unknown(en
     assert "an earlier request with id r may have succeeded" in str(call.task.outcomes[0][1])
 
 
+def test_an_unknown_outcome_is_remembered_after_any_number_of_others(monkeypatch):
+    monkeypatch.setattr("redpaxos.rpc.commands._EXACT_COUNT", 2)
+    call = Call()
+
+    def error_of(name):
+        call.task = call.start(call.engine.carry_out(LOG, name, Command(name, b"1"), TIMEOUT))
+        return call.error()
+
+    assert call.error() is OutcomeUnknownError
+    for name in "abc":
+        call.names("n1", "n1", 3, members=("n1",))
+        assert error_of(name) is OutcomeUnknownError
+    call.failure = TransportDownError("no way")
+    assert error_of("r") is OutcomeUnknownError
+    assert error_of("new") is NotDoneError
+
+
+def test_a_repetition_is_not_called_not_done_while_an_earlier_call_still_runs():
+    call = Call()
+    call.failure = TransportDownError("no way")
+    repetition = call.start(call.engine.carry_out(LOG, "r", BLUE, 1.0))
+    call.wait(1.0)
+    assert not call.task.done()
+    assert type(repetition.outcomes[0][1]) is OutcomeUnknownError
+
+
 @pytest.mark.parametrize(("leader", "error"), [("n1", OutcomeUnknownError), ("", NotDoneError)])
 def test_closing_ends_a_request_as_unknown_if_it_was_sent(leader, error):
     call = Call(leader)
