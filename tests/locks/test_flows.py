@@ -1,5 +1,6 @@
 """A caller keeps what it holds through any number of copies of its context, as `sync_to_async` makes them."""
 
+import asyncio
 import contextvars
 import gc
 from concurrent.futures import ThreadPoolExecutor
@@ -8,6 +9,7 @@ from unittest import mock
 
 import pytest
 import redis
+from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from redis.exceptions import LockError
 
 from redpaxos import RejectedError
@@ -15,6 +17,7 @@ from redpaxos.client import Client
 from redpaxos.locks.callers import current_flows
 from redpaxos.redis.lock import Lock as RedisLock
 from redpaxos.transport.memory import MemoryTransport
+from tests.integration.cluster import eventually
 
 
 class Request:
@@ -110,6 +113,31 @@ def test_a_release_whose_context_is_gone_spares_a_with_and_other_threads(client,
         Request()(shared.acquire)
         Request()(shared.release)
         assert tokens_of(shared) == kept
+
+
+def test_a_view_that_is_cancelled_while_it_waits_releases_its_own_permit(client):
+    permits, first, second = client.semaphore("exports", 2), Request(), Request()
+    first(permits.acquire)
+    kept = tokens_of(permits)
+    second(permits.acquire)
+
+    async def view():
+        async with ThreadSensitiveContext():  # As Django gives each request one thread.
+            try:
+                await sync_to_async(permits.acquire)(wait=60)
+            finally:
+                second(permits.release)  # The view's release waits behind its acquisition, which needs a permit.
+                await sync_to_async(permits.release)()
+
+    async def disconnect():
+        request = asyncio.create_task(view())
+        await asyncio.to_thread(eventually, lambda: len(permits.claims()) == 3)
+        request.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await request
+
+    contextvars.Context().run(asyncio.run, disconnect())
+    assert tokens_of(permits) == kept
 
 
 def test_a_generator_that_is_closed_inside_another_holder_releases_only_its_own_permit(client):
