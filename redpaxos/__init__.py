@@ -33,6 +33,7 @@ Inside
     port/          answers Redis clients, for `redpaxos port run`
     config         reads options and secrets, from the environment and the configuration file
     raised         makes the caller's copy of an exception that a replicated class has raised
+    iteration      keeps a watch or another iteration from ending in silence after an exception
     invalid        says in plain words why a value has the wrong type
     text           text that users chose: reads it from files, and escapes it for terminals
     version        the version of the package, which is `redpaxos.__version__`

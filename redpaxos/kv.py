@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from msgspec import Struct
 
 from redpaxos.errors import HistoryLostError, RejectedError
+from redpaxos.iteration import never_ends_silently
 from redpaxos.paxos.machines.kv.messages import (
     KEEP_RELEASE,
     KEY_VALUE,
@@ -395,6 +396,7 @@ class KeyValueStore(AdvisesOnNames):
         )
         return expect(self._ask(question, consistency, node, timeout), Found)
 
+    @never_ends_silently
     def items(
         self,
         prefix: str = "",
@@ -424,7 +426,8 @@ class KeyValueStore(AdvisesOnNames):
         - It waits for further changes, for ever or until there was none for `timeout` seconds.
 
         Raises HistoryLostError if changes that it may have missed are no longer kept. Raises NotDoneError if the
-        cluster does not answer when the time is over, up to three seconds later.
+        cluster does not answer when the time is over, up to three seconds later. After any exception, also
+        Ctrl-C, each further `next()` raises RejectedError.
         """
         key = checked_key(prefix)
         check_type("from_revision", from_revision, int | None)
@@ -438,6 +441,7 @@ class KeyValueStore(AdvisesOnNames):
         # Revisions are counted from 1, so a lower number means the very beginning.
         return self._watch(key, max(1, from_revision), node, timeout)
 
+    @never_ends_silently
     def _watch(self, prefix: str, revision: int, node: str, timeout: float | None) -> Iterator[Change]:
         """Yield the changes from this revision on, until there was none for `timeout` seconds."""
         position = Changes(prefix, revision)

@@ -23,6 +23,7 @@ try:
 except ImportError as error:
     raise ImportError("redpaxos.asyncio needs the package greenlet: pip install 'redpaxos[asyncio]'") from error
 
+from redpaxos.iteration import never_ends_silently
 from redpaxos.locks.holding import ACQUIRING
 from redpaxos.rpc.futures import FOREVER_SECONDS, YIELD_TO_LOOP, Reply
 from redpaxos.transport.threads import start_thread
@@ -224,6 +225,7 @@ class _AsyncItems(AsyncGenerator[T, None]):
             raise RuntimeError("asynchronous generator is already running")
 
 
+@never_ends_silently
 def _lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
     """Yield the items of begin(), which is called in the first step because it may wait too."""
     yield from begin()

@@ -14,6 +14,7 @@ from redpaxos.channels.names import check_name
 from redpaxos.client.forgetting import forget_decrees, list_decrees, trim_log
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, ForgottenError, IdUsedError, RejectedError
+from redpaxos.iteration import never_ends_silently
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks import Claim, Leader, Lock, LockOptions, Term, guard_of
 from redpaxos.locks.claims import ClaimQueue
@@ -258,6 +259,7 @@ class Client:
         # Without a command nothing is proposed, and the id serves only to match the answer to this call.
         return self.carry_out(checked(check_decree, name), secrets.token_hex(16), command=None, timeout=timeout)
 
+    @never_ends_silently
     def log(
         self,
         from_revision: int = 1,
@@ -283,6 +285,7 @@ class Client:
         for entry in read(from_revision, follow=follow, node=node, timeout=timeout):
             yield to_decision(entry, mine=False)
 
+    @never_ends_silently
     def entries(
         self,
         from_revision: int = 1,
@@ -299,6 +302,7 @@ class Client:
             from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds
         )
 
+    @never_ends_silently
     def slots(
         self,
         from_slot: int = 0,
@@ -396,6 +400,7 @@ class Client:
         first_revision = self._thread.run(begin)
         self._log_reader.trimmed_end = first_revision
 
+    @never_ends_silently
     def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float = CLIENT_TIMEOUT) -> Iterator[str]:
         """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order.
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from msgspec import Struct
 
 from redpaxos.errors import LockLostError, NotDoneError, OtherClusterError, RejectedError
+from redpaxos.iteration import never_ends_silently
 from redpaxos.kv import Condition, Found, Get, Item, KeyValueStore, Range, Subject, Transaction
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, LOCK_MARK, Changed, Changes, ClaimFree
 from redpaxos.rpc.engine import Engine
@@ -119,6 +120,7 @@ class ClaimQueue:
         """Return the claims: first the holder's, then those of the callers that wait, in order."""
         return list(map(self._to_claim, self._store.items(self._prefix, timeout=timeout)))
 
+    @never_ends_silently
     def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
         """Yield the holder's claim, or None if there is none: first the present one, and then at each change.
 

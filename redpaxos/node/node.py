@@ -14,8 +14,10 @@ A node that fails gives up its place and all that it has in memory. If it tries 
 import errno
 import gc
 import logging
+import math
 import os
 import threading
+import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -37,7 +39,7 @@ from redpaxos.paxos.context import Machines
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.membership import Membership
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.rpc.futures import TIMEOUT_SECONDS
+from redpaxos.rpc.futures import SLICE_SECONDS, TIMEOUT_SECONDS
 from redpaxos.transport.custom import OwnTransport, completed, open_own
 from redpaxos.transport.open import fill_standard_descriptors
 from redpaxos.transport.shared import SharedTransport
@@ -222,14 +224,17 @@ class Node:
             raise NodeFailedError(
                 f"node {self.config.name} belongs to process {self._process}, and does not run in a forked child"
             )
+        deadline = math.inf if timeout_seconds is None else time.monotonic() + timeout_seconds
         with self._changed:
             known = self.last_failure
 
             def has_news() -> bool:
                 return self._ended.is_set() or self.failure is not None or self.last_failure is not known
 
-            if not self._changed.wait_for(has_news, timeout_seconds):
-                return False
+            # In slices, because only a running thread gets an exception from another thread.
+            while not self._changed.wait_for(has_news, min(SLICE_SECONDS, deadline - time.monotonic())):
+                if time.monotonic() >= deadline:
+                    return False
             failure = self.failure
             last = self.last_failure
         if failure is None and last is known:

@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Self
 
 from redpaxos.errors import LockLostError
+from redpaxos.iteration import never_ends_silently
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks import Event
 from redpaxos.locks.callers import Block, ends_block
@@ -78,6 +79,7 @@ class Party:
         """Return the `holder` of each member, the oldest first. The caller need not be a member."""
         return [item.value.decode(errors="replace") for item in self._store.items(self._line.prefix, timeout=timeout)]
 
+    @never_ends_silently
     def observe(self) -> Iterator[list[str]]:
         """Yield the members now, and then whenever they differ.
 

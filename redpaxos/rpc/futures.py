@@ -28,7 +28,7 @@ FOREVER_SECONDS = 1e9
 TIMEOUT_SECONDS = 10.0
 """How long a call waits for the cluster, unless the call or its client says otherwise."""
 
-_SLICE_SECONDS = 0.5
+SLICE_SECONDS = 0.5
 """A thread sleeps at most this long at a time, because only a running thread gets an exception from another thread.
 
 That is how dramatiq ends a task at its time limit.
@@ -110,8 +110,8 @@ class Bell:
         left = FOREVER_SECONDS if timeout is None else min(timeout, FOREVER_SECONDS)
         deadline = time.monotonic() + left
         # Each acquire() has a limit. Without one, gevent would take a wait for a real thread for a deadlock.
-        while left > _SLICE_SECONDS:
-            if self._silent.acquire(True, _SLICE_SECONDS):  # True is `blocking`. Success leaves the bell silent again.
+        while left > SLICE_SECONDS:
+            if self._silent.acquire(True, SLICE_SECONDS):  # True is `blocking`. Success leaves the bell silent again.
                 return True
             left = deadline - time.monotonic()
         return self._silent.acquire(True, max(0.0, left))

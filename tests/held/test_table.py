@@ -54,7 +54,7 @@ if hasattr(asyncio, "eager_task_factory"):
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # Ctrl-C has come between.
 def test_in_a_running_program(clients, loop, monkeypatch, way, row):
     monkeypatch.setattr("redpaxos.locks.holding._PROMPT_SECONDS", 0.05)
-    monkeypatch.setattr("redpaxos.rpc.futures._SLICE_SECONDS", 0.05)
+    monkeypatch.setattr("redpaxos.rpc.futures.SLICE_SECONDS", 0.05)
     client, observer = clients
     cell = Cell(row.make(client, way.__name__), Tokens(), loop, observer)
     way(cell)
