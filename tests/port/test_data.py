@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from redpaxos.errors import NotDoneError
 from redpaxos.kv import Expiring, Put
 from redpaxos.port import limits
 from tests.integration.cluster import eventually
@@ -181,6 +182,22 @@ def test_watch_sees_a_write_of_the_same_value_at_another_port(port, other_port):
             other("SET", "a", 1)
         one("MULTI"), one("INCR", "b")
         assert one("EXEC") == reply
+
+
+def test_exec_does_nothing_after_a_watch_that_has_failed(port, monkeypatch):
+    """In Redis WATCH does not fail, so libraries send what follows without looking at its reply."""
+
+    async def fail(asker, keys):
+        raise NotDoneError("no leader")
+
+    client = port.raw()
+    with monkeypatch.context() as patch:
+        patch.setattr(port.port.parts.store, "read", fail)
+        assert client("WATCH", "job").startswith(b"-TRYAGAIN")
+    assert client("WATCH", "other") == OK
+    for reply in (b"*-1\r\n", b"*1\r\n:1\r\n"):
+        client("MULTI"), client("INCR", "job")
+        assert client("EXEC") == reply
 
 
 def test_scan_goes_on_at_any_port_and_finds_each_key_once(port, other_port, python):

@@ -26,6 +26,7 @@ class Transactions:
         self._queued: list[list[bytes]] = []
         self._queued_bytes = 0
         self._queued_word_count = 0
+        self._has_failed_watch = False  # Then EXEC does nothing, as if a watched key had changed.
         self._watched: dict[str, int] = {}
 
     async def run(self, asker: Asker, words: list[bytes]) -> bytes:
@@ -66,9 +67,12 @@ class Transactions:
         queued = self._queued
         watched = self._watched
         has_refused = self.has_refused
+        has_failed_watch = self._has_failed_watch
         self.reset()
         if has_refused:
             raise RefusalError("Transaction discarded because of previous errors.", "EXECABORT")
+        if has_failed_watch:
+            return resp.nil_array(asker.protocol)
         replies = await self._run_together(asker, queued, watched)
         return resp.nil_array(asker.protocol) if replies is None else resp.array(replies)
 
@@ -83,11 +87,16 @@ class Transactions:
         """WATCH key [key ...]"""
         if self.is_queueing:
             return b"-ERR WATCH inside MULTI is not allowed\r\n"  # As for MULTI.
-        self._watched = await self._parts.commits.watch(asker, words[1:], self._watched)
+        try:
+            self._watched = await self._parts.commits.watch(asker, words[1:], self._watched)
+        except Exception:
+            self._has_failed_watch = True  # Libraries send EXEC anyway, because in Redis WATCH does not fail.
+            raise
         return resp.OK
 
     async def unwatch(self, asker: Asker, words: list[bytes]) -> bytes:
         """UNWATCH"""
+        self._has_failed_watch = False
         self._watched = {}
         return resp.OK
 
