@@ -134,6 +134,21 @@ def test_a_time_that_stood_still_while_no_node_led_is_neither_told_nor_extended_
     assert python.kv.ttl("redis/0/k") > 500
 
 
+@pytest.mark.parametrize(
+    "script",
+    [
+        "redis.call('incr', KEYS[1]) return redis.call('pttl', KEYS[1])",
+        "redis.call('set', KEYS[2], 1, 'px', redis.call('pttl', KEYS[1])) return redis.call('pttl', KEYS[2])",
+    ],
+)
+def test_a_write_that_only_looks_at_an_old_time_gets_the_true_one(port, script):
+    client, guesses = port.raw(), port.port.parts.commits._guesses  # noqa: SLF001
+    client("SET", "k", 1, "EX", 600), client("DEL", "copy")
+    (guess,) = guesses.of(["redis/0/k"]).values()
+    guesses.note("redis/0/k", guess._replace(ends_at=guess.ends_at - 590, timed_at=guess.timed_at - 590))
+    assert int(client("EVAL", script, 2, "k", "copy")[1:]) > 500_000
+
+
 def test_a_key_whose_time_is_over_exists_until_the_store_ends_it(port, python):
     """Its time in the calculator is a millisecond, which the script outlasts."""
     client = port.raw()

@@ -102,7 +102,8 @@ class Commits:
                 truths = guesses if is_confirmed else await self._read(order.asker, keys)
                 if all(guesses[key].agrees_with(truths[key]) for key in keys):
                     return draft.outcome
-            elif not is_confirmed and _replaces_old_time(order, guesses, draft):
+            elif not is_confirmed and any(guess.has_old_time for guess in guesses.values()):
+                # The draft may depend on a time, and no condition would notice that the time was wrong.
                 truths = await self._read(order.asker, keys)
             elif not turn.is_taken and await self._is_overtaken(order, guesses, turn):
                 guesses = self._guesses.of(keys)
@@ -180,12 +181,6 @@ def _counted(keys: list[str]) -> tuple[str, ...]:
     if len(distinct) > limits.KEY_COUNT:
         raise RefusalError(f"a command or transaction has at most {limits.KEY_COUNT} keys, found {len(distinct)}")
     return distinct
-
-
-def _replaces_old_time(order: _Order, guesses: dict[str, KeyGuess], draft: _Draft) -> bool:
-    """Return whether a new time may have been computed from one that is too short. No condition would notice that."""
-    timed = [write.name for write in draft.writes if write.seconds not in (None, math.inf)]
-    return any(guesses[order.store_keys[name]].has_old_time for name in timed)
 
 
 def _after(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float) -> KeyGuess:
