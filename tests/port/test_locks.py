@@ -3,6 +3,7 @@
 import pytest
 
 from redpaxos.errors import OutcomeUnknownError
+from redpaxos.kv import CompareAndSet
 from redpaxos.port.data import locks
 from tests.integration.cluster import eventually
 
@@ -103,6 +104,26 @@ def test_a_waiter_that_asks_again_keeps_its_place_when_its_former_connection_clo
     assert again.read() == b":%d\r\n" % place.created
     eventually(lambda: not port.port.parts.locks.removals)
     await_holders(python, "me")
+
+
+def test_a_waiter_that_gives_up_while_the_cluster_is_away_leaves_the_queue_afterwards(port, python, monkeypatch):
+    store, errors = port.port.parts.store, [OutcomeUnknownError("no answer", request_id="")]
+    execute = store.execute
+
+    async def lose_first_removal(asker, command):
+        if isinstance(command, CompareAndSet) and errors:
+            raise errors.pop()
+        return await execute(asker, command)
+
+    monkeypatch.setattr(locks, "_WAITING_SECONDS", 600)
+    monkeypatch.setattr(store, "execute", lose_first_removal)
+    port.raw()("LOCK", "job", "holder", 600_000)
+    waiter = port.raw()
+    waiter.send("LOCK", "job", "waiter", 600_000, 600_000)
+    await_holders(python, "holder", "waiter")
+    waiter.close()
+    await_holders(python, "holder")
+    assert not errors
 
 
 def test_a_waiter_renews_its_place(port, python, monkeypatch):

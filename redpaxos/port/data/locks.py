@@ -12,9 +12,8 @@ a time that another command has given.
 import asyncio
 import time
 from collections.abc import Callable
-from contextlib import suppress
 
-from redpaxos.errors import NotDoneError, RedpaxosError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import (
     Append,
     CompareAndSet,
@@ -92,8 +91,15 @@ class FairLocks:
         return resp.integer(0)
 
     async def _remove(self, claim: Item) -> None:
-        with suppress(RedpaxosError):  # Then the claim's time ends it.
-            await self._store.execute(Asker.of_port(), CompareAndSet(claim.key, claim.revision, None))
+        """Remove a claim, however long the cluster is away. Otherwise it would get the lock, for nobody."""
+        while True:
+            try:
+                await self._store.execute(Asker.of_port(), CompareAndSet(claim.key, claim.revision, None))
+                return
+            except RejectedError:
+                return  # Then the claim's time ends it.
+            except (NotDoneError, OutcomeUnknownError):
+                await asyncio.sleep(_PAUSE_SECONDS)
 
 
 class _Waiter:
