@@ -1,5 +1,6 @@
 """Outcomes, the quota, the probes, the command line, and the port's end."""
 
+import os
 import signal
 import sys
 import urllib.error
@@ -15,7 +16,7 @@ from redpaxos.port import limits
 from redpaxos.port.passwords import has_hash
 from redpaxos.testing import LocalCluster
 from tests.integration.cluster import Cluster, eventually
-from tests.port.ports import DEADLINE_SECONDS, ProcessPort, ThreadPort
+from tests.port.ports import DEADLINE_SECONDS, ProcessPort, ThreadPort, children_of
 from tests.servers import find_server
 
 pytestmark = pytest.mark.server
@@ -145,6 +146,20 @@ def test_a_calculator_that_does_not_start_says_why(start_port, tmp_path):
     (tmp_path / "old").chmod(0o700)
     with pytest.raises(Exception, match="did not start: Bad directive; the port needs Redis or Valkey 7 or newer"):
         start_port(calculator=str(tmp_path / "old"))
+
+
+def test_a_server_that_a_wrapper_has_started_ends_with_the_port(start_port, tmp_path):
+    wrapper = tmp_path / "wrapper"
+    wrapper.write_text(f'#!/bin/sh\n"{find_server()}" "$@"\nexit\n')
+    wrapper.chmod(0o700)
+    port = start_port(calculator=str(wrapper))
+    (server,) = children_of(port.calculator_pid())
+    port.stop()
+    try:
+        eventually(lambda: has_ended(server))
+    finally:
+        if not has_ended(server):
+            os.kill(server, signal.SIGKILL)
 
 
 def test_hash_prints_the_hash_of_standard_input():

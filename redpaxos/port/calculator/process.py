@@ -28,7 +28,8 @@ MARK_CHANNEL = secrets.token_hex(8).encode()
 SCRIPT_USER = b"script"
 
 # The shell ends the server when its standard input closes, which the kernel does however the port ends. Unlike a
-# signal on the parent's death, this works on every system.
+# signal on the parent's death, this works on every system. The program may be a wrapper that has started the server, so
+# the last line kills all that is left of the shell's own process group.
 _GUARD = f"""
 ulimit -c 0
 ulimit -d {limits.CALCULATOR_BYTES // 1024} 2>/dev/null
@@ -36,6 +37,7 @@ ulimit -d {limits.CALCULATOR_BYTES // 1024} 2>/dev/null
 read -r _
 kill -9 $!
 wait
+kill -9 0
 """
 _SETTINGS = {
     "port": "0",
@@ -114,9 +116,8 @@ class CalculatorProcess:
                 connection.close()
         if self._guard is not None:
             self._guard.communicate()  # Closes the standard input, and waits until the shell has killed the server.
-            if self._guard.returncode < 0:  # The shell was killed before it could.
-                with suppress(ProcessLookupError, PermissionError):
-                    os.killpg(self._guard.pid, signal.SIGKILL)
+            with suppress(ProcessLookupError, PermissionError):  # The shell may have been killed before it could.
+                os.killpg(self._guard.pid, signal.SIGKILL)
             self._guard = None
 
     # ---- starting ----------------------------------------------------------------------------------------------------
