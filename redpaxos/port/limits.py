@@ -20,6 +20,8 @@ UNREAD_BYTES = 16 * _MIB
 """A connection is closed when this much of its replies and messages waits for a slow reader."""
 SUBSCRIPTION_COUNT = 1000
 """Of one connection: channels and patterns together."""
+PATTERN_BYTES = 8 * _KIB
+"""All patterns of one connection. No other command runs while the port compiles them, or matches a message."""
 
 # ---- commands --------------------------------------------------------------------------------------------------------
 
@@ -32,6 +34,8 @@ INLINE_BYTES = 4 * _KIB
 """The size of a command that is sent as a line of text."""
 QUEUED_COUNT = 1000
 """The commands between MULTI and EXEC."""
+SCRIPT_BYTES = 4 * _MIB
+"""The scripts that these commands name by EVALSHA, each as often as it is named."""
 NAME_BYTES = 1000
 """The name of a key, a channel, a lock or a connection, and a pattern."""
 DATABASE_COUNT = 16

@@ -46,10 +46,10 @@ def _translated(pattern: bytes) -> bytes:
 
 def _translated_class(text: bytes) -> bytes:
     """Return a regular expression for a class, which is given without its opening bracket."""
-    members: set[int] = set()
+    ranges = b""
     for escaped, first, last, single in _CLASS_PART.findall(text.removeprefix(b"^")):
         ends = escaped + first + last + single
-        members.update(range(min(ends), max(ends) + 1))
+        ranges += rb"\x%02x-\x%02x" % (min(ends), max(ends))
     if text.startswith(b"^"):
-        members = set(range(256)) - members
-    return b"[%b]" % re.escape(bytes(sorted(members))) if members else b"(?!)"
+        return b"[^%b]" % ranges if ranges else b"."
+    return b"[%b]" % ranges if ranges else b"(?!)"

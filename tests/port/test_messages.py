@@ -60,3 +60,10 @@ def test_a_client_that_does_not_read_is_cut_off_and_the_others_go_on(port, monke
             slow.send("PING", bytes(500_000))
     assert port.counts.cuts["slow_reader"] == 1
     assert port.raw()("PING") == b"+PONG\r\n"
+
+
+def test_patterns_that_would_stall_the_port_are_refused(port):
+    client = port.raw()
+    patterns = [f"{number}" + "[^a]" * 240 for number in range(9)]
+    assert client("PSUBSCRIBE", *patterns).startswith(b"-ERR the patterns of a connection have at most")
+    assert client("PSUBSCRIBE", patterns[0]).endswith(b":1\r\n")

@@ -113,3 +113,12 @@ def test_a_calculator_that_is_killed_is_replaced_and_none_outlives_its_port(star
     for pid in (first, second):
         with pytest.raises(ProcessLookupError):
             os.kill(pid, 0)
+
+
+def test_multi_cannot_multiply_a_large_script_by_its_sha(port):
+    client = port.raw()
+    sha = port.redis().script_load("return 1 --" + "x" * 900_000)
+    client("MULTI")
+    for _ in range(10):
+        client("EVALSHA", sha, 0)
+    assert client("EXEC").startswith(b"-ERR the scripts of one MULTI have at most")

@@ -38,8 +38,7 @@ class Topics:
         topics = _topics_in(words)
         for topic in topics:
             asker.user.channel(topic.name)
-        if len(self.subscribed.keys() | topics) > limits.SUBSCRIPTION_COUNT:
-            raise RefusalError(f"a connection has at most {limits.SUBSCRIPTION_COUNT} subscriptions")
+        _check_limits(self.subscribed.keys() | topics)
         revision = await self._watch.present_revision(asker)
         if asker.gone.done():
             return b""
@@ -80,6 +79,14 @@ class Topics:
     def _confirmation(self, command: bytes, name: bytes) -> bytes:
         parts = [resp.bulk(command.lower()), name, resp.integer(len(self.subscribed))]
         return resp.push(self._greeting.protocol, parts)
+
+
+def _check_limits(topics: set[Topic]) -> None:
+    """Raise RefusalError if one connection cannot have all these subscriptions."""
+    if len(topics) > limits.SUBSCRIPTION_COUNT:
+        raise RefusalError(f"a connection has at most {limits.SUBSCRIPTION_COUNT} subscriptions")
+    if sum(len(topic.name) for topic in topics if topic.is_pattern) > limits.PATTERN_BYTES:
+        raise RefusalError(f"the patterns of a connection have at most {limits.PATTERN_BYTES} bytes together")
 
 
 def _topics_in(words: list[bytes]) -> list[Topic]:

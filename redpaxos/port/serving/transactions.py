@@ -122,7 +122,7 @@ class Transactions:
         self, asker: Asker, requests: list[list[bytes]], watched: dict[str, int]
     ) -> list[bytes] | None:
         """Carry out commands in one step, and return their replies; None if a watched key has changed."""
-        prepared = [await self._prepared(asker, words) for words in requests]
+        prepared = await self._all_prepared(asker, requests)
         instructions = [each for each in prepared if isinstance(each, Instruction)]
         computed = await self._parts.commits.run(asker, instructions, watched)
         if computed is None:
@@ -132,6 +132,19 @@ class Transactions:
             self._finished(words, next(replies)) if isinstance(each, Instruction) else each
             for words, each in zip(requests, prepared, strict=True)
         ]
+
+    async def _all_prepared(self, asker: Asker, requests: list[list[bytes]]) -> list[Instruction | bytes]:
+        """Prepare each request. A short EVALSHA may stand for a long script, so the size is checked again."""
+        prepared = []
+        size_bytes = 0
+        for words in requests:
+            each = await self._prepared(asker, words)
+            prepared.append(each)
+            if isinstance(each, Instruction) and words[0] in _BY_SHA:
+                size_bytes += len(each.words[1])
+            if size_bytes > limits.SCRIPT_BYTES:
+                raise RefusalError(f"the scripts of one MULTI have at most {limits.SCRIPT_BYTES} bytes together")
+        return prepared
 
     async def _prepared(self, asker: Asker, words: list[bytes]) -> Instruction | bytes:
         """Return what the calculator has to compute for a request, or the reply if there is nothing."""
