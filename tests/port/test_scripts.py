@@ -1,5 +1,6 @@
 """Scripts, and the calculator that runs them."""
 
+import hashlib
 import os
 import signal
 import sys
@@ -42,6 +43,14 @@ def test_a_loaded_script_runs_at_every_port_and_an_evaluated_one_at_its_own(port
     assert 86_000 < python.kv.ttl(f"redis/script/{sha}") <= 86_401
     assert one.eval("return 8", 0) == one.evalsha("c2db959528781f82a78b455e9842f46a02a43b61", 0) == 8
     assert port.raw()("SCRIPT", "LOAD", "return (").startswith(b"-ERR Error compiling")
+
+
+@pytest.mark.parametrize(("script", "replies"), [("return 'twice'", b"$5\r\ntwice\r\n" * 2), ("return (", b"-ERR")])
+def test_evalsha_finds_the_script_of_an_earlier_eval_in_the_same_multi(port, script, replies):
+    client, sha = port.raw(), hashlib.sha1(script.encode(), usedforsecurity=False).hexdigest()
+    client("MULTI"), client("EVAL", script, 0), client("EVALSHA", sha, 0)
+    assert client("EXEC").startswith(b"*2\r\n" + replies)
+    assert port.redis().script_exists(sha) == [replies != b"-ERR"]
 
 
 @pytest.mark.parametrize(("declared", "used"), [("a", "b"), ("*", "b"), ("[b]", "b"), ("a b", "a_b"), ("a b", "a\tb")])

@@ -58,11 +58,19 @@ class Scripts:
 
     def remember(self, script: bytes) -> bytes:
         """Keep a script in this port, and return its SHA-1."""
-        sha = hashlib.sha1(script, usedforsecurity=False).hexdigest().encode()
+        sha = _sha_of(script)
         if sha not in self._by_sha:
             self._by_sha[sha] = script
             self._size_bytes += len(script) + _OVERHEAD_BYTES
         while self._size_bytes > limits.KNOWN_SCRIPT_BYTES:
-            _, oldest = self._by_sha.popitem(last=False)
-            self._size_bytes -= len(oldest) + _OVERHEAD_BYTES
+            self.forget(next(iter(self._by_sha.values())))
         return sha
+
+    def forget(self, script: bytes) -> None:
+        """Undo remember()."""
+        if self._by_sha.pop(_sha_of(script), None) is not None:
+            self._size_bytes -= len(script) + _OVERHEAD_BYTES
+
+
+def _sha_of(script: bytes) -> bytes:
+    return hashlib.sha1(script, usedforsecurity=False).hexdigest().encode()

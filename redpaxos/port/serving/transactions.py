@@ -2,12 +2,13 @@
 
 from redpaxos.port import limits, resp
 from redpaxos.port.calculator.computation import Instruction
-from redpaxos.port.commands import KEY_FINDERS, SCRIPT_COMMANDS, wrong_arity
+from redpaxos.port.commands import KEY_FINDERS, wrong_arity
 from redpaxos.port.data.asker import Asker
 from redpaxos.port.refusals import RefusalError, shown
 from redpaxos.port.serving.shared import PortParts
 
 _BY_SHA = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
+_WITH_TEXT = frozenset(_BY_SHA.values())
 _NO_SCRIPT = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
 _NOT_COMPILED = b"-ERR Error compiling"
 
@@ -152,6 +153,9 @@ class Transactions:
         if command == b"UNWATCH":
             return resp.OK
         keys = _checked_keys(asker, words)
+        if command in _WITH_TEXT:
+            # ioredis sends a script's text once, and its SHA-1 from then on, even within the same MULTI.
+            self._parts.scripts.remember(words[1])
         if command not in _BY_SHA:
             return Instruction(words, keys)
         script = await self._parts.scripts.find(asker, words[1])
@@ -163,8 +167,8 @@ class Transactions:
         if command == b"PUBLISH":
             # As in a Redis cluster, the count is that of the server that was asked.
             return resp.integer(self._parts.messages.receiver_count(words[1]))
-        if command in SCRIPT_COMMANDS and command not in _BY_SHA and not reply.startswith(_NOT_COMPILED):
-            self._parts.scripts.remember(words[1])  # Some libraries send EVAL once, and EVALSHA from then on.
+        if command in _WITH_TEXT and reply.startswith(_NOT_COMPILED):
+            self._parts.scripts.forget(words[1])
         return reply
 
 
