@@ -64,7 +64,14 @@ def test_an_undeclared_key_is_an_error_and_never_looks_absent(port, declared, us
 def test_in_a_transaction_a_script_has_only_its_own_keys(port):
     client = port.raw()
     client("MULTI"), client("EVAL", GET, 1, "a", "a"), client("EVAL", GET, 0, "a")
-    assert client("EXEC").startswith(b"*2\r\n$-1\r\n-")
+    assert client("EXEC").startswith(b"-ERR at the port, a script uses only its declared keys")
+
+
+@pytest.mark.parametrize("forbidden", ["'set', KEYS[1] .. ':1', 1", "'rpush', KEYS[1], 1"])
+def test_a_script_that_the_port_stops_halfway_leaves_no_lock_without_its_time(port, python, forbidden):
+    script = f"redis.call('hset', KEYS[1], 'me', 1) redis.call({forbidden}) redis.call('expire', KEYS[1], 30)"
+    assert b"so nothing was changed" in port.raw()("EVAL", script, 1, "job")
+    assert list(python.kv.items()) == []
 
 
 @pytest.mark.parametrize("command", ["'keys', '*'", "'select', 0", "'flushall'", "'lpush', KEYS[1], 1", "'info'"])

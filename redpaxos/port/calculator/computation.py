@@ -51,8 +51,7 @@ _WILDCARD = re.compile(rb"[*?\[\]\\]")
 _CONTROL_BLANK = re.compile(rb"[\t-\r]")
 _SPACE = b"[^\x01-\x1f!-\x7f\x80-\xff]"
 """An ACL's pattern has no blanks. This matches a space, and the zero byte, which no key has."""
-_ACL_ERROR = re.compile(rb"-[^\r]*(?:ACL failure|user executing the script|NOPERM)")
-_ACL_ADVICE = b"; at the port, a script uses only its declared keys, and the commands for data\r\n"
+_ACL_ERRORS = (b"-ERR ACL failure in script", b"-ERR The user executing the script")  # The latter is Redis 7.0's.
 
 
 class Instruction(NamedTuple):
@@ -123,7 +122,7 @@ class Computation:
     def result(self, replies: list[bytes], loading: Section, running: Section) -> Computed | None:
         """Return the result, or None if a key has ended in the calculator, and the request has to be sent again.
 
-        Raises RefusalError if the store cannot take the result, and IrregularError.
+        Raises RefusalError if the result must not be committed, and IrregularError.
         """
         first = len(replies) - len(self._commands)
         places = [first + place for place in self._places]
@@ -135,7 +134,7 @@ class Computation:
         events = [(channel, key) for channel, key in running if channel.startswith(_EVENT)]
         messages = [(channel, message) for channel, message in running if not channel.startswith(_EVENT)]
         writes = self._writes(events, replies[-1]) if events else []
-        return Computed([_explained(replies[place]) for place in places], writes, messages)
+        return Computed([_unless_forbidden(replies[place]) for place in places], writes, messages)
 
     def _add(self, instruction: Instruction) -> None:
         """Add an instruction's commands. Only a script can use keys that the port has not found, so it gets an ACL."""
@@ -207,6 +206,12 @@ def _seconds(milliseconds: int, *, is_set: bool) -> float | None:
     return max(1, milliseconds) / 1000
 
 
-def _explained(reply: bytes) -> bytes:
-    """Return a reply, with the reason if the calculator's ACL has stopped a script."""
-    return reply.rstrip() + _ACL_ADVICE if _ACL_ERROR.match(reply) else reply
+def _unless_forbidden(reply: bytes) -> bytes:
+    """Return a reply. Raises RefusalError if the calculator's ACL has stopped a script.
+
+    Redis would have run that script to its end. Its first half alone might leave a lock without its time.
+    """
+    if reply.startswith(_ACL_ERRORS):
+        rule = "at the port, a script uses only its declared keys, and the commands for data"
+        raise RefusalError(f"{rule}, so nothing was changed: {reply.removeprefix(b'-ERR ').decode(errors='replace')}")
+    return reply
