@@ -4,6 +4,7 @@ A *request* is a list of *words*, which are bytes. A *reply* stays in its encode
 client's version of the protocol, so the port only has to find where each reply ends.
 """
 
+import re
 from collections.abc import Sequence
 
 from redpaxos.port import limits
@@ -18,6 +19,7 @@ _SKIPPED_BYTES = 512 * 1024 * 1024
 """Redis itself takes no longer word, so a client that announces one is broken."""
 _WORD_OVERHEAD_BYTES = 6
 """The least that the protocol adds to a word."""
+_INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 # The first byte of a reply says its type.
 _WITH_LENGTH = b"$=!"
 _WITH_ELEMENTS = b"*~>"
@@ -214,7 +216,7 @@ def words_in(reply: bytes) -> list[bytes]:
 
 def integer_in(word: bytes) -> int:
     """Return the number in a word. Raises RefusalError with the words of Redis if it has none."""
-    if len(word) > 20 or not word.removeprefix(b"-").isdigit():
+    if not _INTEGER.fullmatch(word) or not -(2**63) <= int(word) < 2**63:
         raise RefusalError("value is not an integer or out of range")
     return int(word)
 

@@ -215,6 +215,17 @@ def test_exec_does_nothing_after_a_watch_that_has_failed(port, monkeypatch):
         assert client("EXEC") == reply
 
 
+@pytest.mark.parametrize("others", [[], ["elsewhere"]], ids=["alone", "with another key"])
+@pytest.mark.parametrize(("key", "reply"), [("a", b"*-1\r\n"), ("ab", b"*1\r\n:1\r\n")])
+def test_watch_sees_a_missing_key_that_was_made_and_removed_again(port, python, others, key, reply):
+    client = port.raw()
+    client("SET", "a", 1), client("DEL", "a"), client("WATCH", "a", *others)
+    python.kv.put(f"redis/0/{key}", "read by the client")
+    python.kv.delete(f"redis/0/{key}")
+    client("MULTI"), client("INCR", "b")
+    assert client("EXEC") == reply
+
+
 def test_scan_goes_on_at_any_port_and_finds_each_key_once(port, other_port, python):
     names = {f"k{number}".encode() for number in range(2100)}
     for written in [python.kv.submit(Put(f"redis/0/{name.decode()}", b"")) for name in names]:
@@ -264,6 +275,9 @@ def test_a_scan_of_a_large_hash_ends_in_one_call(port):
         (("SADD", "a", *range(limits.ELEMENT_COUNT + 1)), b"at most 10000 elements"),
         (("DEL", *range(129)), b"at most 128 keys"),
         (("SELECT", 16), b"out of range"),
+        (("SELECT", "01"), b"not an integer"),
+        (("HELLO", "AUTH", "a", "b"), b"not an integer"),
+        (("WAIT", 0, -1), b"negative"),
         (("SUBSCRIBE", "__keyspace@0__:a"), b"no keyspace notifications"),
     ],
     ids=lambda value: str(value[0])[:10] if isinstance(value, tuple) else "",

@@ -31,13 +31,20 @@ from redpaxos.port.refusals import RefusalError
 from redpaxos.rpc.kv_messages import expect
 
 
+class WatchedKey(NamedTuple):
+    """A key as WATCH has seen it."""
+
+    revision: int  # 0 if the key did not exist.
+    store_revision: int  # Every later change has a higher one.
+
+
 class _Order(NamedTuple):
     """What a client wants done in one transaction."""
 
     asker: Asker
     instructions: list[Instruction]
     store_keys: dict[bytes, str]  # Of the instructions' keys, by name.
-    watched: dict[str, int]  # The revisions that WATCH has seen.
+    watched: dict[str, WatchedKey]
 
 
 class _Draft(NamedTuple):
@@ -65,10 +72,16 @@ class Commits:
         self._last_turns: dict[str, asyncio.Future[None]] = {}
         self._reads: dict[tuple[str, ...], _SharedRead] = {}  # The latest read of these keys, while it is under way.
 
-    async def run(self, asker: Asker, instructions: list[Instruction], watched: dict[str, int]) -> list[bytes] | None:
+    async def run(
+        self, asker: Asker, instructions: list[Instruction], watched: dict[str, WatchedKey]
+    ) -> list[bytes] | None:
         """Carry out the instructions in one step, and return their replies; None if a watched key has changed."""
         store_keys = {name: asker.store_key(name) for instruction in instructions for name in instruction.keys}
         keys = _counted([*store_keys.values(), *watched])
+        for key, seen in watched.items():
+            # A key that was made and removed again has revision 0 as before, and the client may have read it meanwhile.
+            if not seen.revision and await self._store.may_have_changed(asker, key, seen.store_revision):
+                return None
         turn = Turn(self._last_turns, keys)
         try:
             outcome = await self._settle(_Order(asker, instructions, store_keys, watched), keys, turn)
@@ -78,12 +91,13 @@ class Commits:
             raise outcome
         return outcome
 
-    async def watch(self, asker: Asker, names: list[bytes], watched: dict[str, int]) -> dict[str, int]:
-        """Return the watched keys with their revisions, after adding those with these names."""
+    async def watch(self, asker: Asker, names: list[bytes], watched: dict[str, WatchedKey]) -> dict[str, WatchedKey]:
+        """Return the watched keys, after adding those with these names."""
         keys = _counted([*map(asker.store_key, names), *watched])
         new_keys = tuple(key for key in keys if key not in watched)
-        truths = await self._read(asker, new_keys) if new_keys else {}
-        return watched | {key: truth.revision for key, truth in truths.items()}
+        results = await self._store.read(asker, new_keys) if new_keys else []
+        truths = self._learn(new_keys, results)
+        return watched | {key: WatchedKey(truth.revision, results[0].revision) for key, truth in truths.items()}
 
     async def fence(self, asker: Asker, name: bytes, owner: bytes) -> int | None:
         """Return a key's revision if the owner is its value, or one of its fields or members."""
@@ -125,7 +139,7 @@ class Commits:
     async def _draft(self, order: _Order, guesses: dict[str, KeyGuess]) -> _Draft:
         asker = order.asker
         asker.seconds_left()
-        if any(guesses[key].revision != revision for key, revision in order.watched.items()):
+        if any(guesses[key].revision != seen.revision for key, seen in order.watched.items()):
             return _Draft(None)
         loaded = {
             name: Loaded(guesses[key].value, guesses[key].ends_at)

@@ -81,6 +81,17 @@ class LoopStore:
         """Return the first keys of a range."""
         return expect(await self._ask(asker, question), Found)
 
+    async def may_have_changed(self, asker: Asker, key: str, revision: int) -> bool:
+        """Return whether a key has changed after this revision, or the store's history can no longer tell."""
+        position = Changes(key, revision + 1)
+        while True:
+            page = expect(await self._ask(asker, position), Changed)
+            if page.lost or any(change.key == key for change in page.changes):
+                return True
+            if not page.changes:
+                return False
+            position = Changes(key, page.next_revision, page.next_skip)  # The changes were those of longer keys.
+
     async def changes(self, position: Changes) -> Changed:
         """Wait for the next changes, for however long the cluster is down. The page may be empty."""
         body = await self._run(self._engine.reads.watch, KEY_VALUE, encode_query(position), "", FOREVER_SECONDS)
@@ -95,7 +106,7 @@ class LoopStore:
         """Return what the claims to a lock begin with. Raises RejectedError if no lock can have the name."""
         return ClaimQueue(self._kv, lock, holder="port").line.prefix
 
-    async def _ask(self, asker: Asker, question: GetTtl | Range) -> KeyValueResult:
+    async def _ask(self, asker: Asker, question: GetTtl | Range | Changes) -> KeyValueResult:
         await self.require_release(asker)
         ask = self._engine.reads.ask
         body = await self._run(ask, KEY_VALUE, encode_query(question), "linearizable", "", asker.seconds_left())

@@ -51,7 +51,7 @@ class Greeting:
 
     async def hello(self, asker: Asker, words: list[bytes]) -> bytes:
         """HELLO [2|3 [AUTH user password] [SETNAME name]]"""
-        if words[1:2] not in ([], [b"2"], [b"3"]):
+        if words[1:] and resp.integer_in(words[1]) not in (2, 3):
             raise RefusalError("unsupported protocol version", "NOPROTO")
         login, client_name = _hello_options(words[2:])
         if login:
@@ -137,8 +137,9 @@ async def info(asker: Asker, words: list[bytes]) -> bytes:
 
 async def wait(asker: Asker, words: list[bytes]) -> bytes:
     """WAIT replicas timeout. A quorum has every write that was acknowledged, and no replica of Redis has any."""
-    for word in words[1:]:
-        resp.integer_in(word)
+    resp.integer_in(words[1])
+    if resp.integer_in(words[2]) < 0:
+        raise RefusalError("timeout is negative")
     return resp.integer(0)
 
 

@@ -4,6 +4,7 @@ from redpaxos.port import limits, resp
 from redpaxos.port.calculator.computation import Instruction
 from redpaxos.port.commands import KEY_FINDERS, wrong_arity
 from redpaxos.port.data.asker import Asker
+from redpaxos.port.data.commits import WatchedKey
 from redpaxos.port.refusals import RefusalError, shown
 from redpaxos.port.serving.shared import PortParts
 
@@ -28,7 +29,7 @@ class Transactions:
         self._queued_bytes = 0
         self._queued_word_count = 0
         self._has_failed_watch = False  # Then EXEC does nothing, as if a watched key had changed.
-        self._watched: dict[str, int] = {}
+        self._watched: dict[str, WatchedKey] = {}
 
     async def run(self, asker: Asker, words: list[bytes]) -> bytes:
         """Carry out one computed command."""
@@ -120,7 +121,7 @@ class Transactions:
                 raise RefusalError(f"unknown subcommand {shown(words[1])}: the port has SCRIPT LOAD and EXISTS")
 
     async def _run_together(
-        self, asker: Asker, requests: list[list[bytes]], watched: dict[str, int]
+        self, asker: Asker, requests: list[list[bytes]], watched: dict[str, WatchedKey]
     ) -> list[bytes] | None:
         """Carry out commands in one step, and return their replies; None if a watched key has changed."""
         prepared = await self._all_prepared(asker, requests)
