@@ -23,6 +23,14 @@ def test_messages_reach_channels_and_patterns_at_another_port_in_order_and_leave
     assert list(python.kv.items()) == []
 
 
+def test_a_message_on_the_channel_with_the_empty_name_arrives(port):
+    listener = port.raw()
+    listener("PSUBSCRIBE", "*"), listener("SUBSCRIBE", "")
+    assert port.raw()("PUBLISH", "", "x") == b":1\r\n"
+    assert listener.read() == encoded("message", "", "x")
+    listener("RESET")  # The port is shared, and the star would count in later tests.
+
+
 def test_a_subscriber_of_resp2_only_listens_until_it_has_unsubscribed(port):
     client = port.raw()
     client("SUBSCRIBE", "a"), client("PSUBSCRIBE", "b*")

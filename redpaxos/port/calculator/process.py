@@ -141,6 +141,7 @@ class CalculatorProcess:
         allowed = [b"+" + command for command in (*IN_SCRIPTS, *SCRIPT_COMMANDS)]
         await self._set_up(self._commands, [b"ACL", b"SETUSER", SCRIPT_USER, b"on", b"nopass", b"&*", *allowed])
         await self._set_up(self._events, [b"PSUBSCRIBE", b"*"])
+        await self._set_up(self._events, [b"SUBSCRIBE", b""])  # A star does not match the empty name.
 
     def _spawn(self, program: str, path: str, output: Path) -> None:
         settings = _SETTINGS | {"unixsocket": path}
@@ -207,7 +208,7 @@ class CalculatorProcess:
 
     def _read_events(self) -> None:
         for event in self._event_splitter.feed(self._receive(self._events)):
-            _kind, _pattern, channel, message = resp.words_in(event)
+            *_, channel, message = resp.words_in(event)
             if channel == MARK_CHANNEL:
                 self._sections.append([])
             else:

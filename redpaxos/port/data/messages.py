@@ -80,6 +80,8 @@ class MessageWatch:
     def _topics_of(self, channel: bytes) -> list[Topic]:
         plain = Topic(channel, is_pattern=False)
         patterns = [topic for topic, pattern in self._patterns.items() if pattern.matches(channel)]
+        if not channel:  # As in Redis, a star does not match the empty name.
+            patterns = [topic for topic in patterns if not topic.name]
         return [plain, *patterns] if plain in self._subscribers else patterns
 
     async def _watch(self, first_revision: int) -> None:
