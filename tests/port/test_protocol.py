@@ -1,9 +1,15 @@
 """The parts that need no server: the parser, the patterns, the stored form, the guesses and the passwords."""
 
+import asyncio
+from types import SimpleNamespace
+
 import pytest
 
+from redpaxos.kv import Item, TimeLeft
 from redpaxos.port import limits
 from redpaxos.port.contents import STRING, Contents, from_value
+from redpaxos.port.data.asker import Asker
+from redpaxos.port.data.commits import Commits
 from redpaxos.port.data.guesses import ABSENT, Guesses, KeyGuess
 from redpaxos.port.passwords import has_hash, make_hash
 from redpaxos.port.patterns import Glob
@@ -128,3 +134,24 @@ def test_a_hash_has_its_own_salt_and_one_of_this_release_stays_valid():
     assert make_hash(b"two", cost=10) != make_hash(b"two", cost=10)
     kept = "scrypt:10:77893e85a51ab1fc09f39369de000090:bbec805ab87d683bdccc9d7e7b1d2be5ef1f494d7a913eee7b5a4c7e7ccdf46f"
     assert (has_hash(b"two", kept), has_hash(b"one", kept)) == (True, False)
+
+
+def test_a_command_does_not_share_a_read_that_began_before_it():
+    async def run():
+        reads = asyncio.Queue()
+
+        async def read(asker, keys):
+            answer = asyncio.get_running_loop().create_future()
+            reads.put_nowait(answer)
+            return await answer
+
+        commits = Commits(SimpleNamespace(read=read), calculator=None, counts=None)
+        early = asyncio.create_task(commits.fence(Asker.of_port(), b"lock", b"me"))
+        stale_answer = await reads.get()
+        late = asyncio.create_task(commits.fence(Asker.of_port(), b"lock", b"me"))
+        stale_answer.set_result([TimeLeft((Item("lock", b"me", 7, 7, 1),), 7, ttl=1.0)])
+        assert await early == 7
+        reads.get_nowait().set_result([TimeLeft((), 8)])
+        assert await late is None
+
+    asyncio.run(run())

@@ -127,6 +127,9 @@ ENGINES = (
     # In a quarter of an hour it finds a leak of three objects a round, and in the large size one of a single object.
     _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 15, "tests.prove.lasting"),
     _in_parts("frames", "spoiled frames", 500_000, "tests.fuzz"),
+    _in_parts("port-streams", "streams of bytes for the port's parser", 500_000, "tests.port.searches", "streams"),
+    _in_parts("port-commands", "commands for the port and a real server", 60_000, "tests.port.searches", "commands"),
+    _in_parts("port-kills", "kills under the clients of two ports", 100, "tests.port.searches", "kills"),
     _in_parts("members", "seeds of clusters whose members change", 500, "tests.simulation.changing_members"),
     _in_parts("truncation", "clusters that truncate their logs", 400, "tests.simulation.truncated_logs"),
     _in_parts("classes", "clusters with versions of a replicated class", 400, "tests.simulation.classes"),

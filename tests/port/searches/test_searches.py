@@ -1,0 +1,40 @@
+"""A short run of each search. tests/planted/catalogue/port.py has mistakes that they find."""
+
+import pytest
+
+from redpaxos.port.commands import ARITIES
+from tests.port.searches.comparison import Comparison
+from tests.port.searches.histories import TROUBLES, Crowd, run_under_kills
+from tests.port.searches.streams import check_stream
+from tests.servers import RedisServer
+
+
+@pytest.mark.slow
+@pytest.mark.server
+def test_every_command_is_answered_as_by_a_real_server(port, other_port):
+    """Takes seconds, because each command has to come at least once."""
+    with RedisServer() as server:
+        comparison = Comparison([port, other_port], server, seed=0)
+        comparison.run(700)
+    assert ARITIES.keys() - comparison.sent.keys() == set()
+
+
+@pytest.mark.server
+def test_the_history_of_clients_at_two_ports_is_linearizable(port, other_port):
+    with Crowd([port.number, other_port.number], seed=0).working() as crowd:
+        crowd.await_writes(8)
+    assert crowd.contradictions() == []
+
+
+@pytest.mark.slow
+@pytest.mark.server
+def test_the_history_is_linearizable_while_leader_port_calculator_and_redis_are_killed(tmp_path):
+    """Takes seconds, because processes start, and Redis stays away until a port gives up."""
+    crowd = run_under_kills(tmp_path, seed=0, kill_count=len(TROUBLES))
+    assert crowd.contradictions() == []
+    assert crowd.counts["closed"]
+
+
+def test_the_parser_finds_the_same_in_a_stream_however_it_is_cut():
+    for seed in range(300):
+        check_stream(seed)
