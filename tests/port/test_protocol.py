@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from redpaxos.errors import NotDoneError
 from redpaxos.kv import Item, TimeLeft
 from redpaxos.port import limits
 from redpaxos.port.contents import STRING, Contents, from_value
@@ -153,5 +154,17 @@ def test_a_command_does_not_share_a_read_that_began_before_it():
         assert await early == 7
         reads.get_nowait().set_result([TimeLeft((), 8)])
         assert await late is None
+
+    asyncio.run(run())
+
+
+def test_no_step_begins_once_the_connection_has_closed():
+    """The store also withdraws a write that has not left yet, but the client's thread may be quicker than that."""
+
+    async def run():
+        asker = Asker.of_port()
+        asker.gone.set_result(None)
+        with pytest.raises(NotDoneError, match="has closed"):
+            asker.seconds_left()
 
     asyncio.run(run())

@@ -7,6 +7,7 @@ COMMANDS = SEARCHES + "test_every_command_is_answered_as_by_a_real_server"
 HISTORY = SEARCHES + "test_the_history_of_clients_at_two_ports_is_linearizable"
 STREAMS = SEARCHES + "test_the_parser_finds_the_same_in_a_stream_however_it_is_cut"
 DATA = "tests/port/test_data.py::"
+PROTOCOL = "tests/port/test_protocol.py::"
 RUNNING = "tests/port/test_running.py::"
 LINEARIZABLE = "the port's keys are linearizable"
 
@@ -42,7 +43,7 @@ MISTAKES = (
         "shared.began_at <= asker.began_at",
         "False",
         LINEARIZABLE,
-        "tests/port/test_protocol.py::test_a_command_does_not_share_a_read_that_began_before_it",
+        PROTOCOL + "test_a_command_does_not_share_a_read_that_began_before_it",
     ),
     Mistake(
         "WATCH overlooks a key that was made and removed again",
@@ -83,7 +84,7 @@ MISTAKES = (
         "self.gone.done()",
         "False",
         "a command that its client sends again does not run twice",
-        RUNNING + "test_no_write_begins_for_a_connection_that_has_closed",
+        PROTOCOL + "test_no_step_begins_once_the_connection_has_closed",
     ),
     Mistake(
         "FENCE gives a former holder its successor's token",
@@ -99,7 +100,7 @@ MISTAKES = (
         "claim.value == owner",
         "True",
         "never two holders",
-        "tests/port/test_locks.py::test_waiters_get_the_lock_in_order_and_cannot_renew_before",
+        "tests/port/test_locks.py::test_lock_and_pythons_lock_exclude_each_other_and_share_their_tokens",
     ),
     Mistake(
         "a script at the port may use any key",

@@ -60,7 +60,8 @@ _SCRIPT_FORMS = """
 _OWN_FORMS = f"""
     HELLO; HELLO (2|3|3|4) [AUTH user value] [SETNAME member]; AUTH [user] value; SELECT (0|0|0|1|16); RESET; QUIT
     INFO [SERVER|CLUSTER]; WAIT (0|1) (1|-1); CLIENT (SETNAME member|GETNAME|GETNAME|ID|SETINFO LIB-NAME APP)
-    SCRIPT (LOAD script|EXISTS sha sha); SCAN {_WHOLE} [MATCH pattern] [TYPE type]; KEYS pattern; FLUSHDB [SYNC|ASYNC]
+    SCRIPT (LOAD script|EXISTS sha sha); SCAN {_WHOLE} [MATCH pattern] [TYPE type]; KEYS pattern
+    FLUSHDB [SYNC|ASYNC]; FLUSHALL [SYNC|ASYNC]
     EXEC; DISCARD; UNWATCH; FENCE key member; LOCK lock owner 3600000 [0]; RENEW lock owner 3600000; UNLOCK lock owner
     (LPUSH|XADD|SPOP|HEXPIRE|FCALL|CLUSTER|NONSENSE) key value
 """
