@@ -9,6 +9,7 @@ from contextlib import closing
 from unittest.mock import patch
 
 from redpaxos.port import limits
+from redpaxos.port.commands import ARITIES
 from tests.port.ports import DEADLINE_SECONDS, RawClient, encoded
 from tests.port.searches.differences import Reply, decoded, stated_difference, stated_refusal
 from tests.port.searches.drawing import KEYS, LOADED_SCRIPTS, Drawing, plain
@@ -20,6 +21,8 @@ if not ask then return redis.call('GET', KEYS[1]) == ARGV[1] and 1 end
 local found = redis.call(ask, KEYS[1], ARGV[1])
 return found and found ~= 0 and 1
 """
+_MOST_FOR_ALL_COUNT = 4000
+"""Among so many commands, each form has been dealt several times."""
 _END = b"end of the replies"
 _QUEUED = Reply(b"+", b"QUEUED")
 
@@ -81,7 +84,7 @@ class Comparison:
         self._trail = []
 
     def run(self, count):
-        """Compare at least so many commands, and then all keys. Raises DifferenceError."""
+        """Compare at least so many commands, each of the port's table, and then all keys. Raises DifferenceError."""
         # On a busy machine the port would stop a script, or give up on a command.
         patience = patch.multiple(limits, SCRIPT_SECONDS=DEADLINE_SECONDS, ANSWER_SECONDS=DEADLINE_SECONDS)
         with closing(self), patience:
@@ -89,7 +92,8 @@ class Comparison:
             for pair in (self._callers[1], self._listeners[1]):
                 self._pipeline(pair, [plain("HELLO", "3")])
             episodes = [self._commands] * 5 + [self._transaction, self._watched_transaction, self._listen]
-            while self.sent.total() < count:
+            while (missing := ARITIES.keys() - self.sent.keys()) or self.sent.total() < count:
+                assert not missing or self.sent.total() < _MOST_FOR_ALL_COUNT, f"never drawn: {missing}"
                 self._random.choice(episodes)(self._random.choice(self._callers))
                 self._compare_messages()
             self._compare_keys()

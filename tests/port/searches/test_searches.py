@@ -15,7 +15,7 @@ def test_every_command_is_answered_as_by_a_real_server(port, other_port):
     """Takes seconds, because each command has to come at least once."""
     with RedisServer() as server:
         comparison = Comparison([port, other_port], server, seed=0)
-        comparison.run(700)
+        comparison.run(500)
     assert ARITIES.keys() - comparison.sent.keys() == set()
 
 
