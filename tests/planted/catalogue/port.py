@@ -120,8 +120,8 @@ MISTAKES = (
     ),
     Mistake(
         "a port extends a lock from a time that it guessed before an election",
-        "commits:_replaces_old_time",
-        "guesses[order.store_keys[name]].has_old_time",
+        "Commits._settle",
+        "guess.has_old_time",
         "False",
         "a key never ends early",
         DATA + "test_a_time_that_stood_still_while_no_node_led_is_neither_told_nor_extended_too_short",
