@@ -316,7 +316,7 @@ class Health:
         _, members = max(counts, key=lambda key: (key[0], counts[key]), default=(0, ()))
         reasons = {name: self._why_missing(name, members) for name in members}
         reasons |= {
-            name: f"it waits on a new disk; if the old one is gone for good, run member replace {name}"
+            name: f"it waits on a new disk; start it on the old one, or if that is gone, run member replace {name}"
             for name in waiting
             if name not in self.nodes or not self.nodes[name].has_acceptor
         }

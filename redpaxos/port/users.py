@@ -128,5 +128,6 @@ class Logins:
 def _allowed(noun: str, name: bytes, prefixes: tuple[str, ...]) -> str:
     text = checked_name(noun, name)
     if not text.startswith(prefixes):
-        raise RefusalError(f"this user has no permissions to access the {noun} {shown(name)}", "NOPERM")
+        advice = f"the name has to begin with a prefix that the users' file lists under {noun}s"
+        raise RefusalError(f"this user has no permissions to access the {noun} {shown(name)}: {advice}", "NOPERM")
     return text
