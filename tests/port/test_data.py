@@ -1,5 +1,6 @@
 """Commands for keys: what they answer, what they store, and the keys' times."""
 
+import asyncio
 import math
 from concurrent.futures import ThreadPoolExecutor
 
@@ -147,6 +148,22 @@ def test_a_write_that_only_looks_at_an_old_time_gets_the_true_one(port, script):
     (guess,) = guesses.of(["redis/0/k"]).values()
     guesses.note("redis/0/k", guess._replace(ends_at=guess.ends_at - 590, timed_at=guess.timed_at - 590))
     assert int(client("EVAL", script, 2, "k", "copy")[1:]) > 500_000
+
+
+def test_an_answer_that_was_long_under_way_does_not_make_a_later_pttl_too_high(port, python, monkeypatch):
+    client, store = port.raw(), port.port.parts.store
+    read = store.read
+
+    async def read_slowly(asker, keys):
+        results = await read(asker, keys)
+        await asyncio.sleep(0.3)
+        return results
+
+    monkeypatch.setattr(store, "read", read_slowly)
+    python.kv.put("redis/0/k", "1", ttl=600)
+    client("PTTL", "k")
+    left = python.kv.ttl("redis/0/k")
+    assert int(client("PTTL", "k")[1:]) <= left * 1000 + 1
 
 
 def test_a_key_whose_time_is_over_exists_until_the_store_ends_it(port, python):

@@ -96,7 +96,7 @@ class Commits:
         keys = _counted([*map(asker.store_key, names), *watched])
         new_keys = tuple(key for key in keys if key not in watched)
         results = await self._store.read(asker, new_keys) if new_keys else []
-        truths = self._learn(new_keys, results)
+        truths = self._learn(asker, new_keys, results)
         return watched | {key: WatchedKey(truth.revision, results[0].revision) for key, truth in truths.items()}
 
     async def fence(self, asker: Asker, name: bytes, owner: bytes) -> int | None:
@@ -110,15 +110,16 @@ class Commits:
         guesses = self._guesses.of(keys)
         is_confirmed = not keys  # Whether the guesses were read during this command.
         while True:
+            if not is_confirmed and any(guess.has_old_time for guess in guesses.values()):
+                # A command may depend on a key's time, and no condition would notice that the time was wrong.
+                guesses = await self._read(order.asker, keys)
+                is_confirmed = True
             draft = await self._draft(order, guesses)
             if not draft.operations:
                 turn.leave()
                 truths = guesses if is_confirmed else await self._read(order.asker, keys)
                 if all(guesses[key].agrees_with(truths[key]) for key in keys):
                     return draft.outcome
-            elif not is_confirmed and any(guess.has_old_time for guess in guesses.values()):
-                # The draft may depend on a time, and no condition would notice that the time was wrong.
-                truths = await self._read(order.asker, keys)
             elif not turn.is_taken and await self._is_overtaken(order, guesses, turn):
                 guesses = self._guesses.of(keys)
                 is_confirmed = False
@@ -162,7 +163,7 @@ class Commits:
         sent_at = time.monotonic()
         branch = await self._store.transact(order.asker, transaction)
         if not branch.succeeded:
-            return self._learn(list(guesses), [expect(result, TimeLeft) for result in branch.results])
+            return self._learn(order.asker, list(guesses), [expect(result, TimeLeft) for result in branch.results])
         for write in draft.writes:
             key = order.store_keys[write.name]
             self._guesses.note(key, _after(write, guesses[key], branch.revision, sent_at))
@@ -183,10 +184,11 @@ class Commits:
                 del self._reads[keys]
 
     async def _read_anew(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
-        return self._learn(keys, await self._store.read(asker, keys))
+        return self._learn(asker, keys, await self._store.read(asker, keys))
 
-    def _learn(self, keys: Sequence[str], results: list[TimeLeft]) -> dict[str, KeyGuess]:
-        return {key: self._guesses.learn(key, guess_from(found)) for key, found in zip(keys, results, strict=True)}
+    def _learn(self, asker: Asker, keys: Sequence[str], results: list[TimeLeft]) -> dict[str, KeyGuess]:
+        truths = [guess_from(found, asked_at=asker.began_at) for found in results]
+        return {key: self._guesses.learn(key, truth) for key, truth in zip(keys, truths, strict=True)}
 
 
 def _counted(keys: list[str]) -> tuple[str, ...]:

@@ -23,11 +23,11 @@ class KeyGuess(NamedTuple):
     revision: int  # 0 if the key does not exist.
     value: bytes = b""
     ends_at: float = math.inf  # By the monotonic clock, so that the port's date does not matter.
-    timed_at: float = 0.0  # When the port has set or read that time.
+    timed_at: float = 0.0  # When the port began to set or read that time.
 
     @property
     def has_old_time(self) -> bool:
-        """Whether the key may have much longer than guessed, because the log's clock stands while no node leads."""
+        """Whether the end may be far off: the log's clock stands while no node leads, and an answer may be late."""
         return self.ends_at < math.inf and time.monotonic() - self.timed_at > _EARLY_SECONDS
 
     def agrees_with(self, truth: "KeyGuess") -> bool:
@@ -39,15 +39,15 @@ class KeyGuess(NamedTuple):
 ABSENT = KeyGuess(0)
 
 
-def guess_from(found: TimeLeft) -> KeyGuess:
+def guess_from(found: TimeLeft, *, asked_at: float) -> KeyGuess:
     """Return a key as the store has just reported it. Raises RefusalError if the store has left it out."""
     if found.more:
         raise RefusalError(f"the keys of one command contain at most {limits.READ_BYTES} bytes together")
     if not found.items or found.ttl is None:
         return ABSENT
     # The time counts from the answer and not from the question, so that a script which adds to it never shortens it.
-    now = time.monotonic()
-    return KeyGuess(found.items[0].revision, found.items[0].value, ends_at=now + found.ttl, timed_at=now)
+    ends_at = time.monotonic() + found.ttl
+    return KeyGuess(found.items[0].revision, found.items[0].value, ends_at, timed_at=asked_at)
 
 
 class Guesses:
