@@ -6,6 +6,7 @@ leader that differs stops at once. If several checks in a row find no majority, 
 
 A quiet cluster has no batch to which the leader could add the request. So if a user's machine was called, and then not
 for one period, the leader proposes a check by itself. It repeats that check only if replicas differ without a majority.
+No later check would make up for a slow replica, so such a check counts late digests until it has found a majority.
 
 Which replicas count:
 - Only members, if at least two of them answer.
@@ -60,7 +61,7 @@ class _Urgency(Struct):
     # Whether a check is needed that has not begun, and whether its digest request is proposed.
     is_needed: bool = False
     is_proposed: bool = False
-    # Whether the last check that began was needed.
+    # Whether the last check that began was needed, and has not announced a majority's digest yet.
     is_urgent: bool = False
     # Results for clients: those that the last check covers, and those that need a later one.
     covered: list[tuple[str, Result]] = []
@@ -123,7 +124,8 @@ class ConsistencyCheck:
                     effects += self._ask_for_check()
                 return effects
             case StateDigest():
-                if not self._is_checking or message.slot != self._slot:
+                is_awaited = self._is_checking or self._urgency.is_urgent
+                if not is_awaited or message.slot != self._slot:
                     return NOTHING
                 return self._record(source, message.digest, is_unconfirmed=message.is_unconfirmed)
             case AskCheck() | SendAfterCheck():
@@ -211,6 +213,10 @@ class ConsistencyCheck:
         if not self._urgency.is_urgent:
             return NOTHING
         counts = Counter(self._digests[member] for member in self._members & self._digests.keys())
+        if not self._is_checking:
+            # The digest is late. It may complete a majority of the members, but is no further check without one.
+            is_decided = 2 * max(counts.values(), default=0) > len(self._members)
+            return self._compare_digests(is_urgent=True) if is_decided else NOTHING
         # The members differ, and all have answered, so waiting could add nothing.
         if len(counts) > 1 and counts.total() == len(self._members):
             return self._end_check()
@@ -266,6 +272,7 @@ class ConsistencyCheck:
     def _announce(self, digest: int, *, is_urgent: bool) -> Effects:
         """Write the majority's digest, which is also this leader's, to the log: at once, or with the next batch."""
         majority = MajorityDigest(self._slot, digest)
+        self._urgency.is_urgent = False
         return self._tell_callers() + sending_local(Propose((majority,)) if is_urgent else Piggyback(majority))
 
     def _confirm_copies(self, reported: dict[str, int], *, is_urgent: bool) -> Effects:

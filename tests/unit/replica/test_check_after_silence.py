@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.errors import NoMajorityDigestError
+from redpaxos.paxos.errors import NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Executed, Expired, Propose
@@ -55,6 +55,11 @@ class Stage:
             self.check.handle(replica, StateDigest(slot, digest + difference))
         return self.check.handle("a1", Expired(CONSISTENCY_CHECK)).send_local
 
+    def report_late(self, replica, difference):
+        """Have a replica report after the end of the last check, and return what the leader proposes."""
+        slot = self.executor.end_slot - 1
+        return self.check.handle(replica, StateDigest(slot, self.executor.digest_after(slot) + difference)).send_local
+
 
 def test_a_silence_after_a_call_takes_one_check_whose_result_goes_into_the_log():
     stage = Stage()
@@ -74,6 +79,29 @@ def test_a_check_that_no_other_replica_answers_is_not_repeated():
     assert stage.wait(2) == [REQUEST]
     assert stage.compare() == ()
     assert stage.wait(100) == []
+
+
+def after_a_check_without_answers():
+    stage = Stage()
+    stage.call()
+    assert stage.wait(2) == [REQUEST]
+    assert stage.compare() == ()
+    return stage
+
+
+def test_late_digests_that_make_a_majority_go_into_the_log_once():
+    stage = after_a_check_without_answers()
+    slot = stage.executor.end_slot - 1
+    assert stage.report_late("a2", 1) == ()
+    assert stage.report_late("a3", 0) == (Propose((MajorityDigest(slot, stage.executor.digest_after(slot)),)),)
+    assert stage.report_late("a3", 0) == ()
+
+
+def test_late_digests_stop_a_leader_that_differs():
+    stage = after_a_check_without_answers()
+    assert stage.report_late("a2", 1) == ()
+    with pytest.raises(StateDiffersError):
+        stage.report_late("a3", 1)
 
 
 def test_replicas_that_differ_without_a_majority_are_checked_until_the_leader_stops():
