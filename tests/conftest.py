@@ -10,6 +10,7 @@ import pytest
 
 from redpaxos.client import shared
 from redpaxos.rpc import thread
+from redpaxos.rpc.futures import wait_for
 from tests.needs import is_there
 from tests.releases import EARLIER, Release
 from tests.servers import UNMARKED, RedisServer
@@ -21,6 +22,8 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # By default Python would spend a tenth of the tests' time on looking for garbage.
 gc.set_threshold(50_000)
 shrink_journals()
+
+_CLOSE_SECONDS = 60.0
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -87,7 +90,12 @@ def _no_client_is_left() -> Iterator[None]:
     yield
     shared._table.clear()  # noqa: SLF001 - a program keeps these until it ends.
     for left in thread._open.copy():  # noqa: SLF001
-        left.close()
+        # If a failed test has blocked this client's thread, neither the next file nor the exit may wait for it again.
+        thread._open.discard(left)  # noqa: SLF001
+        if not left.is_forked:
+            left.close_soon()
+            assert wait_for(left._ended, _CLOSE_SECONDS), "a test has blocked the thread of a client"  # noqa: SLF001
+            left.close()
 
 
 @pytest.fixture(scope="session")

@@ -2,6 +2,7 @@
 
 import asyncio
 import queue
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -235,6 +236,9 @@ def test_a_worker_whose_loop_stands_keeps_no_item_beyond_its_timeout(hub, monkey
 
     def stand_still(claim, turn):
         """The loop does nothing between the answer and the task that waits for it, while another worker asks."""
+        # On a busy machine the client's thread comes first, to take the claim back. The other worker needs that thread.
+        if threading.current_thread() is not claim.acquired_on:
+            return take(claim, turn)
         monkeypatch.setattr(Holding, "take", take)
         with ThreadPoolExecutor(1) as other:
             items.append(other.submit(client.queue("stands").get, timeout=20).result())
