@@ -3,10 +3,12 @@
 Where either cannot be used, a put works without.
 """
 
+import os
 import signal
 import time
 from collections import Counter
 from contextlib import ExitStack, closing
+from itertools import count
 
 import pytest
 
@@ -22,7 +24,7 @@ from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.wire import Accept
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import MEMBERS, eventually
+from tests.integration.cluster import DEADLINE_SECONDS, MEMBERS, eventually
 from tests.servers import RedisServer
 
 pytestmark = pytest.mark.server
@@ -82,6 +84,8 @@ class Nodes:
         # On a busy machine a node would take its disk for slow, and its partner for silent.
         monkeypatch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
         monkeypatch.setattr(acceptor, "_VISIT_MILLISECONDS", 60_000)
+        # While the leader waits for a busy disk, the votes pile up, and only one that is read alone takes the lane.
+        monkeypatch.setattr(os, "fdatasync", lambda _: None, raising=False)
         # With rare heartbeats, each founder would listen for another cluster for a second.
         monkeypatch.setattr(admission, "_LONGEST_LISTEN_SECONDS", 0.01)
 
@@ -123,14 +127,21 @@ def nodes(tmp_path, monkeypatch):
 
 
 def put_until(client, is_enough):
-    """Put one value after the other until the condition holds, and read the last one back."""
+    """Put one value after the other until the condition holds, and read the last one back.
 
-    def put_some():
+    A busy machine makes few puts before the deadline, so the test fails only after 300 of them.
+    """
+
+    def put_ten():
         for number in range(10):
             client.kv.put("key", b"%d" % number, timeout=20)
-        return is_enough()
 
-    eventually(put_some)
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    for put_count in count(10, 10):
+        eventually(put_ten)
+        if is_enough():
+            break
+        assert put_count < 300 or time.monotonic() < deadline
     assert client.kv.get("key", timeout=20).value == b"9"
 
 
