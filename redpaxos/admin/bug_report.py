@@ -6,6 +6,7 @@ answer that is added later is therefore hidden until it is listed here.
 
 import platform
 import sqlite3
+from collections.abc import Collection
 from contextlib import suppress
 from importlib import metadata
 from typing import Any
@@ -14,6 +15,7 @@ import msgspec
 
 from redpaxos.admin.doctor import examine, server_version
 from redpaxos.admin.health import Health
+from redpaxos.admin.members.waiting import waiting_troubles
 from redpaxos.admin.report import RawReport
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.credentials import WithLogin
@@ -80,15 +82,16 @@ def without_login_command(text: str, servers: object) -> str:
     return text
 
 
-def cluster_status(answers: list[RawReport]) -> dict[str, Any]:
-    """Return the verdict on the cluster, and what each actor has answered."""
+def cluster_status(answers: list[RawReport], waiting: Collection[str] = ()) -> dict[str, Any]:
+    """Return the verdict on the cluster, and what each actor has answered. `waiting` names the nodes without a seat."""
     health = Health(_harmless(answer) for answer in answers)
-    warnings = [f"{trouble.node}: {trouble.text}" for trouble in health.troubles()]
+    troubles = health.troubles() + waiting_troubles(health, waiting)
+    warnings = [f"{trouble.node}: {trouble.text}" for trouble in troubles]
     return {
         "well": health.well,
         "line": health.line,
         "release": health.release_line(),
-        "warnings": health.absences() + warnings,
+        "warnings": health.absences(waiting) + warnings,
         "nodes": {report.node: report.answers for report in health.reports},
     }
 

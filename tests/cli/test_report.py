@@ -86,3 +86,8 @@ def test_free_text_of_a_node_is_left_out_also_under_a_key_of_a_later_release():
     assert "hush" not in json.dumps(status)
     assert status["nodes"]["n1"]["proposer"]["slots"] == 7
     assert "n1: its class 'bank' (left out)" in status["warnings"]
+
+
+def test_a_node_that_waits_is_among_the_warnings():
+    warnings = cluster_status([], waiting=["n2"])["warnings"]
+    assert any(warning.startswith("n2: it waits for a cluster that does not answer") for warning in warnings)

@@ -153,10 +153,11 @@ def _options_of(cluster: Cluster) -> dict[str, Any]:
 def _status(cluster: Cluster, timeout: float) -> dict[str, Any]:
     """Return the state of the nodes, or why they cannot be asked."""
     from redpaxos.admin.bug_report import cluster_status, without_login_command
+    from redpaxos.admin.members.waiting import waiting_stores
 
     try:
         with cluster.connect() as client:
-            return cluster_status(client.status(timeout=timeout))
+            return cluster_status(client.status(timeout=timeout), waiting_stores(client))
     except NotDoneError as error:  # There is no connection to Redis.
         return {"well": False, "line": without_login_command(str(error), cluster.servers)}
 
