@@ -216,8 +216,6 @@ class Comparison:
                 name = "PUBLISH returns 1 inside a script"
             elif pair.port is not self._listeners[0].port and ours == Reply(b":", b"0"):
                 name = "PUBLISH counts the subscribers of its own port"
-        if request.words[1:2] == [b"SETINFO"] and theirs.is_error and b"unknown subcommand" in theirs.content:
-            name = "the port has CLIENT SETINFO, which Redis 7.0 lacks"
         if name is None:
             self._expect(request, ours, theirs)
         self.excused[name] += 1

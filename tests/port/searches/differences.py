@@ -81,6 +81,8 @@ def stated_difference(request, ours, theirs):
         return "a subscriber is not told of SSUBSCRIBE"
     if ours.is_error and theirs.is_error and ours.content == theirs.content + b" Please use EVAL.":
         return "NOSCRIPT has the advice of Redis, which Valkey has dropped"
+    if request.words[1:2] == [b"SETINFO"] and ours == Reply(b"+", b"OK"):
+        return "CLIENT SETINFO takes any attribute, also if the server lacks the command"
     if ours.is_error or theirs.is_error:
         has_same_code = ours.kind == theirs.kind and ours.content.split()[0] == theirs.content.split()[0]
         return "the port's own commands word their errors" if has_same_code and command in OWN_COMMANDS else None

@@ -58,7 +58,8 @@ _SCRIPT_FORMS = """
     EVAL script 1 string value; EVAL_RO script 1 string value; EVALSHA sha 1 string value; EVALSHA_RO sha 1 string value
 """
 _OWN_FORMS = f"""
-    HELLO; HELLO (2|3|3|4) [AUTH user value] [SETNAME member]; AUTH [user] value; SELECT (0|0|0|1|16); RESET; QUIT
+    HELLO; HELLO (2|3|3|4|X) [AUTH user value|SETNAME member|AUTH value|NONSENSE]
+    AUTH [user] value; SELECT (0|0|0|1|16); RESET; QUIT
     INFO [SERVER|CLUSTER]; WAIT (0|1) (1|-1); CLIENT (SETNAME member|GETNAME|GETNAME|ID|SETINFO LIB-NAME APP)
     SCRIPT (LOAD script|EXISTS sha sha); SCAN {_WHOLE} [MATCH pattern] [TYPE type]; KEYS pattern
     FLUSHDB [SYNC|ASYNC]; FLUSHALL [SYNC|ASYNC]
@@ -152,8 +153,8 @@ _JUNK = [
     b"\n",
 ]
 _UNSPOILED_COUNTS = {b"SCAN": 4, b"HSCAN": 5, b"SSCAN": 5, b"ZSCAN": 5}
-# A real server would wait for ever, take the word for a script with other keys, or lacks the command.
-_NEVER_SPOILED = (b"WAIT", b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FENCE", b"LOCK", b"RENEW", b"UNLOCK")
+# A real server would wait for ever, carry out half of HELLO, run a script on other keys, or lacks the command.
+_NEVER_SPOILED = b"WAIT HELLO EVAL EVAL_RO EVALSHA EVALSHA_RO FENCE LOCK RENEW UNLOCK".split()
 
 TIME_STEP_SECONDS = 1000
 """Any two times differ by a multiple of this, so that it does not matter when exactly a command runs."""
