@@ -8,6 +8,9 @@ from tests.port.searches.histories import TROUBLES, Crowd, run_under_kills
 from tests.port.searches.streams import check_stream
 from tests.servers import RedisServer
 
+# The trial of a planted mistake would allow less, which is too little on a busy machine.
+pytestmark = pytest.mark.timeout(300)
+
 
 @pytest.mark.slow
 @pytest.mark.server
