@@ -52,11 +52,13 @@ class LearnerActor(RoleActor):
 
     def on_stop(self) -> None:
         """Save a last snapshot if that is quick, so that the next start has less to execute."""
-        # Without roles the actor has never begun. A restart in this process keeps the state in memory instead.
-        if self._log.roles and not self._wiring.host.will_restart():
-            with contextlib.suppress(StorageError):
-                self._save_final_snapshot()
-        super().on_stop()
+        try:
+            # Without roles the actor has never begun. A restart in this process keeps the state in memory instead.
+            if self._log.roles and not self._wiring.host.will_restart():
+                with contextlib.suppress(StorageError):
+                    self._save_final_snapshot()
+        finally:
+            super().on_stop()  # Whatever was raised, the node waits for this actor's end.
 
     def take_former_replica(self, group: str) -> Replica | None:
         """Return the log's replica that the previous incarnation has left in memory, once; None for a decree.

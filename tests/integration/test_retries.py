@@ -19,6 +19,7 @@ import redpaxos
 import redpaxos.asyncio
 from redpaxos import AddressError, NodeFailedError
 from redpaxos.actors.incoming.mailbox import Mailbox
+from redpaxos.actors.learner import LearnerActor
 from redpaxos.actors.membership import BannedStoreError, NoSeatError
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.database import Database
@@ -112,6 +113,15 @@ def test_a_node_comes_back_by_itself_and_tells_the_truth_meanwhile(options, capl
         eventually(lambda: node.is_ready)
         assert (node.wait(0), node.failure, events(caplog).count("recovered")) == (False, None, 1)
     assert node.wait(0)
+
+
+def test_a_node_frees_its_directory_even_if_its_last_snapshot_raises(reusable):
+    with raising(LearnerActor, "_save_final_snapshot", MemoryError()):
+        store_a_key(reusable)
+    with redpaxos.serve(**reusable) as node:
+        assert not node.is_standing_by
+        with node.connect() as client:
+            assert client.kv.get("key").value == b"value"
 
 
 def test_after_a_failure_a_node_reads_and_checks_its_stores_and_frees_its_memory(options, monkeypatch):
