@@ -26,6 +26,8 @@ ANYTHING, DUPLICATE = "anything but a crash", "duplicate"
 STORES = ("acceptor", "log")
 BAD_JSON = "bad JSON"
 
+# A frame that is too large is costly to make, so each gunner has one such shot, with this number.
+_TOO_LARGE_SHOT = 200
 _ILLEGAL_NUMBERS: tuple[Any, ...] = (
     -1,
     2**62,
@@ -113,6 +115,7 @@ class Gunner:
     def __init__(self, chance: Random, sequences: dict[str, int], *, takes_json: bool) -> None:
         self._chance = chance
         self._sequences = sequences
+        self._shot_count = 0
         self._ways: tuple[Callable[[], Shot], ...] = (
             self._raw,
             self._other_version,
@@ -137,7 +140,10 @@ class Gunner:
 
     def draw(self) -> Shot:
         """The next shot."""
-        return self._too_large() if self._chance.random() < 0.0002 else self._chance.choice(self._ways)()
+        self._shot_count += 1
+        if self._shot_count == _TOO_LARGE_SHOT:
+            return self._too_large()
+        return self._chance.choice(self._ways)()
 
     def _envelope(self, store: str = "") -> tuple[str, Envelope]:
         """A sound frame from n2, as its channel and envelope."""
