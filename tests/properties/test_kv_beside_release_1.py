@@ -128,13 +128,17 @@ def test_the_history_is_as_if_each_deletion_had_been_noted(
             together.note(written)
             one_by_one.note(written)
             continue
-        removed = Runs(
-            [[draw_key(chance, 1, longest) for _ in range(chance.choice((1, 2, 7, 40)))] for _ in range(3)], longest
-        )
+        runs = [[draw_key(chance, 1, longest) for _ in range(chance.choice((1, 2, 7, 40)))] for _ in range(3)]
+        # As in the store, each run has distinct keys in their order.
+        removed = Runs([sorted(set(keys)) for keys in runs], longest)
         together.note_deletions(revision, removed)
         for key in removed:
             one_by_one.note(Change(revision, key, None))
-        assert vars(together) == vars(one_by_one)
+        # The dropped keys are known only roughly, so there the two may differ. But no dropped key may be overlooked.
+        assert vars(together) | {"dropped": None} == vars(one_by_one) | {"dropped": None}
+        if together.start > revision:
+            kept = {change.key for change in together.changes}
+            assert all(together.dropped.may_concern(key, revision) for key in set(removed) - kept)
 
 
 def test_before_the_turn_new_commands_have_the_results_of_release_1(old_store: type[KeyValue]) -> None:
