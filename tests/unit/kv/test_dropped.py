@@ -58,6 +58,14 @@ def test_a_busy_consumer_gets_its_compacted_change_behind_dropped_ones_of_other_
         assert changes(store, "b", 1).lost
 
 
+def test_a_watch_that_has_read_all_of_its_compacted_changes_gets_the_later_ones():
+    store = WatchedStore(history_count=8)
+    store.put("a1", "a2")
+    fill(store, "ba")
+    store._history.forget_before(3)  # noqa: SLF001
+    assert changes(store, "a", 1, 2).changes == (Change(3, "a", b""),)
+
+
 def test_a_place_within_a_revision_is_lost_with_a_part_of_that_revision():
     store = WatchedStore(history_count=4)
     store.put("b1", "b2", "b3", "b4", "a1", "a2")
