@@ -176,6 +176,8 @@ def test_the_node_outlasts_recycled_workers_and_a_reload(shop, row):
         former = set(shop.workers)
         # The longer word changes the file's size, by which Python notices new code within the same second.
         shop.deploy(row.program, "second")
+        if "--lazy-apps" in row.command:
+            eventually(lambda: have_lazy_workers_loaded(Path("output").read_text()), LONG_SECONDS)
         if row.reload:
             server.send_signal(row.reload)
             eventually(lambda: has_reloaded(Path("output").read_text()), LONG_SECONDS)
@@ -193,6 +195,16 @@ def test_the_node_outlasts_recycled_workers_and_a_reload(shop, row):
     assert "node n1 stops" not in Path("output").read_text()
     with redpaxos.serve() as node, node.connect(timeout=LONG_SECONDS) as cluster:
         assert cluster.counter("visits").add(1) > shop.counts[-1]
+
+
+def have_lazy_workers_loaded(output):
+    """Return whether each worker of uWSGI has loaded the application, also the successors of those that are done.
+
+    A worker that still loads has the master's signal handlers. It misses the order to end, and delays a reload for a
+    minute.
+    """
+    worker_count = output.count("spawned uWSGI worker") - output.count("Respawned uWSGI worker") + output.count("Seeya")
+    return output.count("WSGI app 0") >= worker_count
 
 
 def has_reloaded(output):
