@@ -59,8 +59,7 @@ MISTAKES = (
         "KeepTtl(put)",
         "put",
         "a command leaves a key's time as Redis does",
-        COMMANDS,
-        "DifferenceError",
+        DATA + "test_a_write_keeps_sets_or_ends_the_time_as_redis_does",
     ),
     Mistake(
         "the port stores a string that looks like a set as it is",
