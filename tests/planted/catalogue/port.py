@@ -54,6 +54,15 @@ MISTAKES = (
         DATA + "test_watch_sees_a_missing_key_that_was_made_and_removed_again",
     ),
     Mistake(
+        "the port empties a key instead of removing it",
+        "commits:_operation",
+        "Delete(key)",
+        "Put(key, b'')",
+        "a command leaves its keys as Redis does",
+        COMMANDS,
+        "DifferenceError",
+    ),
+    Mistake(
         "a write at the port drops its key's time",
         "commits:_operation",
         "KeepTtl(put)",
