@@ -24,7 +24,7 @@ demo: $(VENV)/.ready-user ## See three nodes agree, lose one, and go on
 	@$(BIN)/redpaxos demo
 
 # `make test TESTS=tests/unit` runs a part with its slow tests, and without the coverage that is asked of the whole.
-test: $(VENV)/.ready-dev ## Before each commit, under 5 minutes: the tests, but for the slow ones; TESTS=tests/unit runs a part
+test: $(VENV)/.ready-dev ## Before each commit, about 5 minutes: the tests, but for the slow ones; TESTS=tests/unit runs a part
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
@@ -33,10 +33,10 @@ else
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
 
-slow: $(VENV)/.ready-dev ## The slow tests, 3 minutes: longer searches, an upgrade, planted mistakes, and the manual's programs
+slow: $(VENV)/.ready-dev ## The slow tests, 7 minutes: longer searches, an upgrade, planted mistakes, and the manual's programs
 	@$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'slow and not prove'
 
-check: lint test slow oldest site ## Before you submit, 5 minutes more: also the slow tests, the linter, the types and the documentation
+check: lint test slow oldest site ## Before you submit, 10 minutes more: also the slow tests, the linter, the types and the documentation
 
 lint: $(VENV)/.ready-dev
 	@$(BIN)/ruff format --check --quiet . || { echo "Not formatted: run $(BIN)/ruff format ."; exit 1; }
