@@ -245,7 +245,7 @@ def test_strings_are_left_out_wherever_a_piece_ends(piece_bytes: int, monkeypatc
     ("payload", "reason"),
     [
         (b'{"value": [1,]}', "JSON is malformed"),
-        (b'{"value": ' + b"[" * 100_000, "nested more than 100 deep"),
+        (b'{"value": ' + b"[" * 1_000_000, "nested more than 100 deep"),
         (b'{"valeu": 1}', "unknown key 'valeu'"),
         (b'{"value": "\xff"}', "byte 12 is not UTF-8"),
     ],
