@@ -49,7 +49,7 @@ _RECENT_BYTES = 4 * 1024 * 1024
 # About what a kept edit takes in memory, and an entry in a snapshot, besides its own bytes.
 _EDIT_BYTES = 128
 _ENTRY_BYTES = 16
-# What an entry counts against the quota besides its own bytes. Replicas must agree on it.
+# What an entry counts against the quota in addition to its own bytes. Replicas must agree on it.
 _OVERHEAD_BYTES = 256
 _NOT_HERE = encode(NoResult("a replica does not run the methods of this class"))
 

@@ -22,7 +22,7 @@ from redpaxos.paxos.machines.kv.messages import Change, Item
 _BATCH_COUNT = 256
 """Changes that are dropped together become about this many spans."""
 _SPAN_COUNT = 16_384
-"""This many spans are kept, besides those of the last batch."""
+"""This many spans are kept, plus those of the last batch."""
 _revision_of = attrgetter("revision")
 
 

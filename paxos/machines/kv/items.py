@@ -14,7 +14,7 @@ from redpaxos.paxos.machines.kv.keys import Runs, SortedKeys
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Found, Get, Item, Range
 
 KEY_OVERHEAD_BYTES = 256
-"""About the memory that a key takes besides its name and value. Replicas must agree on it."""
+"""About the memory that a key takes in addition to its name and value. Replicas must agree on it."""
 
 _ITEM_BYTES = 32
 _AT_ONCE_COUNT = 16

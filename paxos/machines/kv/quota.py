@@ -36,7 +36,7 @@ DEFAULT_QUOTA_BYTES = 1024**3
 """The quota of a new cluster. The log carries it, so a later release may have another one."""
 
 SLOT_GROWTH_BYTES = 32 * 1024 * 1024
-"""No command adds more, and no run of puts: they have come in one frame, and add little besides their own bytes."""
+"""No command or run of puts adds more, because each comes in one frame and adds little more than its own bytes."""
 
 NO_ROOM = "the write would grow the state beyond the cluster's quota"
 """Begins the reason of a rejection. Clients recognize it, so it never changes."""

@@ -1,7 +1,7 @@
 """Stand in for the users' machines that a backup of directories lacks, so that its keys are those of the cluster.
 
 The fields of replicated classes count against the quota. So which writes of keys were rejected depends on them, and
-whoever executes the log has to follow them. That takes no code of the class (paxos/machines/stored.py).
+a program that executes the log has to follow them. That takes no code of the class (paxos/machines/stored.py).
 """
 
 from collections.abc import Iterable
