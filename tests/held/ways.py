@@ -278,8 +278,11 @@ def tracing(is_due, only=None):
         is_traced = frame.f_code is only if only else frame.f_code.co_filename.startswith(PRODUCT)
         return trace_line if is_traced else None
 
+    # The collector would run the finalizers of earlier clients in this thread, and they are no part of the call.
+    gc.disable()
     sys.settrace(trace_call)
     try:
         yield places
     finally:
         sys.settrace(former)
+        gc.enable()

@@ -4,6 +4,7 @@ The client survives that.
 """
 
 import concurrent.futures
+import gc
 import linecache
 import sys
 import threading
@@ -33,10 +34,13 @@ class Limit:
         self._handler = handler
 
     def __enter__(self) -> None:
+        # The collector would run the finalizers of earlier clients in this thread, and they are no part of the call.
+        gc.disable()
         sys.settrace(self._trace)
 
     def __exit__(self, *error: object) -> None:
         sys.settrace(None)
+        gc.enable()
 
     def _trace(self, frame: FrameType, event: str, _: Any) -> Any:
         if not frame.f_code.co_filename.endswith(_CLIENT_FILES):
