@@ -7,6 +7,7 @@ alone is refused.
 
 import asyncio
 import logging
+import time
 from collections import deque
 from dataclasses import dataclass
 
@@ -25,6 +26,8 @@ _COMPILED_COUNT = 500
 """Redis 7 keeps every script that it has run, so it is told to forget them after so many, or after so many bytes."""
 _COMPILED_BYTES = 8 * 1024 * 1024
 _RESTART_SECONDS = 1.0
+_LOOK_SECONDS = 0.02
+"""While there is work, one timer looks at its times so often. Timers for each computation would slow a command down."""
 _FORGET_SCRIPTS = resp.word_list([b"SCRIPT", b"FLUSH"])
 
 
@@ -32,6 +35,7 @@ _FORGET_SCRIPTS = resp.word_list([b"SCRIPT", b"FLUSH"])
 class _Job:
     computation: Computation
     result: asyncio.Future[Computed]
+    deadline: float
     runs_alone: bool = False
     replies: slice | None = None  # Its place among the replies of its batch.
 
@@ -45,7 +49,8 @@ class Calculator:
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_Job] = deque()
         self._batch: list[_Job] = []  # Empty while the calculator is idle.
-        self._watchdog: asyncio.TimerHandle | None = None
+        self._sent_at = 0.0  # Of the batch.
+        self._watchdog: asyncio.TimerHandle | None = None  # None if the last look has found no work.
         self._replacing: asyncio.Task[None] | None = None
         self._process: CalculatorProcess | None = None  # None while it is being replaced.
         # What the present process has been told:
@@ -72,18 +77,30 @@ class Calculator:
         """End the server for good."""
         if self._replacing is not None:
             self._replacing.cancel()
+        if self._watchdog is not None:
+            self._watchdog.cancel()
         self._end_process()
 
     async def compute(self, computation: Computation, deadline: float) -> Computed:
         """Return a computation's result. Raises RefusalError if it has none, and NotDoneError at the deadline."""
-        job = _Job(computation, self._loop.create_future())
+        job = _Job(computation, self._loop.create_future(), deadline)
         self._waiting.append(job)
         self._send_batch()
-        timer = self._loop.call_at(deadline, _fail, job, None)
-        try:
-            return await job.result
-        finally:
-            timer.cancel()
+        if self._watchdog is None:
+            self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times)
+        return await job.result
+
+    def _look_at_times(self) -> None:
+        """Replace a calculator that takes too long, and end the computations whose deadline is before the next look."""
+        now = time.monotonic()
+        if self._batch and now - self._sent_at > limits.SCRIPT_SECONDS:
+            self._replace(f"it has run for more than {limits.SCRIPT_SECONDS} s")
+        jobs = [job for job in (*self._batch, *self._waiting) if not job.result.done()]
+        for job in jobs:
+            if job.deadline < now + _LOOK_SECONDS:
+                _fail(job, NotDoneError("the port's calculator has not come to the command in time"))
+        has_work = self._batch or jobs
+        self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times) if has_work else None
 
     def _send_batch(self) -> None:
         """Send the first computations that wait, if the calculator is idle."""
@@ -105,8 +122,7 @@ class Calculator:
                 break
         if self._batch:
             self._process.ask(b"".join(commands), len(commands), SECTION_COUNT * len(self._batch))
-            reason = f"it has run for more than {limits.SCRIPT_SECONDS} s"
-            self._watchdog = self._loop.call_later(limits.SCRIPT_SECONDS, self._replace, reason)
+            self._sent_at = time.monotonic()
 
     def _preface_for(self, computation: Computation) -> list[bytes]:
         """Return the commands that prepare the server for a computation."""
@@ -126,8 +142,6 @@ class Calculator:
 
     def _take_answer(self, replies: list[bytes], sections: list[Section]) -> None:
         """Give each computation of the batch its result, and send the next batch."""
-        assert self._watchdog is not None
-        self._watchdog.cancel()
         for number, job in enumerate(self._batch):
             assert job.replies is not None
             loading, running = sections[SECTION_COUNT * number : SECTION_COUNT * (number + 1)]
@@ -172,14 +186,12 @@ class Calculator:
                 await asyncio.sleep(_RESTART_SECONDS)
 
     def _end_process(self) -> None:
-        if self._watchdog is not None:
-            self._watchdog.cancel()
         if self._process is not None:
             self._process.close()
             self._process = None
 
 
-def _fail(job: _Job, error: RefusalError | None) -> None:
-    """End a job with this refusal, or with None as not done in time."""
+def _fail(job: _Job, error: RefusalError | NotDoneError) -> None:
+    """End a job with this error, unless it has ended."""
     if not job.result.done():
-        job.result.set_exception(error or NotDoneError("the port's calculator has not come to the command in time"))
+        job.result.set_exception(error)

@@ -14,6 +14,7 @@ from redpaxos.port.calculator.process import MARK_CHANNEL, SCRIPT_USER, Section
 from redpaxos.port.commands import SCRIPT_COMMANDS
 from redpaxos.port.contents import HASH, SET, STRING, ZSET, Contents, from_value, to_value
 from redpaxos.port.refusals import RefusalError, shown
+from redpaxos.transport.redis.fallbacks import make_parser
 
 SECTION_COUNT = 2
 """The events of the loading, and then those of the commands."""
@@ -47,7 +48,7 @@ _LONGEST_GRACE_MILLISECONDS = 1000
 _SCANS = (b"HSCAN", b"SSCAN", b"ZSCAN")
 _WHOLE = [b"COUNT", b"%d" % (100 * limits.ELEMENT_COUNT)]
 """Makes a scan end in one call. A cursor would mean nothing to the next computation."""
-_WILDCARD = re.compile(rb"[*?\[\]\\]")
+_BEFORE_WILDCARD = re.compile(rb"(?=[*?\[\]\\])")
 _CONTROL_BLANK = re.compile(rb"[\t-\r]")
 _SPACE = b"[^\x01-\x1f!-\x7f\x80-\xff]"
 """An ACL's pattern has no blanks. This matches a space, and the zero byte, which no key has."""
@@ -169,7 +170,7 @@ class Computation:
         if not changed.issubset(self._keys):
             raise IrregularError("a script has changed a key that it has not declared")
         timed = {key for channel, key in events if channel == _TIME_SET}
-        words = resp.words_in(read_back)
+        words = _words_in(read_back)
         writes = []
         end = 0
         for name in self._keys:
@@ -182,6 +183,14 @@ class Computation:
         return writes
 
 
+def _words_in(reply: bytes) -> list[bytes]:
+    """Return the words of a whole reply that is a flat list of them, which RESP2 and RESP3 write alike."""
+    parser = make_parser()
+    parser.feed(reply, 0, len(reply))
+    words: list[bytes] = parser.gets()
+    return words
+
+
 def _load_command(name: bytes, value: bytes) -> bytes:
     kind, words = from_value(value)
     # ZADD takes a score before its member.
@@ -192,7 +201,7 @@ def _rule_for(key: bytes) -> bytes:
     """Return the rule of an ACL that allows this key, and no other."""
     if _CONTROL_BLANK.search(key):
         raise RefusalError(f"a script's key has no tab and no line end, found {shown(key)}")
-    return b"~" + _WILDCARD.sub(rb"\\\g<0>", key).replace(b" ", _SPACE)
+    return b"~" + b"\\".join(_BEFORE_WILDCARD.split(key)).replace(b" ", _SPACE)
 
 
 def _seconds(milliseconds: int, *, is_set: bool) -> float | None:

@@ -19,6 +19,7 @@ from typing import TypeAlias
 from redpaxos.errors import NotDoneError
 from redpaxos.port import limits, resp
 from redpaxos.port.commands import IN_SCRIPTS, SCRIPT_COMMANDS
+from redpaxos.transport.redis.fallbacks import make_parser
 
 Section: TypeAlias = list[tuple[bytes, bytes]]
 """What was published between two marks, as pairs of a channel and a message."""
@@ -72,7 +73,7 @@ class CalculatorProcess:
         self._commands = socket.socket(socket.AF_UNIX)
         self._events = socket.socket(socket.AF_UNIX)
         self._reply_splitter = resp.ReplySplitter()
-        self._event_splitter = resp.ReplySplitter()
+        self._event_parser = make_parser()
         # Of the request that is under way:
         self._unsent = b""
         self._replies: list[bytes] = []
@@ -207,8 +208,9 @@ class CalculatorProcess:
         self._replies += self._reply_splitter.feed(self._receive(self._commands))
 
     def _read_events(self) -> None:
-        for event in self._event_splitter.feed(self._receive(self._events)):
-            *_, channel, message = resp.words_in(event)
+        data = self._receive(self._events)
+        self._event_parser.feed(data, 0, len(data))
+        for *_, channel, message in iter(self._event_parser.gets, False):
             if channel == MARK_CHANNEL:
                 self._sections.append([])
             else:

@@ -38,7 +38,7 @@ class Asker(Struct, frozen=True):
         if self.gone.done():
             # The client may have sent the command again, on another connection.
             raise NotDoneError("the connection has closed")
-        seconds = round(self.deadline - time.monotonic(), 2)  # Rounded, because errors name it.
+        seconds = int(100 * (self.deadline - time.monotonic())) / 100  # In hundredths, because errors name it.
         if seconds <= least:
             raise NotDoneError(f"not done within {limits.ANSWER_SECONDS} s: the cluster is slow, or the key is busy")
         return seconds
