@@ -23,7 +23,7 @@ RUN --mount=type=secret,id=pip.conf \
         awk '/^-----BEGIN/ { found = 1 } { print >> (found ? ENVIRON["PIP_CERT"] : ENVIRON["PIP_CONFIG_FILE"]) }' /run/secrets/pip.conf; \
     fi \
     && /opt/redpaxos/bin/pip wheel --quiet --no-deps --wheel-dir /wheel . \
-    && /opt/redpaxos/bin/pip install --quiet "$(echo /wheel/*.whl)[fast,server]" \
+    && /opt/redpaxos/bin/pip install --quiet "$(echo /wheel/*.whl)[fast,port,server]" \
     && /opt/redpaxos/bin/pip uninstall --quiet --yes pip setuptools
 
 FROM python:3.11-slim-bookworm

@@ -77,7 +77,7 @@ class ClientThread:
         self.engine.connection.cluster_id = cluster_id
         self.engine.reads.patience_seconds = self._timeout
         self.locks = ClientLocks(self.engine.loop)
-        self._transport = transport
+        self.transport = transport
         self._process = os.getpid()
 
         self.must_be_closed = True  # Whether a program that drops the client without closing it is warned.
@@ -311,7 +311,7 @@ class ClientThread:
         self.run_pass()
         self.run_pass()  # For what the first pass has posted, such as the callbacks of lost locks.
         _open.discard(self)  # The end of the process need not wait for this client.
-        self._transport.close()
+        self.transport.close()
         self._ended.finish()
         self._refuse_posted()
 

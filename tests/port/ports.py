@@ -18,6 +18,7 @@ from redis.retry import Retry
 from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.port.passwords import make_hash
 from redpaxos.port.resp import ReplySplitter, word_list
+from redpaxos.port.serving.loops import run_on_new_loop
 from redpaxos.port.serving.options import PortOptions
 from redpaxos.port.serving.server import Port
 from tests.servers import find_server
@@ -119,7 +120,7 @@ class ThreadPort(_Reachable):
         super().__init__()
         self.port = Port(PortOptions(**{"listen": "127.0.0.1:0", "calculator": find_server()} | options))
         self._up = Future()
-        self._thread = threading.Thread(target=lambda: asyncio.run(self._run(connect)), daemon=True)
+        self._thread = threading.Thread(target=lambda: run_on_new_loop(self._run(connect)), daemon=True)
         self._thread.start()
         self._note_addresses(*self._up.result(DEADLINE_SECONDS))
         self.counts = self.port.parts.counts

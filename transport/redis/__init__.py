@@ -3,6 +3,7 @@
 The transports
     polled         over all servers, on the thread that polls it
     threaded       the same with a thread of its own
+    on_loop        lets an event loop of asyncio take the place of that thread
     fake           over fakeredis, which has no sockets
     subscriptions  a transport's subscriptions, and delivery to them
 

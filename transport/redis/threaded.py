@@ -7,7 +7,8 @@ the guest does all its work that is due, without blocking.
 """
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 from redpaxos.transport.base import Guest, ServerTransport
 from redpaxos.transport.redis.address import Address
@@ -39,6 +40,9 @@ class ThreadedTransport(PolledTransport):
     def __init__(self, addresses: Sequence[Address], wait_seconds: float = 0.0) -> None:
         super().__init__(addresses)
         self._guest: Guest | None = None  # Work that runs on this transport's thread, between two polls.
+        self._wake_guest: Callable[[], None] = self.end_poll
+        self._is_lent = False
+        self._handover = threading.Barrier(2)  # This thread and a borrower meet here when a loan begins, and ends.
         self._thread = make_thread(f"transport {addresses[0].name}", self._run)
         self._thread.start()
         try:
@@ -57,7 +61,29 @@ class ThreadedTransport(PolledTransport):
         if self._guest is not None:
             return None
         self._guest = guest
-        return self._thread, self._end_poll
+        return self._thread, lambda: self._wake_guest()  # noqa: PLW0108 - a loan replaces the function.
+
+    def run_guest(self) -> float:
+        """Run a pass of the guest, if there is one. Return how long the next poll may wait."""
+        return _POLL_SECONDS if self._guest is None else min(self._guest.run_pass(), _POLL_SECONDS)
+
+    @contextmanager
+    def lent(self, wake_guest: Callable[[], None]) -> Iterator[None]:
+        """Let the thread rest within this block, in which the caller polls, and runs the guest; see on_loop.py.
+
+        The guest asks for a pass by `wake_guest`. The transport has to stay open until the block has ended.
+        """
+        self._refuse_when_closed()
+        self._is_lent = True
+        self.end_poll()
+        self._handover.wait()
+        self._wake_guest = wake_guest
+        try:
+            yield
+        finally:
+            self._wake_guest = self.end_poll
+            self._is_lent = False
+            self._handover.wait()
 
     def close(self) -> None:
         """End all threads and connections; see the port."""
@@ -71,11 +97,10 @@ class ThreadedTransport(PolledTransport):
         """Be the transport's thread: poll and run the guest's passes until close(), and then free the connections."""
         try:
             while not self._subscriptions.is_stopped:
-                wait_seconds = _POLL_SECONDS
-                if self._guest is not None:
-                    next_pass_seconds = self._guest.run_pass()
-                    wait_seconds = min(next_pass_seconds, _POLL_SECONDS)
-                self.poll(wait_seconds)
+                if self._is_lent:
+                    self._handover.wait()
+                    self._handover.wait()  # Returns when the loan has ended.
+                self.poll(self.run_guest())
         finally:
             if self._guest is not None:
                 self._guest.end()

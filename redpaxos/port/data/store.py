@@ -1,10 +1,11 @@
 """The cluster's key-value store, for the port's event loop.
 
-The client's own thread does the work, and wakes the loop when a reply is done. No caller blocks, so a thousand commands
-may wait at once.
+No caller blocks, so a thousand commands may wait at once. Over Redis the client runs on the same loop, and over any
+other transport on a thread of its own.
 """
 
 import asyncio
+import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
@@ -42,6 +43,7 @@ class LoopStore:
         self._thread = self._session.thread
         self._engine = self._thread.engine
         self._loop = asyncio.get_running_loop()
+        self._loop_thread_id = threading.get_ident()
 
     async def require_release(self, asker: Asker) -> None:
         """Return once the cluster has all that the port needs. Raises RejectedError if it runs as an older release."""
@@ -126,8 +128,15 @@ class LoopStore:
     def _future_of(self, reply: Reply[T]) -> asyncio.Future[T]:
         """Return a future that gets the outcome of a reply which has not been handed to the client's thread yet."""
         future: asyncio.Future[T] = self._loop.create_future()
-        reply.wakers[partial(self._loop.call_soon_threadsafe, _settle, future, reply)] = None
+        reply.wakers[partial(self._pass_on, reply, future)] = None
         return future
+
+    def _pass_on(self, reply: Reply[T], future: asyncio.Future[T]) -> None:
+        """Give a future the outcome of a reply, from any thread."""
+        if threading.get_ident() == self._loop_thread_id:
+            _settle(future, reply)
+        else:
+            self._loop.call_soon_threadsafe(_settle, future, reply)
 
     def _withdraw(self, pending: PendingOperation, _gone: object) -> None:
         self._thread.post(lambda: self._engine.sessions.use(self._session.ttl).withdraw(pending))

@@ -1,6 +1,7 @@
 """Listen, and take each connection's commands in order.
 
 server         starts the port's parts, accepts connections, and ends in order
+loops          chooses the event loop
 options        how a port is set up
 files          reads the users and the certificate, and again when they change
 monitoring     the probes and the metrics, over HTTP

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Any
 
-from redpaxos.client import Client
+from redpaxos.client import Client, thread_of
 from redpaxos.errors import RedpaxosError
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.port import limits
@@ -20,6 +20,7 @@ from redpaxos.port.serving.files import ChangingFiles, read_certificate
 from redpaxos.port.serving.options import PortOptions, address_of, listen_on
 from redpaxos.port.serving.shared import PortParts
 from redpaxos.port.users import User, read_users
+from redpaxos.transport.redis.on_loop import polled_by_loop
 
 _log = logging.getLogger("redpaxos.port")
 
@@ -73,6 +74,7 @@ class Port:
             http = held.enter_context(listen_on("--http", options.http)) if options.http else None
             client = await asyncio.to_thread(connect)
             held.push_async_callback(asyncio.to_thread, client.close)
+            held.enter_context(polled_by_loop(thread_of(client).transport))
             self.parts = PortParts(client, options.calculator, self._users.value if self._users else {})
             held.callback(self.parts.logins.close)
             held.callback(self.parts.calculator.close)

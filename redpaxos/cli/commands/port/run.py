@@ -76,9 +76,8 @@ def run(
     A lock library of any language only changes its URL. The port keeps no state, so any number may run. It prints one
     line when it is up. Before it stops, it answers the commands that have begun.
     """
-    import asyncio
-
     from redpaxos.cli.logs import FoldingHandler, JsonLines
+    from redpaxos.port.serving.loops import run_on_new_loop
     from redpaxos.port.serving.options import PortOptions
     from redpaxos.port.serving.server import Port
 
@@ -88,7 +87,7 @@ def run(
     context.call_on_close(handler.end_bursts)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     _allow_files()
-    asyncio.run(_serve(port, cluster, as_json=as_json or log_format == "json"))
+    run_on_new_loop(_serve(port, cluster, as_json=as_json or log_format == "json"))
     _log.info("the port has stopped", extra={"event": "stopped"})
 
 
@@ -120,7 +119,6 @@ def _announce(cluster: str, listen: str, http: str, *, as_json: bool) -> None:
         click.echo(f"port {listen} of cluster {cluster} is up")
     gc.freeze()  # The collector skips all objects that exist by now.
     gc.set_threshold(20_000)
-    sys.setswitchinterval(0.001)  # By default the client's thread would wait 5 ms for a busy event loop.
 
 
 def _find_calculator(given: str) -> str:

@@ -1,0 +1,92 @@
+"""Let an event loop of asyncio poll a transport, in place of the transport's own thread.
+
+A client that is the transport's *guest* then runs on the loop too, so a call and its answer wake no other thread. No
+code on that loop may wait for the client by blocking.
+"""
+
+import asyncio
+import math
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+
+from redpaxos.transport.base import Transport
+from redpaxos.transport.redis.fallbacks import WRITABLE
+from redpaxos.transport.redis.threaded import ThreadedTransport
+
+
+@contextmanager
+def polled_by_loop(transport: Transport) -> Iterator[None]:
+    """Let the running loop poll the transport within this block. Any other kind than Redis's goes on as before."""
+    if not isinstance(transport, ThreadedTransport):
+        yield
+        return
+    with closing(_LoopPoller(transport)) as poller, transport.lent(poller.wake_guest):
+        poller.poll()
+        yield
+
+
+class _LoopPoller:
+    """Does on the loop what the transport's thread does: it polls, and runs the guest's passes."""
+
+    def __init__(self, transport: ThreadedTransport) -> None:
+        self._transport = transport
+        self._loop = asyncio.get_running_loop()
+        self._thread_id = threading.get_ident()
+        self._files: Mapping[int, int] = {}  # Those that the loop watches.
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_due_at = math.inf
+        self._is_in_pass = False
+
+    def poll(self) -> None:
+        """Deliver what has arrived, and run a pass."""
+        self._transport.poll(0.0)
+        # At once, because the poll may have closed a socket, whose number the loop's next connection would get.
+        self._watch(self._transport.files)
+        self._run_pass()
+
+    def wake_guest(self) -> None:
+        """Run a pass now if that is possible, and otherwise soon. Any thread may call this."""
+        if threading.get_ident() == self._thread_id and not self._is_in_pass:
+            self._run_pass()
+        else:
+            self._transport.end_poll()
+
+    def close(self) -> None:
+        """Leave nothing of the transport in the loop."""
+        self._watch({})
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _run_pass(self) -> None:
+        self._is_in_pass = True
+        try:
+            wait_seconds = self._transport.run_guest()
+        finally:
+            self._is_in_pass = False
+        now = time.monotonic()
+        due = min(now + wait_seconds, self._transport.poll_due_at)
+        # A timer that comes too early only costs a poll, which is less than to replace it in every pass.
+        if due < self._timer_due_at:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = self._loop.call_later(due - now, self._poll_in_time)
+            self._timer_due_at = due
+
+    def _poll_in_time(self) -> None:
+        self._timer_due_at = math.inf
+        self.poll()
+
+    def _watch(self, files: Mapping[int, int]) -> None:
+        """Have the loop poll when one of these files is ready, and no longer for the former ones."""
+        if files is self._files:
+            return
+        for descriptor in self._files:
+            self._loop.remove_reader(descriptor)
+            self._loop.remove_writer(descriptor)
+        self._files = files
+        for descriptor, events in files.items():
+            self._loop.add_reader(descriptor, self.poll)
+            if events & WRITABLE:
+                self._loop.add_writer(descriptor, self.poll)
