@@ -5,9 +5,9 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 COMPOSE := docker compose -f docker/compose.yaml
 # These alone have to cover the protocol; tracing would slow the others down. They run in the time that the others leave.
-COVERING := tests/unit $(wildcard tests/properties/test_kv_*.py) tests/properties/test_decree_fast_path.py tests/properties/test_lane.py
+COVERING := tests/unit $(addprefix tests/properties/test_,kv_claims.py kv_together.py decree_fast_path.py lane.py)
 # The other tests wait for servers and nodes half of the time, so there are more of them at once than cores.
-WORKERS ?= 4
+WORKERS ?= 5
 # By default the files with the fewest tests would come last, and those take longest.
 BY_FILE := -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 # Bytecode spares each of the hundreds of processes that the tests start a third of a second.
@@ -24,7 +24,7 @@ demo: $(VENV)/.ready-user ## See three nodes agree, lose one, and go on
 	@$(BIN)/redpaxos demo
 
 # `make test TESTS=tests/unit` runs a part with its slow tests, and without the coverage that is asked of the whole.
-test: $(VENV)/.ready-dev ## Before each commit, about 5 minutes: the tests, but for the slow ones; TESTS=tests/unit runs a part
+test: $(VENV)/.ready-dev ## Before each commit, under 5 minutes: the tests, but for the slow ones; TESTS=tests/unit runs a part
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
@@ -33,10 +33,10 @@ else
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
 
-slow: $(VENV)/.ready-dev ## The slow tests, 7 minutes: longer searches, an upgrade, planted mistakes, and the manual's programs
+slow: $(VENV)/.ready-dev ## The slow tests, 9 minutes: longer searches, the package, an upgrade, planted mistakes, and the manual's programs
 	@$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'slow and not prove'
 
-check: lint test slow oldest site ## Before you submit, 10 minutes more: also the slow tests, the linter, the types and the documentation
+check: lint test slow oldest site ## Before you submit, 12 minutes more: also the slow tests, the linter, the types and the documentation
 
 lint: $(VENV)/.ready-dev
 	@$(BIN)/ruff format --check --quiet . || { echo "Not formatted: run $(BIN)/ruff format ."; exit 1; }

@@ -167,6 +167,7 @@ def await_line(process: subprocess.Popen[bytes], pattern: str) -> None:
     raise AssertionError(f"{pattern!r} was not printed, but {''.join(lines)}")
 
 
+@pytest.mark.slow
 def test_nothing_of_the_application_is_overwritten(environment: Environment) -> None:
     """The first test waits while the wheel is built and installed."""
     assert {name: (environment.packages / name).read_text() for name in APPLICATION} == APPLICATION
@@ -175,12 +176,14 @@ def test_nothing_of_the_application_is_overwritten(environment: Environment) -> 
 
 
 @pytest.mark.parametrize("program", IMPORTS.values(), ids=IMPORTS)
+@pytest.mark.slow
 def test_the_application_imports_its_own_modules_and_redpaxos_in_any_order(
     environment: Environment, program: str
 ) -> None:
     assert environment.run("python", "-c", program + SHOWN) == "the actors of a play, lorries, south of Corfu\n"
 
 
+@pytest.mark.slow
 def test_a_node_a_published_proposal_a_client_and_a_scheduler_run_beside_the_application(
     environment: Environment, redis_server: RedisServer
 ) -> None:

@@ -61,6 +61,7 @@ def data_in(file):
     return [line for line in file.read_text().splitlines()[1:-2] if "ttl_milliseconds" not in line]
 
 
+@pytest.mark.slow
 def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, tmp_path):
     """Starts two clusters, and waits in vain for a quorum."""
     nodes, client, run = start("first", ("n1", "n2", "n3"))

@@ -35,6 +35,7 @@ def _server_of_the_tests(tmp_path_factory: pytest.TempPathFactory, monkeypatch: 
 
 
 @pytest.mark.parametrize("options", [(), ("--in-process",)], ids=["processes", "in one process"])
+@pytest.mark.slow
 def test_the_demo_runs_to_its_end_and_leaves_no_files(options: Sequence[str], tmp_path: Path) -> None:
     """It also ignores modules in the current directory. It starts six processes, and one of them twice."""
     project, temporary = tmp_path / "p", tmp_path / "t"
@@ -69,6 +70,7 @@ def test_a_demo_whose_pipe_is_closed_ends(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_a_demo_whose_terminal_is_closed_leaves_no_files(tmp_path: Path) -> None:
     """Six processes start."""
     command = [sys.executable, "-m", "redpaxos", "demo", "--keep"]

@@ -37,6 +37,7 @@ def secret_file(redis_server: RedisServer, tmp_path_factory: pytest.TempPathFact
 
 
 @pytest.mark.parametrize("given", ["option", "configuration file", "variable", "pipe"])
+@pytest.mark.slow
 def test_a_command_reaches_the_cluster_from_any_directory_however_the_secret_was_given(
     given: str, redpaxos: Redpaxos, redis_server: RedisServer, secret_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

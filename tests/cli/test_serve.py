@@ -190,6 +190,7 @@ def stored_value():
         return client.kv.get("key").value
 
 
+@pytest.mark.slow
 def test_one_worker_of_gunicorn_runs_the_node_and_another_takes_over(run):
     Path("shop.py").write_text(SHOP)
     address, revisions = f"127.0.0.1:{free_port()}", []

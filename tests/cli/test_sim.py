@@ -17,6 +17,7 @@ def credulous_learners():
         yield
 
 
+@pytest.mark.slow
 def test_a_run_of_many_seeds_prints_the_faults_and_violations(redpaxos: Redpaxos) -> None:
     result = redpaxos("sim", "run", "--seed", "3", "--runs", "5")
     assert result.exit_code == 0, result.output
@@ -56,6 +57,7 @@ def test_a_violation_is_printed_with_its_seed_and_is_exit_code_3(redpaxos: Redpa
 
 
 @pytest.mark.usefixtures("credulous_learners")
+@pytest.mark.slow
 def test_a_failing_seed_shrinks_to_a_ladder_that_can_be_replayed(redpaxos: Redpaxos, tmp_path: Path) -> None:
     plan, page = str(tmp_path / "plan.json"), tmp_path / "page.html"
     result = redpaxos("sim", "shrink", "--seed", "2", "--budget", "30", "--save", plan, "--page", str(page))

@@ -283,6 +283,7 @@ def test_output_to_a_full_disk_is_one_line_and_exit_code_74() -> None:
     ids=["failure", "answer"],
 )
 @pytest.mark.parametrize("closed", [">&-", "<&- >&- 2>&-"])
+@pytest.mark.slow
 def test_a_closed_standard_stream_does_not_change_the_exit_code(command: str, code: int, closed: str) -> None:
     ran = subprocess.run(
         ["sh", "-c", f'"$0" -m redpaxos {command} {closed}', sys.executable], capture_output=True, check=False

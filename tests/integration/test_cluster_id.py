@@ -37,6 +37,7 @@ def despite_silence(call):
     return None
 
 
+@pytest.mark.slow
 def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(redis_server, tmp_path, cluster):
     """Starts a cluster three times, and waits for calls to run out."""
     with Cluster(redis_server, tmp_path / "one", ("n1",), cluster.name) as nodes:

@@ -66,6 +66,7 @@ def members_of(node):
 
 
 @pytest.mark.parametrize("start", ["memory", "fakeredis"], indirect=True)
+@pytest.mark.slow
 def test_nodes_go_on_when_a_waiting_node_is_admitted_and_another_replaces_a_member(start):
     first, second, third = map(start, MEMBERS)
     with first.connect() as client:

@@ -60,6 +60,7 @@ def client(redis_server):
         pytest.param("django", "gunicorn.conf.py", "shop", id="Django unloaded", marks=pytest.mark.prove),
     ],
 )
+@pytest.mark.slow
 def test_one_worker_of_several_leads(client, redis_server, tmp_path, *, framework, file, arguments):
     """The killed worker keeps its lock for the ttl, which is shorter here."""
     (recipe,) = [block.text for block in blocks("docs/locks.md") if f"from {framework}" in block.text]

@@ -68,6 +68,7 @@ def cluster(redis_server, tmp_path_factory):
         yield cluster
 
 
+@pytest.mark.slow
 def test_a_rollout_with_another_secret_stops_at_its_first_node_and_the_others_can_still_restart(cluster, tmp_path):
     """A node without a leader listens for two seconds before it is ready."""
     (tmp_path / "secret").write_text("other")

@@ -59,6 +59,7 @@ def failing_syncs(tmp_path_factory: pytest.TempPathFactory) -> list[Position]:
 
 
 @pytest.mark.parametrize("number", [1, 5, 9])
+@pytest.mark.slow
 def test_a_directory_that_cannot_be_synced_stops_the_node(
     tmp_path: Path, failing_syncs: list[Position], number: int
 ) -> None:
@@ -75,6 +76,7 @@ def test_a_directory_that_cannot_be_synced_stops_the_node(
         {"said": "chosen", "group": "log", "slot": 1, "revision": 2, "id": "v1", "value": "other", "ballot": [1, "n1"]},
     ],
 )
+@pytest.mark.slow
 def test_what_a_node_claims_and_its_stores_do_not_know_is_found(tmp_path: Path, claim: dict[str, object]) -> None:
     said: list[dict[str, object]] = []
     tell_of_life(tmp_path / "n1", "journal", said.append)

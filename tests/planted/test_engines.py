@@ -69,6 +69,7 @@ def test_the_table_has_every_mistake_of_the_catalogue():
         pytest.param("promises", "an acceptor accepts below its promise", 1000, (12, 40), marks=pytest.mark.prove),
     ],
 )
+@pytest.mark.slow
 def test_a_failing_run_shrinks_to_a_handful_of_messages_and_still_fails(
     invariant: str, mistake: str, run_count: int, most: tuple[int, int]
 ) -> None:

@@ -19,6 +19,7 @@ def test_a_recipe_keeps_its_invariants_while_its_users_are_in_trouble(recipe):
 
 
 @pytest.mark.parametrize("recipe", ["queue", "counter"])
+@pytest.mark.slow
 def test_a_recipe_keeps_its_invariants_before_the_turn(recipe):
     for seed in range(2):
         result = RecipeSimulation(plain_plan(seed, CLAIM_RELEASE - 1), recipe).run()

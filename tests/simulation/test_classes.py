@@ -10,6 +10,7 @@ from redpaxos.simulation import Simulate
 from tests.simulation.classes.running import SITUATIONS, run
 
 
+@pytest.mark.slow
 def test_what_callers_were_told_stays_true_and_a_seed_gives_the_same_run():
     """Runs a whole cluster twice."""
     first = run(0)

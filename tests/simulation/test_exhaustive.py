@@ -125,6 +125,7 @@ ROWS = [
 
 
 @pytest.mark.parametrize(("mistake", "case", "check", "event_count"), ROWS)
+@pytest.mark.slow
 def test_a_planted_mistake_has_a_shortest_counterexample(
     mistake: str, case: Case, check: str, event_count: int
 ) -> None:
@@ -190,6 +191,7 @@ SMALL = [
         pytest.param(SMALL[4], id="an old copy"),
     ],
 )
+@pytest.mark.slow
 def test_the_search_finds_as_many_facts_as_one_without_reductions(case: Case) -> None:
     """The facts are what the checks use: the values that actors voted for, proposed and learned."""
     plain, reduced = _facts_of_every_schedule(case), search(case, states=1_000_000)

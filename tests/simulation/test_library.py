@@ -14,6 +14,7 @@ def test_answers_under_every_fault_are_linearizable(first: int) -> None:
     assert [result.report() for seed in range(first, first + 4) if (result := run(seed)).violation is not None] == []
 
 
+@pytest.mark.slow
 def test_a_run_is_a_function_of_its_seed() -> None:
     assert run(7).trace.notes == run(7).trace.notes
 
@@ -41,6 +42,7 @@ def test_a_session_read_that_misses_an_own_write_is_found(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("simulate", [run, run_plan], ids=["on virtual threads", "as the simulator's own"])
+@pytest.mark.slow
 def test_an_exception_that_a_client_would_only_log_fails_the_run(simulate, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LeaderFinder, "_hear", lambda *_: 1 / 0)
     violation = simulate(7).violation

@@ -17,6 +17,7 @@ SOME_OR_ALL = [9, pytest.param(1, marks=pytest.mark.prove)]
 
 
 @pytest.mark.parametrize("step", SOME_OR_ALL)
+@pytest.mark.slow
 def test_the_graphs_of_three_nodes_over_two_servers(step):
     assert faults_under(3, list(all_graphs(3))[::step], server_count=2) == []
 

@@ -57,6 +57,7 @@ class Fickle(Sum):
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.slow
 def test_replicas_that_start_differently_are_found_and_the_run_is_drawn(tmp_path: Path) -> None:
     simulate = Simulate(tmp_path)
     simulate.shrink_count = 10

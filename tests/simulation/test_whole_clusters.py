@@ -80,6 +80,7 @@ def test_the_same_seed_gives_the_same_trace_whatever_the_hash_seed() -> None:
     assert len(prints) == 1
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_again_in_one_process() -> None:
     def fingerprint(seed: int) -> str:
         return hashlib.sha256("\n".join(run(seed).trace.lines()).encode()).hexdigest()
