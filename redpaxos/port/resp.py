@@ -201,6 +201,19 @@ class ReplySplitter:
         return replies
 
 
+def words_in(reply: bytes) -> list[bytes]:
+    """Return the words of a whole reply that is a flat list of them."""
+    words = []
+    position = reply.index(_END) + len(_END)
+    while position < len(reply):
+        line_end = reply.index(_END, position)
+        start = line_end + len(_END)
+        end = start + int(reply[position + 1 : line_end])
+        words.append(reply[start:end])
+        position = end + len(_END)
+    return words
+
+
 def integer_in(word: bytes) -> int:
     """Return the number in a word. Raises RefusalError with the words of Redis if it has none."""
     if not _INTEGER.fullmatch(word) or not -(2**63) <= int(word) < 2**63:

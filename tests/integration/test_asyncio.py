@@ -179,7 +179,7 @@ def test_a_timeout_ends_a_block_though_its_lock_cannot_be_released(redpaxos_clus
     async def work(client: redpaxos.asyncio.Client) -> None:
         async with asyncio.timeout(0.5), client.lock("job"):
             # From now on the cluster cannot be reached.
-            thread_of(redpaxos_cluster)._transport.close()  # noqa: SLF001 - the client must not notice.
+            thread_of(redpaxos_cluster).transport.close()  # The client must not notice.
             await asyncio.sleep(60)
 
     async def body(client: redpaxos.asyncio.Client) -> None:
@@ -207,7 +207,7 @@ def test_a_task_whose_loop_was_closed_leaves_the_queue_for_a_lock(redpaxos_clust
 def test_the_event_loop_runs_while_the_server_accepts_no_data(
     redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    transport = thread_of(redpaxos_cluster)._transport  # noqa: SLF001 - the test slows it down.
+    transport = thread_of(redpaxos_cluster).transport
     publish, begun, accepts = transport.publish, threading.Event(), threading.Event()
 
     def slowly(channel: str, payload: bytes) -> None:

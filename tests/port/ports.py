@@ -9,6 +9,7 @@ import sys
 import threading
 from concurrent.futures import Future
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import redis
@@ -120,7 +121,8 @@ class ThreadPort(_Reachable):
         super().__init__()
         self.port = Port(PortOptions(**{"listen": "127.0.0.1:0", "calculator": find_server()} | options))
         self._up = Future()
-        self._thread = threading.Thread(target=lambda: run_on_new_loop(self._run(connect)), daemon=True)
+        run = partial(run_on_new_loop, self._run(connect), has_tls=bool(options.get("tls_cert_file")))
+        self._thread = threading.Thread(target=run, daemon=True)
         self._thread.start()
         self._note_addresses(*self._up.result(DEADLINE_SECONDS))
         self.counts = self.port.parts.counts

@@ -1,14 +1,22 @@
 """Scripts, and the calculator that runs them."""
 
+import asyncio
 import hashlib
 import os
 import signal
 import sys
+import threading
+import time
 
 import pytest
 import redis
 
+from redpaxos.port import limits
+from redpaxos.port.calculator.batches import Calculator
+from redpaxos.port.calculator.computation import Computation, Instruction
 from redpaxos.port.commands import ARITIES, KEY_FINDERS
+from redpaxos.port.counts import PortCounts
+from tests.servers import find_server
 
 pytestmark = pytest.mark.server
 
@@ -138,3 +146,28 @@ def test_multi_cannot_multiply_a_large_script_by_its_sha(port):
     for _ in range(10):
         client("EVALSHA", sha, 0)
     assert client("EXEC").startswith(b"-ERR the scripts of one MULTI have at most")
+
+
+def test_a_pause_of_the_port_does_not_count_against_a_script():
+    """The port stands still for longer than a script may run, in a turn in which it is about to look at the time."""
+
+    async def main():
+        loop, counts = asyncio.get_running_loop(), PortCounts()
+        calculator = Calculator(find_server(), counts)
+        await calculator.start()
+
+        def compute():
+            computation = Computation([Instruction([b"EVAL", b"return 1", b"0"], [])], {}, protocol=2)
+            return calculator.compute(computation, time.monotonic() + 60)
+
+        try:
+            await compute()
+            second = loop.create_task(compute())
+            loop.call_soon(threading.Event().wait, 2 * limits.SCRIPT_SECONDS)
+            threading.Event().wait(0.05)  # Makes the look due.
+            assert (await second).replies == [b":1\r\n"]
+        finally:
+            calculator.close()
+        assert counts.calculator_restarts == 0
+
+    asyncio.run(main())

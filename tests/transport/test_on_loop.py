@@ -4,19 +4,22 @@ import asyncio
 import threading
 import time
 from contextlib import closing
+from functools import partial
 
 import pytest
 
+from redpaxos.port.serving.loops import run_on_new_loop
 from redpaxos.transport.open import open_transport
+from redpaxos.transport.redis.fallbacks import WRITABLE
 from redpaxos.transport.redis.on_loop import polled_by_loop
 from tests.transport.inbox import Inbox, publish_until_received
 
 pytestmark = pytest.mark.server
 
 
-@pytest.fixture(params=["asyncio", "uvloop"])
+@pytest.fixture(params=[asyncio.run, partial(run_on_new_loop, has_tls=False)], ids=["asyncio", "uvloop if it is there"])
 def run(request):
-    return pytest.importorskip(request.param).run
+    return request.param
 
 
 @pytest.fixture
@@ -95,3 +98,21 @@ def test_the_loop_sends_what_the_socket_has_not_taken_and_connects_again(server,
 
     run(main())
     assert sizes == [6_000_000] * 2
+
+
+def test_the_passes_go_on_when_a_server_dies_for_which_bytes_wait(server, transport, run, caplog):
+    guest = Guest(seconds=0.01)
+    transport.host(guest)
+
+    async def main():
+        with polled_by_loop(transport):
+            server.freeze()
+            transport.publish("x", bytes(15_000_000))
+            await until(lambda: any(events & WRITABLE for events in transport.files.values()))
+            server.kill()
+            await until(lambda: not transport.stats().connected)
+            guest.threads.clear()
+            await until(lambda: len(guest.threads) > 5)
+
+    run(main())
+    assert "asyncio" not in {record.name for record in caplog.records}

@@ -80,7 +80,7 @@ class PlainParser:
     def __init__(self) -> None:
         self._buffer = bytearray()
 
-    def feed(self, chunk: bytearray, start: int, size: int) -> None:
+    def feed(self, chunk: bytes | bytearray, start: int, size: int) -> None:
         """Add received bytes."""
         self._buffer += chunk[start : start + size]
 

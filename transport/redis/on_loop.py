@@ -1,7 +1,7 @@
 """Let an event loop of asyncio poll a transport, in place of the transport's own thread.
 
 A client that is the transport's *guest* then runs on the loop too, so a call and its answer wake no other thread. No
-code on that loop may wait for the client by blocking.
+code on that loop may wait for the client by blocking, or call it from a signal handler.
 """
 
 import asyncio
@@ -9,7 +9,7 @@ import math
 import threading
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
 from redpaxos.transport.base import Transport
 from redpaxos.transport.redis.fallbacks import WRITABLE
@@ -83,7 +83,9 @@ class _LoopPoller:
         if files is self._files:
             return
         for descriptor in self._files:
-            self._loop.remove_reader(descriptor)
+            # asyncio fails on a closed file that also has a writer, and forgets both.
+            with suppress(OSError):
+                self._loop.remove_reader(descriptor)
             self._loop.remove_writer(descriptor)
         self._files = files
         for descriptor, events in files.items():

@@ -87,20 +87,21 @@ class Calculator:
         self._waiting.append(job)
         self._send_batch()
         if self._watchdog is None:
-            self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times)
+            self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, time.monotonic())
         return await job.result
 
-    def _look_at_times(self) -> None:
+    def _look_at_times(self, former_look_at: float) -> None:
         """Replace a calculator that takes too long, and end the computations whose deadline is before the next look."""
         now = time.monotonic()
-        if self._batch and now - self._sent_at > limits.SCRIPT_SECONDS:
+        # By the former look, since which the loop has read its sockets. So a pause of the port stops no script.
+        if self._batch and former_look_at - self._sent_at > limits.SCRIPT_SECONDS:
             self._replace(f"it has run for more than {limits.SCRIPT_SECONDS} s")
         jobs = [job for job in (*self._batch, *self._waiting) if not job.result.done()]
         for job in jobs:
             if job.deadline < now + _LOOK_SECONDS:
                 _fail(job, NotDoneError("the port's calculator has not come to the command in time"))
         has_work = self._batch or jobs
-        self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times) if has_work else None
+        self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, now) if has_work else None
 
     def _send_batch(self) -> None:
         """Send the first computations that wait, if the calculator is idle."""

@@ -14,7 +14,6 @@ from redpaxos.port.calculator.process import MARK_CHANNEL, SCRIPT_USER, Section
 from redpaxos.port.commands import SCRIPT_COMMANDS
 from redpaxos.port.contents import HASH, SET, STRING, ZSET, Contents, from_value, to_value
 from redpaxos.port.refusals import RefusalError, shown
-from redpaxos.transport.redis.fallbacks import make_parser
 
 SECTION_COUNT = 2
 """The events of the loading, and then those of the commands."""
@@ -170,7 +169,7 @@ class Computation:
         if not changed.issubset(self._keys):
             raise IrregularError("a script has changed a key that it has not declared")
         timed = {key for channel, key in events if channel == _TIME_SET}
-        words = _words_in(read_back)
+        words = resp.words_in(read_back)
         writes = []
         end = 0
         for name in self._keys:
@@ -181,14 +180,6 @@ class Computation:
                 value = to_value(Contents(kind, words[start:end])) if kind in _LOADERS else None
                 writes.append(KeyWrite(name, value, _seconds(int(milliseconds), is_set=name in timed)))
         return writes
-
-
-def _words_in(reply: bytes) -> list[bytes]:
-    """Return the words of a whole reply that is a flat list of them, which RESP2 and RESP3 write alike."""
-    parser = make_parser()
-    parser.feed(reply, 0, len(reply))
-    words: list[bytes] = parser.gets()
-    return words
 
 
 def _load_command(name: bytes, value: bytes) -> bytes:

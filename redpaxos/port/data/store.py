@@ -115,7 +115,7 @@ class LoopStore:
         return decode_answer(body)
 
     async def _run(self, work: Callable[..., Work[T]], *arguments: Any) -> T:
-        """Run a coroutine function of the client's engine on the client's thread."""
+        """Run a coroutine function of the client's engine, in the client's next pass."""
         task: Reply[T] = Reply()
         result = self._future_of(task)
         self._thread.start(task, work, *arguments)
@@ -126,7 +126,7 @@ class LoopStore:
             raise
 
     def _future_of(self, reply: Reply[T]) -> asyncio.Future[T]:
-        """Return a future that gets the outcome of a reply which has not been handed to the client's thread yet."""
+        """Return a future that gets the outcome of a reply which has not been handed to the client yet."""
         future: asyncio.Future[T] = self._loop.create_future()
         reply.wakers[partial(self._pass_on, reply, future)] = None
         return future

@@ -51,6 +51,7 @@ class Port:
             self._certificate = ChangingFiles(paths, partial(read_certificate, *paths))
             # asyncio would take 256 KiB for each connection, and has no option for that.
             sslproto.SSLProtocol.max_size = _TLS_BUFFER_BYTES  # type: ignore[misc, unused-ignore]
+        # All connections receive into this one buffer. Each copies its bytes out before the next receives.
         self._chunk = memoryview(bytearray(CHUNK_BYTES))
         self._connections: set[PortConnection] = set()
         self._tasks: set[asyncio.Task[None]] = set()

@@ -87,7 +87,8 @@ def run(
     context.call_on_close(handler.end_bursts)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     _allow_files()
-    run_on_new_loop(_serve(port, cluster, as_json=as_json or log_format == "json"))
+    serving = _serve(port, cluster, as_json=as_json or log_format == "json")
+    run_on_new_loop(serving, has_tls=bool(options["tls_cert_file"]))
     _log.info("the port has stopped", extra={"event": "stopped"})
 
 
