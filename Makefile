@@ -33,10 +33,10 @@ else
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
 
-slow: $(VENV)/.ready-dev ## The slow tests, 9 minutes: longer searches, the package, an upgrade, planted mistakes, and the manual's programs
+slow: $(VENV)/.ready-dev ## The slow tests, 11 minutes: longer searches, the package, an upgrade, planted mistakes, and the manual's programs
 	@$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'slow and not prove'
 
-check: lint test slow oldest site ## Before you submit, 12 minutes more: also the slow tests, the linter, the types and the documentation
+check: lint test slow oldest site ## Before you submit, 14 minutes more: also the slow tests, the linter, the types and the documentation
 
 lint: $(VENV)/.ready-dev
 	@$(BIN)/ruff format --check --quiet . || { echo "Not formatted: run $(BIN)/ruff format ."; exit 1; }

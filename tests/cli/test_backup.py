@@ -162,6 +162,7 @@ def test_keys_end_that_were_written_with_a_ttl(start):
             client.kv.put("a", "1", ttl=ttl)
 
 
+@pytest.mark.slow
 def test_a_backup_goes_through_a_pipe_and_the_restore_names_the_cluster_that_still_answers(start, tmp_path):
     """Starts three clusters."""
     nodes, client, run = start("original")

@@ -425,6 +425,7 @@ def test_another_node_becomes_the_leader(calm_cluster: Redpaxos) -> None:
     assert json.loads(again) == {"cluster": "calm", "leader": transferee}
 
 
+@pytest.mark.slow
 def test_a_node_that_cannot_lead_is_exit_code_4_and_an_invalid_name_is_a_usage_error(cluster: Redpaxos) -> None:
     """The leader waits for three seconds, since a node may be about to start."""
 

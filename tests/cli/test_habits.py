@@ -85,6 +85,7 @@ def elect(server, *arguments):
         output.await_end()
 
 
+@pytest.mark.slow
 def test_one_candidate_leads_after_the_other_and_a_listener_sees_each(cluster, redis_server):
     with elect(redis_server, "-l", "chief") as (_, seen):
         seen.await_text("chief has no leader\n")

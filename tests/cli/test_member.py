@@ -136,6 +136,7 @@ def test_a_removal_leaves_enough_members_that_keep_snapshots(leaving, is_allowed
         require_replicas(first_members(("n1", "n2", "n3", "a4", "a5")), leaving, reports)
 
 
+@pytest.mark.slow
 def test_a_first_start_survives_a_typo_and_a_crash_and_status_says_who_is_missing(redis_server, tmp_path):
     """Five nodes start, one after the other."""
 

@@ -135,6 +135,7 @@ def test_a_node_that_comes_back_without_its_disk_reports_the_reason_once(
     assert emptied.log.read_text().count("--replaces") == 1
 
 
+@pytest.mark.slow
 def test_another_node_takes_the_place_of_one_whose_disk_is_lost(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
@@ -157,6 +158,7 @@ def test_another_node_takes_the_place_of_one_whose_disk_is_lost(
     assert "n3 is not a member any more, another node has replaced it: the members are n1,n2,n4" in again.last_line
 
 
+@pytest.mark.slow
 def test_a_node_that_was_down_for_long_or_lost_its_snapshot_gets_the_state_from_others(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
@@ -194,6 +196,7 @@ def test_a_node_that_was_down_for_long_or_lost_its_snapshot_gets_the_state_from_
         (tmp_path / "n3" / "log.sqlite3-snapshot").unlink()
 
 
+@pytest.mark.slow
 def test_an_additional_member_stays_one_after_a_restart(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer
 ) -> None:

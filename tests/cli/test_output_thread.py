@@ -93,6 +93,7 @@ def test_a_node_whose_log_nobody_reads_starts_and_stops(
 
 @pytest.mark.server
 @pytest.mark.processes
+@pytest.mark.slow
 def test_a_lock_whose_messages_nobody_reads_is_acquired(
     cluster: Redpaxos, redis_server: RedisServer, full_pipe: tuple[int, int]
 ) -> None:

@@ -111,6 +111,7 @@ def test_a_job_during_which_the_quota_is_reached_is_not_done_again(start):
 
 
 @pytest.mark.server
+@pytest.mark.slow
 def test_backups_have_the_quota_and_only_the_keys_that_a_class_has_left_room_for(start, tmp_path):
     """The directory has a snapshot with the class, and the backup is taken without its code."""
     one = start("saved")

@@ -222,24 +222,28 @@ def test_with_preload_the_master_of_gunicorn_runs_the_node_and_the_workers_use_i
         assert processes_that("serves") == [server.pid]
 
 
+@pytest.mark.slow
 def test_a_forked_child_neither_stops_the_node_nor_keeps_its_directory_and_port(run):
     with run(sys.executable, "-c", FORKS) as parent:
         assert parent.wait(60) == -signal.SIGKILL, Path("output").read_text()
         assert stored_value() == b"after"
 
 
+@pytest.mark.slow
 def test_under_gevent_no_thread_goes_on_or_cleans_up_in_a_forked_child(run):
     with run(sys.executable, "-c", GREEN_FORKS) as program:
         assert_ends_well(program, "the child ran: []\nwork ends in parent: True\n")
     assert stored_value() == b"after"
 
 
+@pytest.mark.slow
 def test_clients_work_if_gevent_patches_after_redpaxos_was_used(run):
     # Since 3.12, Python warns of each fork in a process that has threads.
     with run(sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", PATCHES_LATE) as program:
         assert_ends_well(program, "b'child'\n")
 
 
+@pytest.mark.slow
 def test_at_exit_a_node_outlasts_the_exit_handlers_and_the_last_releases(run):
     with run(sys.executable, "-c", HOLDS_AT_EXIT) as program:
         assert_ends_well(program)
@@ -248,6 +252,7 @@ def test_at_exit_a_node_outlasts_the_exit_handlers_and_the_last_releases(run):
         assert not client.lock("forgotten").locked()
 
 
+@pytest.mark.slow
 def test_a_node_outlives_the_main_thread_and_stops_in_order_at_exit(run):
     with run(sys.executable, "-c", OUTLIVES_MAIN) as program:
         assert_ends_well(program)
@@ -258,6 +263,7 @@ def test_a_node_outlives_the_main_thread_and_stops_in_order_at_exit(run):
 @pytest.mark.parametrize(
     "program", [("-m", "redpaxos", "node", "run"), ("-c", "import redpaxos; redpaxos.serve().wait()")]
 )
+@pytest.mark.slow
 def test_closed_standard_streams_become_no_socket_and_no_store(run, program):
     with (
         run("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable, *program) as node,

@@ -107,6 +107,7 @@ def outcome_of(cluster, observer):
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.parametrize(("way", "row"), [(way, row) for way in program.WAYS for row in program.rows_of(way)], ids=str)
+@pytest.mark.slow
 def test_in_a_program_that_ends_forks_or_freezes(outcome_of, observer, way, row):
     outcome = outcome_of(way)
     assert outcome["code"] == 0, outcome["errors"]

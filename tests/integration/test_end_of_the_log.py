@@ -237,6 +237,7 @@ def test_a_lone_survivor_is_read_with_a_warning_even_without_a_time_limit(surviv
 
 @pytest.mark.usefixtures("short_wait_for_quorum")
 @pytest.mark.parametrize("command", ["show", "slots"])
+@pytest.mark.slow
 def test_a_command_prints_a_lone_survivors_log_and_says_so_once(survivor, command):
     shown = survivor.run("log", command)
     assert (shown.exit_code, "early" in shown.stdout, "late" in shown.stdout) == (0, True, False)

@@ -46,6 +46,7 @@ def test_every_acknowledged_put_is_executed_once_while_leaders_are_killed(cluste
         assert item.version == sum(each == key for each, _ in futures)
 
 
+@pytest.mark.slow
 def test_a_watch_sees_every_change_once_and_in_order_while_nodes_are_killed(cluster: Cluster) -> None:
     """There are two elections."""
     with cluster.client() as client, cluster.client() as watcher, ThreadPoolExecutor() as pool:

@@ -59,6 +59,7 @@ def test_a_leader_whose_disk_fails_is_replaced_and_nothing_is_lost(cluster: Clus
         load.require_nothing_lost(cluster)
 
 
+@pytest.mark.slow
 def test_the_leader_continues_if_the_transferee_cannot_lead(cluster: Cluster) -> None:
     """Real nodes start, and a transfer has to time out."""
     with cluster.client() as client:

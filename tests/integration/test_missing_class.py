@@ -40,6 +40,7 @@ def serve(redis_server, tmp_path):
     return serve
 
 
+@pytest.mark.slow
 def test_keys_locks_and_backups_go_on_without_the_class_and_its_state_stays(serve, caplog):
     with serve({"lottery": Lottery}) as node, node.connect() as client:
         eventually(lambda: client.kv.put("key", "value") and client.machine("lottery").proxy(Lottery).all() == {})

@@ -72,6 +72,7 @@ def test_a_copy_that_is_older_than_the_last_replacement_comes_back_with_rejoins(
             shutil.copytree(cluster.directory / "copy", cluster.directory / "n2")
 
 
+@pytest.mark.slow
 def test_a_clone_stops_alone_even_with_rejoins(cluster):
     """Starts four nodes."""
     with cluster.client() as client, Cluster(cluster.server, cluster.directory / "clones", name=cluster.name) as clones:
@@ -90,6 +91,7 @@ def test_a_clone_stops_alone_even_with_rejoins(cluster):
         assert cluster.is_running("n2")
 
 
+@pytest.mark.slow
 def test_a_start_completes_the_setting_aside_that_a_crash_interrupted_and_founds_no_cluster(cluster):
     with Cluster(cluster.server, cluster.directory, ("n1",), cluster.name) as alone, alone.client() as client:
         alone.start_and_settle(client)

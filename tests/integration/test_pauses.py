@@ -64,6 +64,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.slow
 def test_every_first_call_succeeds_after_a_freeze_in_which_the_connection_was_kept_closed_or_lost(cluster, server):
     cluster.members = ("n1",)
     cluster.connect = redpaxos.connect  # The chronicle would not know what the program writes.

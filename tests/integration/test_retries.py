@@ -97,6 +97,7 @@ def store_a_key(options):
 @pytest.mark.parametrize(
     ("error", "told"), [(FULL, "no space left"), (MemoryError(), "MemoryError"), (SystemExit(3), "SystemExit")]
 )
+@pytest.mark.slow
 def test_a_node_comes_back_by_itself_and_tells_the_truth_meanwhile(options, caplog, error, told):
     with redpaxos.serve(**options) as node, node.connect() as client:
         client.kv.put("key", "value")

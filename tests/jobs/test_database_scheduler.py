@@ -468,6 +468,7 @@ def test_a_project_may_do_without_time_zones(shop, add):
         assert f"{row.last_run_at:%H:%M}" == "11:31"
 
 
+@pytest.mark.slow
 def test_the_package_needs_no_django():
     program = "import sys; sys.modules['django'] = None; from redpaxos.celery import *; DatabaseScheduler"
     subprocess.run([sys.executable, "-c", program], check=True)

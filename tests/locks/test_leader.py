@@ -92,6 +92,7 @@ def test_the_next_candidate_leads_only_when_the_work_of_a_stopped_one_has_ended(
     assert not cluster.lock("job").locked()
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_cut_off_stops_before_the_next_begins_and_campaigns_again(cluster, cable, connect, works):
     with cluster.lead("job", works.until_stopped("a"), ttl=TTL):
         assert works.next() == ["a begins"]

@@ -86,6 +86,7 @@ def test_closing_waits_no_longer_than_the_release_would_have(cluster, cable):
 
 
 @pytest.mark.processes
+@pytest.mark.slow
 def test_a_program_that_ends_without_closing_its_client_has_released_the_lock():
     program = """if True:
         import atexit

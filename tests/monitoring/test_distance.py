@@ -86,6 +86,7 @@ def test_each_of_several_servers_has_a_line_of_the_nodes_that_reach_it():
 
 @pytest.mark.server
 @pytest.mark.processes
+@pytest.mark.slow
 def test_status_advises_the_near_node_until_it_leads(redis_server, tmp_path):
     """The leader has to send six heartbeats first, which takes three seconds."""
 

@@ -10,6 +10,7 @@ from tests.integration.cluster import Cluster, eventually
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
+@pytest.mark.slow
 def test_a_silent_member_is_named_and_then_the_command_that_its_new_disk_waits_for(redis_server, tmp_path, monkeypatch):
     monkeypatch.setenv("REDPAXOS_WAITS", "1")
     with Cluster(redis_server, tmp_path, name="observed") as cluster, cluster.client() as client:

@@ -97,6 +97,7 @@ def test_only_known_paths_are_read(served, method, path, status):
     assert ask(served[0], "n1", path, method)[0] == status
 
 
+@pytest.mark.slow
 def test_page_and_terminal_show_a_lock_by_its_very_name(served):
     """Starts `status --watch` as a program."""
     cluster, client = served

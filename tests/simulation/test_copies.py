@@ -33,6 +33,7 @@ def fired_without_violation(plans):
     return fired
 
 
+@pytest.mark.slow
 def test_a_reverted_voter_stops_and_no_second_value_is_decided():
     assert fired_without_violation(plans(revert_voter, range(3)))["copy stopped"] == 3
 

@@ -3,6 +3,8 @@
 The log still makes progress.
 """
 
+import pytest
+
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.limits import overridden
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
@@ -25,6 +27,7 @@ MISSED = Plan(
 )
 
 
+@pytest.mark.slow
 def test_a_proposer_that_missed_more_than_one_page_of_votes_can_lead() -> None:
     # With this limit each page of votes has only one slot, as if the votes were large.
     with overridden((("redpaxos.paxos.consensus.acceptor", "_PAGE_BYTES", 1),)):

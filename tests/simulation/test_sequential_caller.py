@@ -66,6 +66,7 @@ def test_ordinary_seeds_draw_one_caller_with_any_members_and_the_ways_without_la
         ),
     ],
 )
+@pytest.mark.slow
 def test_a_plan_decides_which_short_paths_are_taken(plan, taken):
     assert SHORT_PATHS & set(checked_run(plan).fired) == taken
 

@@ -20,6 +20,7 @@ ASKED = (
 
 @pytest.mark.parametrize("delay_seconds", [0.15, 0.5])
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.prove) for seed in (1, 2))])
+@pytest.mark.slow
 def test_a_node_leads_and_every_client_is_answered(delay_seconds: float, seed: int) -> None:
     plan = Plan(
         seed=seed,

@@ -76,6 +76,7 @@ class Hasty(Sum):
         return b"%d" % (1 // int(command))
 
 
+@pytest.mark.slow
 def test_an_exception_is_the_result_of_its_command() -> None:
     assert Simulate()(Hasty, calls=[b"0", b"1"], seeds=range(3)).run_count == 3
 

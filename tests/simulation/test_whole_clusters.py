@@ -88,6 +88,7 @@ def test_the_same_seed_gives_the_same_trace_again_in_one_process() -> None:
     assert [fingerprint(seed) for seed in (1, 2, 3)] == [fingerprint(seed) for seed in (1, 2, 3)]
 
 
+@pytest.mark.slow
 def test_a_plan_can_be_written_and_read() -> None:
     for plan in (draw(12), draw_rounds(12)):
         assert run(plan=json.decode(json.encode(plan), type=Plan)).step_count == run(plan=plan).step_count

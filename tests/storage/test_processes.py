@@ -145,6 +145,7 @@ def test_after_a_failed_sync_nothing_is_acknowledged_any_more(
 
 @pytest.mark.needs("strace")
 @pytest.mark.parametrize("position", range(1, 6))
+@pytest.mark.slow
 def test_a_sync_that_fails_while_a_store_is_opened_is_explained(path: Path, store_kind: str, position: int) -> None:
     script = (
         "import sys\nfrom pathlib import Path\n"
