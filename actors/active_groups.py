@@ -62,7 +62,7 @@ class ActiveGroups:
         """
         if len(self._active_groups) <= _ROLE_GROUP_COUNT and self._all_bytes <= _DECREE_BYTES:
             return
-        # A quarter of the room is freed, so that the next cycles need not search again.
+        # A quarter of the room is freed, so that the next calls need not search again.
         kept_count = _ROLE_GROUP_COUNT * 3 // 4
         kept_bytes = _DECREE_BYTES * 3 // 4
         # A role group with a running timer waits for something, so it has to stay.

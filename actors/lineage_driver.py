@@ -59,7 +59,7 @@ class LineageDriver:
         # Each local message of the lineage names a member whose store may be an old copy. The roles first stop counting
         # that member's answers, so that no resumed frame completes a quorum with them.
         for doubted in effects.send_local:
-            # Only the log and the decrees with a running timer count answers.
+            # Only the log and the decrees with a running timer count answers. A decree decides one named value.
             for group in sorted({LOG, *self._timers.groups()} - {LINEAGE_GROUP}):
                 self._dispatch(group, self._node, doubted)
         # The lineage is alive only once no twin has answered its search.

@@ -41,7 +41,8 @@ ZERO = Ballot(0, "")
 FORGOTTEN = Ballot(_LIMIT - 1, "")
 """Greater than every ballot that is used.
 
-An acceptor that forgets a decree promises this one, and so never votes in it again.
+A decree is a named value that is decided once. An acceptor that forgets one promises this ballot, and so never votes
+in that decree again.
 """
 
 END_SLOT = _LIMIT - 1

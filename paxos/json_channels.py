@@ -3,6 +3,8 @@
 In: `{"value": …, "id": "…"}` for the log, `{"decree": "…", "value": …}` for a decree, `{"decree": "…"}` to ask about
 one. Out: one JSON object for each chosen command, and one for each rejected proposal. A value comes back as the text
 that was proposed.
+
+A *decree* is a named value that is decided once, apart from the log.
 """
 
 import json
@@ -333,7 +335,7 @@ class JsonAnnouncer:
 
     def __init__(self, group: str) -> None:
         self.group = group
-        # The ballot that this node last led with. No other node and no earlier incarnation of this one used it.
+        # The ballot that this node last led with. No other node and no earlier run of this one used it.
         self._ballot = ZERO
 
     def handle(self, source: str, message: Elected | Executed) -> Effects:

@@ -7,6 +7,8 @@ docs/design.md#members shows why no chosen value is lost.
 
 A name that returns gets a new *seat*, and shares nothing with its former seats: nodes remember its stores apart, and
 its rounds are higher.
+
+A *decree* is a named value that is decided once, apart from the log.
 """
 
 from collections.abc import Iterable, Mapping

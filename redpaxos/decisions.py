@@ -1,4 +1,7 @@
-"""Define the result of a proposal."""
+"""Define the result of a proposal.
+
+A *decree* is a named value that is decided once, apart from the log.
+"""
 
 from typing import Any
 

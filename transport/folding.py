@@ -39,6 +39,7 @@ class Folding:
     """What one connection folds."""
 
     def __init__(self) -> None:
+        # Whether this connection cannot use PSUBSCRIBE, and so folds everything.
         self.lacks_patterns = False
         self.is_needed = False  # Whether to pass commands through fold().
         self._own: list[bytes] = []  # The folded channels that this connection announces.

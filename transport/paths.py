@@ -90,6 +90,7 @@ class Paths:
 
     def __init__(self, server_count: int) -> None:
         self._server_count = server_count
+        # The servers to which there is a connection now.
         self._up: Servers = ()
         self._nodes: dict[str, _Peer] = {}
         self._clients: dict[str, _Peer] = {}

@@ -18,6 +18,7 @@ class Relays:
     """The relays between the servers of one transport, for its reading thread."""
 
     def __init__(self) -> None:
+        # The servers to which there is a connection now.
         self._up: tuple[int, ...] = ()
         # For each source and target, the heartbeats since one was passed on.
         self._missed: dict[tuple[int, int], int] = {}

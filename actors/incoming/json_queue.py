@@ -30,6 +30,7 @@ class JsonQueue:
         self._limit_bytes = limit_bytes
         self._wake = wake
         self._waiting: deque[bytes] = deque()
+        # The latest small proposals that were refused or dropped, until take_refused() hands them out.
         self._refused: deque[bytes] = deque(maxlen=_REFUSED_COUNT)
         # False only if no proposal waits, and none was refused since the last next().
         self.has_work = False

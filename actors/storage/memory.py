@@ -96,14 +96,18 @@ class MemoryStorage:
         self._open = True
         self._promised: dict[str, Ballot] = {}
         self._chosen_through: dict[str, int] = {}
+        # For each group, the highest round that the proposer has reserved.
         self._rounds: dict[str, int] = {}
         self._votes: defaultdict[str, _Slots[Voted]] = defaultdict(_Slots)
         self._learned: defaultdict[str, _Slots[Learned]] = defaultdict(_Slots)
         # For each group, the first revision and the slot of every slot with commands, in ascending order.
         self._revisions: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)
+        # The revision of each executed command, by its group and its id.
         self._executed: dict[tuple[str, str], int] = {}
+        # For each group, the slot below which it is truncated.
         self._truncated: dict[str, int] = {}
         self._horizons: dict[str, Horizon] = {}
+        # The id of each peer's store by its name, and the facts about this store, whose names begin with a slash.
         self._peers: dict[str, str] = {}
         self._marks: dict[str, tuple[Mark, ...]] = {}
 

@@ -5,6 +5,8 @@ Parts are numbered from 0, and only the last one has a digest.
 Parts are appended to a draft. After the last one, a separate thread tests and syncs the draft, because that may take
 long. Then the draft replaces the snapshot in one step. So there is always a snapshot that survives a power failure, and
 the log below it may be truncated.
+
+An *incarnation* is one run of a node, from the opening of its stores to its end.
 """
 
 import contextlib
@@ -65,6 +67,7 @@ class DiskSnapshotFile:
     def __init__(self, path: Path) -> None:
         self._path = path.with_name(path.name + "-snapshot")
         self._draft = path.with_name(path.name + "-snapshot-new")
+        # Where set_aside() moves the snapshot.
         self._refused = path.with_name(path.name + "-snapshot-refused")
         self._durable_slot = 0
         # The slot of a complete draft, and whether it has become the snapshot.

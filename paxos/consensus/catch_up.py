@@ -96,7 +96,7 @@ class CatchingUpLearner(Learner):
             case Expired():
                 return self._expired(message)
             case Forget():
-                # A forgotten decree's only slot, 0, is never learned.
+                # The group is a decree: one named value, in slot 0. It was forgotten on purpose, and is never learned.
                 self._skip_to(1)
                 return NOTHING
             case _:

@@ -12,6 +12,7 @@ Three kinds of decision never wait: many or large values, decrees, and slots tha
 Made Simple", section 2.3; part 2 of docs/protocol.md.
 
 A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
+A *decree* is a named value that is decided once, in a single slot apart from the log.
 """
 
 from functools import partial

@@ -200,7 +200,7 @@ class LogProposer(Proposer):
         is_trimmed = chosen.numbering is not None and chosen.numbering.is_trimmed
         is_other_value = not is_trimmed and proposed_value not in (None, chosen.value)
         # Phase 1 found every value that a lower ballot can choose, and this leader has proposed them all. So another
-        # value, or a slot in which it has proposed nothing, shows a bug or an old copy of a store.
+        # value, or a slot in which it has proposed nothing, shows a bug or a store that has forgotten writes.
         if is_other_value or chosen.slot >= phase.next_slot:
             raise other_value_error(self.group, chosen, phase.ballot)
         # A transfer of leadership waits for this report.

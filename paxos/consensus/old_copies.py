@@ -9,6 +9,9 @@ cover what the proposer sees itself:
 - An acceptor that may be an old copy is *doubted*, and is asked again.
 
 A *first ballot* is the lowest of a decree, in round 0, and needs no phase 1 (first_ballots.py).
+
+A *decree* is a named value that is decided once, in a single slot apart from the log. An *old copy* is a store that has
+forgotten its latest writes, such as one restored from a backup.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,7 @@
-"""The actions that a proposer has yet to propose, in order of arrival."""
+"""The actions that a proposer has yet to propose, in order of arrival.
+
+A *decree* is a named value that is decided once, in a single slot apart from the log.
+"""
 
 from collections import deque
 from collections.abc import Collection, Iterable

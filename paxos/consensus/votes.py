@@ -2,6 +2,8 @@
 
 A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
 So a vote can be read from the store only from the next cycle on.
+
+A *decree* is a named value that is decided once, apart from the log. A client may have it forgotten for good.
 """
 
 from redpaxos.paxos.ballot import END_SLOT

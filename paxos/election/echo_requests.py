@@ -18,6 +18,7 @@ class EchoRequests:
 
     def __init__(self, members: frozenset[str]) -> None:
         self._members = members
+        # The bit that heartbeats carry now. An echo counts only if it returns this one.
         self._bit = False
         # How many heartbeats have wanted an echo of the present bit, and the members that have sent one.
         self._request_count = 0

@@ -96,8 +96,8 @@ class ElectionResponder:
 
     def _reply(self, probe: Probe) -> ProbeReply:
         """Return the answer to a pre-vote: whether a leader is heard, the highest ballot, and the chosen slots."""
-        # A quorum has promised each ballot that ever led. So a node with an old copy of its store hears of its own
-        # former ballots before it campaigns. It does not use them again.
+        # A quorum has promised each ballot that ever led. So a node whose store was restored from a backup hears of
+        # its own former ballots before it campaigns. It does not use them again.
         highest = max(self.highest, self._acceptor.promised)
         # The acceptor may know of chosen slots from proposals, without any heartbeat. A new member needs that figure
         # while no node leads, because it may have to learn the log before any node can.

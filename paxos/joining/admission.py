@@ -18,7 +18,8 @@ A rival that is silent may only be restarting, so the store keeps on disk that i
 After a member was removed, each store *refreshes*: it copies the votes of a quorum (state_transfer.py). A store
 *abstains* from a decree for which it has copied two values at one ballot.
 
-A *seat* is a node's place among the members; a name that returns on a new disk gets a new one.
+A *seat* is a node's place among the members; a name that returns on a new disk gets a new one. A *decree* is a named
+value that is decided once, apart from the log.
 """
 
 from collections.abc import Iterable

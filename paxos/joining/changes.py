@@ -4,8 +4,8 @@ Only a node that counts the latest members proposes the next ones. So the member
 each decide the next. A node that learns of a decision restarts with the new members, and the other nodes hear of the
 decision from that node.
 
-Each change is a decree with a number. A *seat* is a node's place among the members; a name that returns on a new disk
-gets a new seat.
+Each change has a number, and is a *decree*: a single value that is decided once, apart from the log. A *seat* is a
+node's place among the members; a name that returns on a new disk gets a new seat.
 """
 
 from redpaxos.paxos.batch import decode_batch

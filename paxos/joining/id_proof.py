@@ -14,7 +14,7 @@ members do. A node that cannot found a cluster, such as a node without an accept
 That is why an ordinary frame of a log store proves nothing.
 
 A *frame* is what one actor publishes at a time, and its *envelope* names the sender's store and cluster. An acceptor's
-store is *admitted* once it may vote.
+store is *admitted* once it may vote. The id is decided as a *decree*: a single value, apart from the log.
 """
 
 from redpaxos.paxos.batch import decode_batch

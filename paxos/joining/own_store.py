@@ -2,7 +2,7 @@
 
 A *mark* names a point in the history of a store's synced writes, and a *life* is one run of a store (marks.py). If
 another node knows a mark that this store has never reached, this store has forgotten writes, and its node must stop.
-A *twin* is another process that runs on a copy of the same store (twins.py).
+A *twin* is another process that runs on a copy of the same store (twins.py). An *incarnation* is the number of a life.
 """
 
 from collections.abc import Iterable

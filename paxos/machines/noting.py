@@ -32,6 +32,7 @@ class FieldWatch:
     def __init__(self, instance: object) -> None:
         self._instance = instance
         self._kind = type(instance)
+        # The names of the attributes that the last method has got from the object.
         self._names: set[str] = set()
         self._subclass = _noting_subclass(self._kind, self._names.add) if _allows_subclass(self._kind) else None
         # Whether the last method had no way to a field but by its name.
@@ -262,6 +263,7 @@ class Places:
     """Counts in how many places of the state each mutable object is. Bytes cannot bring one back in two places."""
 
     def __init__(self) -> None:
+        # By the id() of each mutable object, the number of places that have it.
         self._counts: dict[int, int] = {}
         # The objects that were counted twice since the last check, each with the field that got it last.
         self._suspects: dict[int, str] = {}

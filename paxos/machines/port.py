@@ -148,7 +148,7 @@ class UpgradableMachine(Machine, Protocol):
 class LeftoverMachine(Machine, Protocol):
     """A machine that frees removed state later, in slices.
 
-    Leftovers must not show in any result, answer, digest or snapshot.
+    *Leftovers* are what is removed but not freed yet. They must not show in any result, answer, digest or snapshot.
     """
 
     def leftover_count(self) -> int:

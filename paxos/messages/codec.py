@@ -75,13 +75,13 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
     addressee: StoreId = ""
     # The release as which the sender speaks. The header repeats it as the wire version, but is not signed.
     release: Slot = 1
-    # To a node: the highest release to which the sender would turn.
+    # To a node: the highest release as which the sender is willing to run.
     # To a client: the cluster's release, as which the client may speak.
     offer: Slot = 1
     # The id of the sender's cluster (paxos/storage/cluster_id.py); empty if the sender knows none.
     cluster_id: Annotated[str, Meta(max_length=16)] = ""
-    # Between nodes: the sender's last synced write, and how often it has recorded marks of others
-    # (paxos/joining/lineage.py).
+    # Between nodes: the sender's mark, which names its last synced write, and how often it has recorded the marks of
+    # others (paxos/joining/lineage.py).
     mark: Mark | None = None
     record_count: Slot = 0
 

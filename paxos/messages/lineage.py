@@ -3,7 +3,8 @@
 They travel in frames of their own, which have no sequence number. Each may be repeated.
 
 A *mark* names a point in the history of a store's synced writes. An *old copy* is a store that lacks a mark which
-others know of it. A *twin* is another process on a copy of the same store.
+others know of it. A *twin* is another process on a copy of the same store. An *incarnation* is one run of a store, from
+a start to the next.
 """
 
 from typing import Annotated

@@ -89,7 +89,7 @@ class Compaction:
         plan = self._plan
         used_bytes = executor.quota.used_bytes
         plan.peak_bytes = max(plan.peak_bytes, used_bytes)
-        # A compaction frees all leftovers at once, as a snapshot does.
+        # A compaction frees at once all that is removed but still in memory, as a snapshot does.
         if now < plan.due_at or self._store.leftover_count() > SNAPSHOT_LEFTOVER_COUNT:
             return NOTHING
         plan.due_at = now + _REPEAT_MILLISECONDS

@@ -183,7 +183,7 @@ class Executor:
         for stored in self.classes.values():
             stored.quota = self.quota
         self._loader = Loader(machines, self.initial_digests, self.key_value)
-        # The ticks that were executed since the start.
+        # How many `Tick` actions were executed since the start. They start and end the times to live of keys.
         self.tick_count = 0
         self.sessions = Sessions(self._session_ended)
         if self.key_value is not None:
@@ -201,7 +201,8 @@ class Executor:
         # The slots below may have calls of a replicated class whose state the log has converted since.
         self.old_calls_end = 0
         # For each class, the slot after the last one that may have changed its old state. A snapshot by release 4 lacks
-        # this, which does no harm: it is from before the turn, and every leader that makes a change has seen the turn.
+        # this, which does no harm: it is from before the upgrade to release 5, and every leader that makes a change has
+        # seen that upgrade.
         self._old_state_ends: dict[str, int] = {}
         # The slots below may have written state that was removed before the last compaction.
         self.compacted_end = 0

@@ -7,7 +7,8 @@ part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridgin
 
 A snapshot consists of numbered *parts*, of which only the last has a digest. A *page* carries a piece of one part.
 A snapshot is named by its slot. The first request names slot 0, and goes to all replicas: it asks for the first page of
-any snapshot that reaches `from_slot`. The *copier* checks each part that has come, and makes it this store's own.
+any snapshot that reaches `from_slot`. The *copier* checks each part that has come, and makes it this store's own. A
+replica's *horizon* says how far its log is trimmed.
 """
 
 from collections import OrderedDict

@@ -13,6 +13,8 @@ it to the next leader.
 Until the cluster *turns* to release 5, the log carries the calls themselves, and every replica runs them. What they
 have made is the class's *old state*. After the turn the leader *converts* that state: it proposes one change that has
 all fields (paxos/machines/stored.py). A *term* is the time for which this node leads at one ballot.
+
+A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
 """
 
 from collections import deque

@@ -8,7 +8,8 @@ An executed command is an *entry* of the log. A *trimmed* entry has only a diges
 id *expires* and may be used again. The store's *horizon* says how far both have got (retention.py).
 
 A client numbers each sending of a request, its *attempt*. A *sweep* is the regular look at all waiting commands. A
-*term* is one node's time as leader.
+*term* is one node's time as leader. A *decree* is a named value that is decided once, in a single slot apart from the
+log.
 """
 
 from collections import OrderedDict

@@ -5,8 +5,8 @@ seven roles. This class returns the same effects as they would. If any other mes
 replays to them what has happened. It ignores their effects, which were carried out before.
 tests/properties/test_decree_fast_path.py compares both paths.
 
-A decree has only slot 0, and its entry has revision 1. The *budget* limits the bytes of all requests that wait for
-decrees on this node.
+A *decree* is a named value that is decided once. It has only slot 0, and its entry has revision 1. Its *first ballot*
+needs no phase 1. The *budget* limits the bytes of all requests that wait for decrees on this node.
 
 A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
 """
@@ -79,7 +79,7 @@ class DecreeFastPath(RoleGroup):
             if isinstance(message, Accepted) and self._is_for_ours(source, message):
                 return self._accepted(source, message)
             if isinstance(message, Doubted) and not self._is_decided:
-                # The member's store may be an old copy, so its vote no longer counts.
+                # The member's store may have forgotten writes, so its vote no longer counts.
                 self._votes.pop(message.member, None)
                 return NOTHING
             if isinstance(message, Submit) and self._is_plain(message):

@@ -93,7 +93,7 @@ class DecreeHandler:
         self._budget = budget or DecreeBudget(context.settings)
         # The queries that the running FindDecision will answer: those that came before it began.
         self._being_answered: list[WaitingRequest] = []
-        # The decision, as soon as it is executed; the store has it only after the current cycle.
+        # The decision, as soon as it is executed; the store has it only after the actor's next write.
         self._decided: Entry | None = None
         self._is_forgotten = store_reader.truncated(group) > 0
         # Whether the patience timer runs.

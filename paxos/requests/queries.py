@@ -323,7 +323,7 @@ class QueryHandler:
         return Effects(send=(Send(ACCEPTORS, ConfirmLeader(self._ballot, self._round.number)),), timers=(timer,))
 
     def _take_back_confirmation(self, acceptor: str) -> Effects:
-        """Stop counting an acceptor whose store may be an old copy, and ask again."""
+        """Stop counting an acceptor whose store may have forgotten writes, and ask again."""
         if self._round is None or acceptor not in self._round.confirmed:
             return NOTHING
         self._round.confirmed.remove(acceptor)

@@ -5,7 +5,8 @@ and every frame carries it. paxos/joining/peers.py and redpaxos/rpc/connection.p
 
 A cluster is *founded* once it has decided its id. A *rival* is a founded cluster of this name, but maybe another one.
 
-To *draw* an id is to make a random one. An *incarnation* is the number of one opening of a store.
+To *draw* an id is to make a random one. An *incarnation* is the number of one opening of a store. A *decree* is a named
+value that is decided once, apart from the log.
 """
 
 import re

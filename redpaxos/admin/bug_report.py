@@ -83,7 +83,10 @@ def without_login_command(text: str, servers: object) -> str:
 
 
 def cluster_status(answers: list[RawReport], waiting: Collection[str] = ()) -> dict[str, Any]:
-    """Return the verdict on the cluster, and what each actor has answered. `waiting` names the nodes without a seat."""
+    """Return the verdict on the cluster, and what each actor has answered.
+
+    `waiting` names the nodes that wait to become members.
+    """
     health = Health(_harmless(answer) for answer in answers)
     troubles = health.troubles() + waiting_troubles(health, waiting)
     warnings = [f"{trouble.node}: {trouble.text}" for trouble in troubles]

@@ -74,6 +74,7 @@ class SchedulerHost:
         self._on_end = on_end
         self._on_fork = on_fork
         self._scheduler: Any = None
+        # The name under which the scheduler knows the job store.
         self._alias = ""
         self._is_ending = False  # Whether the process ends, so that the pools will refuse further runs.
         # The keys of the jobs that log_left() has logged, each with the revision that created the key. So a job that

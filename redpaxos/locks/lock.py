@@ -106,7 +106,7 @@ class Lock(ClaimQueue):
     - After a fork the lock stays with the parent. In the child, `token` is 0 and `lost` is set.
     """
 
-    IS_COUNTED = False  # Whether one caller may hold it several times, each time with a claim of its own.
+    IS_COUNTED = False  # Whether one caller may hold it several times, each time with its own place in the queue.
     _IS_SHARED = False  # Whether several callers may hold it at a time.
     callers = Callers()
     _assigned_token: int | None = None  # Programs' tests patch `token`. That changes only what it reads.

@@ -73,6 +73,7 @@ class Monitor:
         self._clock_troubles: list[Trouble] = []
         self._compared_offset_seconds = _clock_offset_seconds()  # As it was when the clocks were last compared.
         self._was_well = False  # Whether the last look at the others found nothing wrong.
+        # The kinds of warning that were logged and have not ended. Each is logged once, and again when it ends.
         self._logged_kinds: set[str] = set()
         self._without_acceptor = ""  # The last finding about members without an acceptor, which is logged once.
         self._stopped = threading.Event()

@@ -1,7 +1,7 @@
 """Run one node for as long as it lives: take its directory, find its seat, and start one incarnation after the other.
 
-An incarnation ends when the members change, or when the node has got its state from others. The node's own thread
-starts the next one.
+An *incarnation* is one run of the node's actors. It ends when the members change, or when the node has got its state
+from others. The node's own thread starts the next one.
 
 A *seat* is a node's place among the members. A node *stands by* while another process has its directory. A *twin* is
 another process that runs a copy of the node's store.

@@ -104,7 +104,7 @@ def is_wrong_option(error: BaseException) -> bool:
 
 
 def reason_of(failure: BaseException) -> BaseException:
-    """Return why a node has failed. An incarnation wraps its reason in a NodeFailedError."""
+    """Return why a node has failed. A NodeFailedError is unwrapped, if it has a cause."""
     if isinstance(failure, NodeFailedError):
         return failure.__cause__ or failure
     return failure

@@ -137,7 +137,7 @@ class SeatFinder:
 
     def may_wait_after(self, error: Exception) -> bool:
         """Return whether the members have refused a node that may wait for a seat."""
-        cause = error.__cause__ or error  # A failed incarnation wraps its reason in a NodeFailedError.
+        cause = error.__cause__ or error  # An actor's failure comes wrapped in a NodeFailedError.
         return self._may_wait and isinstance(cause, _REFUSALS)
 
     def is_behind(self, error: Exception) -> bool:

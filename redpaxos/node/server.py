@@ -46,6 +46,7 @@ class MonitorServer(socketserver.ThreadingTCPServer):
         self._monitor = monitor
         self._registry = CollectorRegistry()
         self._registry.register(NodeMetrics(monitor))
+        # Counts how many more connections may be served at the same time.
         self._room = threading.Semaphore(_CONNECTION_COUNT)
         self._thread = make_thread("redpaxos-http", partial(self.serve_forever, _STOP_SECONDS))
 

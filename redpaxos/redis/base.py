@@ -129,7 +129,8 @@ class OnCluster:
         if token is None:
             # `redpaxos lock ls` shows the token, so the token names its process.
             token = f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(8)}"
-        new = Acquisition(to_bytes(token), current_flows()[0])  # That flow stands for the calling thread or task.
+        # A flow stands for a `contextvars` context. This one stands for the calling thread or task.
+        new = Acquisition(to_bytes(token), current_flows()[0])
         try:
             with _errors_of_redis():
                 is_acquired = self._bound(new).acquire(wait, self.timeout)

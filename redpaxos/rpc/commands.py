@@ -62,6 +62,7 @@ class _UnknownCalls:
     """
 
     def __init__(self) -> None:
+        # The latest calls, the oldest first. Only these are known exactly.
         self.latest: dict[_Key, None] = {}
         self._bits = bytearray()  # Empty until it is needed.
 

@@ -6,7 +6,7 @@ search together: one call asks the proposers, and all calls that search at about
 A *release* is a version of redpaxos. A cluster runs as an older release until its leader *turns* it to a newer one.
 
 An *incarnation* is one run of a node, from its start to its end. The *transferee* is the node that is to become the
-leader.
+leader. A *decree* is a named value that is decided once, apart from the log.
 """
 
 import math
@@ -82,6 +82,7 @@ class LeaderFinder:
         self._connection = connection
         self._loop = connection.loop
         self._owner_name = ""  # The owner's node, which follows from the members.
+        # When a search last asked the proposers who leads. Searches that begin soon after share that question.
         self._asked_at = -math.inf
         self._question_count = 0  # Numbers the questions, so that a search can skip older answers.
         self._heard: dict[str, _LastAnswer] = {}  # By node, in the order of arrival.

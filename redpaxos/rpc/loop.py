@@ -43,6 +43,7 @@ class Loop:
         self._current: Reply[Any] = Reply()  # The task that is running, or ran last; at first a placeholder.
         self._timers: list[Timer] = []
         self._timer_limit = _SPARE_TIMER_COUNT  # With more timers than this, the cancelled ones are dropped.
+        # Numbers the timers, so that those of the same time keep their order.
         self._numbers = count()
         self._is_closed = False
 

@@ -80,8 +80,10 @@ class LocalCluster:
         self._open = partial(MemoryTransport, MemoryHub()) if transport == "memory" else _opener(client)
         self._settings = settings
         self._nodes: dict[str, Node] = {}  # Those that have not been stopped.
+        # By node and name of the store. They outlast their node's stop, as disks do.
         self._stores: dict[tuple[str, str], MemoryStorage] = {}
         self._links: dict[str | Client, _Link] = {member: _Link(self._open) for member in self.members}
+        # What the nodes have published on these two JSON channels, until it is read.
         self._answers: dict[str, SimpleQueue[bytes]] = {"chosen": SimpleQueue(), "rejected": SimpleQueue()}
         self._held = ExitStack()  # All that close() has to close or stop.
         # If the start fails, stop what has started. pop_all() cancels that after a success.

@@ -29,7 +29,7 @@ class StoreState(Struct):
     # A write is kept as the item that it wrote.
     changes: Sequence[Item | Change]
     lifetimes: Sequence[Lifetime] = ()
-    # The writes with a time to live since the last tick (lifetimes.py).
+    # The writes with a time to live since the last tick: the leader's action that starts such times (lifetimes.py).
     write_count: int = 0
     # How far a backup was loaded into this store, if one was.
     restoration: Restoration | None = None

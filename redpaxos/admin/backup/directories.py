@@ -74,7 +74,7 @@ class _Copy(NamedTuple):
     def cluster_ids(self) -> set[str]:
         """The ids that the stores have recorded.
 
-        There is none before the cluster's turn to release 4, and there are two only if files were mixed up.
+        There is none before the cluster runs as release 4, and there are two only if files were mixed up.
         """
         return {recorded_cluster_id(store.peer_stores()) for store in (self.acceptor, self.log)} - {""}
 
@@ -260,7 +260,7 @@ class _Merged(State):
         if lacking and replica.executor.release >= QUOTA_RELEASE:
             # Only now are the names known. Their machines may have filled the quota, so execute the log again.
             replica.executor = self._replay(log, snapshot, stand_ins=lacking)
-        # A running replica frees the leftovers of deleted keys bit by bit, and begins no backup until it has.
+        # A running replica frees the memory of deleted keys bit by bit, and begins no backup until it has.
         self._keys.free_leftovers(self._keys.leftover_count())
         no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler asks no other node.
         context = NodeContext(newest.node, no_voters, machines=machines)

@@ -61,7 +61,8 @@ def _make_stage(*, in_process: bool) -> Stage:
 
 def _keep(stage: Stage, narrator: Narrator) -> None:
     """Keep the stage, which is the demo's cluster, running for the user until Ctrl-C."""
-    # This is no failure of the demo: the nodes also run on a server that is too old to be a port's calculator.
+    # The port lets Redis clients use the cluster, and starts a private Redis or Valkey to compute their commands. That
+    # needs version 7 or newer. The nodes also run on an older one, so a port that cannot start does not fail the demo.
     if problem := stage.start_port():
         narrator.say(f"There is no port for Redis clients: {problem}")
     narrator.next_commands("The cluster keeps running. Try it in another terminal:", stage.invitation(program()))

@@ -113,6 +113,7 @@ class Timeline:
 
     def __init__(self, model: Model[Any], operations: Sequence[Operation]) -> None:
         self.model = model
+        # The responses in order of time. A moment is an index into this list.
         self.moments: list[Response] = []
         self.unknown_groups: list[EquivalentCalls] = []
         # Groups of equivalent unknown operations, by what they show.

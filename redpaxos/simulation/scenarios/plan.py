@@ -35,7 +35,7 @@ class NodePlan(Struct, frozen=True):
 
     name: str
     roles: tuple[str, ...] = ROLES
-    # The node's timers take this many times as long as they should.
+    # The node's timers take this many times as long as they should, so a higher rate is a slower clock.
     clock_rate: float = 1.0
     # The longest time until the node processes a message that has arrived.
     lag_seconds: float = 0.0

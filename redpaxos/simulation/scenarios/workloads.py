@@ -7,6 +7,8 @@ id and value count as one proposal and keep a common value.
 
 The *chaos* is the part of a run with faults. The verbs with `door` publish on the JSON channel, and `garbage` publishes
 a malformed payload.
+
+A *decree* is a named value that is decided once, apart from the log.
 """
 
 from random import Random

@@ -8,6 +8,7 @@ class NodeClock:
 
     def __init__(self, world: World, rate: float) -> None:
         self._world = world
+        # The virtual time that one second of this clock takes. Above 1 the clock is slow, and below 1 it is fast.
         self._rate = rate
         # The reading when the rate was last set, and the virtual time of that moment.
         self._base_seconds = 0.0

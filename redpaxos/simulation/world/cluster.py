@@ -33,6 +33,7 @@ class CachingCodec(Codec):
     def __init__(self, cluster: str, secret: bytes = b"") -> None:
         super().__init__(cluster, secret)
         self.is_signed = bool(secret)
+        # What each frame has decoded to on its channel, so that its receivers share that work.
         self._decoded: dict[tuple[bytes, str], Envelope | MalformedError] = {}
 
     def decode(self, frame: bytes, channel: str = "") -> Envelope:

@@ -134,6 +134,7 @@ class Network:
         self._unsubscribed_until = 0.0
         self._endpoints: list[Endpoint] = []
         self._links: dict[tuple[str, str], _Link] = {}
+        # The subscribers of each channel, cached until a subscription changes.
         self._routes: dict[str, list[tuple[Endpoint, Deliver]]] = {}
         self._errors = world.stream("publish errors")
 

@@ -34,6 +34,7 @@ class Connections:
         self._name = name
         self._servers = range(server_count)
         self._outages = outages
+        # The servers that `paths` was last told are connected.
         self._up: list[int] = []
         self._is_review_due = False
         self.paths = Paths(server_count)

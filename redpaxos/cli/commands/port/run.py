@@ -123,7 +123,7 @@ def _announce(cluster: str, listen: str, http: str, *, as_json: bool) -> None:
 
 
 def _find_calculator(given: str) -> str:
-    """Return the absolute path of the calculator's program. Its absence is a usage error."""
+    """Return the absolute path of the Redis or Valkey that computes the commands. Its absence is a usage error."""
     from redpaxos.cli.demo.redis_server import ServerError, find_server
 
     try:

@@ -35,6 +35,7 @@ class Entries:
         self.value = value
         self.length: int = 0 if parent is None else parent.length + 1
         self.far: Entries = self if parent is None else _far_ancestor(parent)
+        # The contents that have one more value, by that value. So equal contents are the same object.
         self._children: dict[object, Entries] = {}
 
     def append(self, value: object) -> "Entries":

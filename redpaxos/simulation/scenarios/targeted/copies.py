@@ -9,7 +9,8 @@ A bare majority decides. Then one voter is reverted, and the other voters crash.
 the decision, but at least one has heard the voter since its copy was taken. That witness alone prevents a second
 decision.
 
-A clone starts beside its original on good links, and the original has to go on. A founder beside them has to wait.
+A clone starts beside its original on good links, and the original has to go on. A *founder*, which starts a cluster of
+its own under the same name, has to wait beside them.
 
 A store's *life* is its writes from one start on; members record how many there were. A fault of 9 seconds lasts until
 the faults are over, which is when the *calm* begins.

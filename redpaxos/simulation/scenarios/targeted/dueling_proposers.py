@@ -10,6 +10,8 @@ calm, and have to make progress there. The *store* is the key-value store.
 
 A *patchwork* is the fault that cuts random links, and others every `amount` seconds. A `clock_rate` above 1 is a slow
 clock.
+
+A *decree* is a named value that is decided once, apart from the log.
 """
 
 from random import Random

@@ -7,6 +7,8 @@ calm, and have to make progress there.
 
 To *truncate* is to drop the slots that a snapshot covers. To *trim* is to forget the oldest entries that clients
 proposed.
+
+A *decree* is a named value that is decided once, apart from the log.
 """
 
 from random import Random
