@@ -22,7 +22,9 @@ SEED_COUNT = 400
 RECIPE_SEED_COUNT = 100
 CLASS_SEED_COUNT = 200
 STATE_COUNT = 100_000
-LIMIT_SECONDS = 120
+# A run hangs if one seed, or the mean state of a search, takes this much processor time.
+SEED_SECONDS = 60.0
+STATE_SECONDS = 0.03
 SHARES = (0.05, 1.0)
 """A small budget comes first: with a large one, the search stays long with cases that do not show the mistake."""
 # One proposer may begin without phase 1.
@@ -50,17 +52,18 @@ class Finding(Struct, frozen=True):
     count: int
 
 
-class HungError(Exception):
-    """With the mistake a run did not end."""
+class HungError(BaseException):
+    """With the mistake a run did not end. It is no Exception, which a simulated node would take for its own failure."""
 
 
 def simulate(seed_count: int = SEED_COUNT, run: Callable[[int], Result] = run) -> Finding:
     """Random clusters, seed after seed, until an invariant breaks."""
     for seed in range(seed_count):
         try:
-            violation = run(seed).violation
+            with _limited(SEED_SECONDS):
+                violation = run(seed).violation
         except HungError:
-            raise
+            return Finding("it hangs", seed + 1)
         except Exception as error:
             return Finding(f"{type(error).__name__}: {error}", seed + 1)
         if violation is not None:
@@ -73,7 +76,10 @@ def explore(state_count: int = STATE_COUNT) -> Finding:
     total = 0
     for case in CASES:
         try:
-            result = search(case, states=state_count)
+            with _limited(STATE_SECONDS * state_count):
+                result = search(case, states=state_count)
+        except HungError:
+            return Finding("it hangs", total + 1)
         except EndlessError:
             # The mistake counts for ever, so there are too many states to search.
             continue
@@ -106,11 +112,8 @@ def applies(engine: str, mistake: Mistake) -> bool:
 def find(name: str, engine: str, shares: Iterable[float] = SHARES) -> str:
     """Let an engine look for a mistake with each share of its budget in turn. Return what it found, if anything."""
     for share in shares:
-        try:
-            with _limited(30 + LIMIT_SECONDS * share), planted(BY_NAME[name]):
-                finding = ENGINES[engine](round(BUDGETS[engine] * share))
-        except HungError:
-            return "it hangs"
+        with planted(BY_NAME[name]):
+            finding = ENGINES[engine](round(BUDGETS[engine] * share))
         if finding.found:
             return f"{finding.found} after {finding.count:,}"
     return ""
@@ -118,7 +121,7 @@ def find(name: str, engine: str, shares: Iterable[float] = SHARES) -> str:
 
 @contextmanager
 def _limited(seconds: float) -> Iterator[None]:
-    """HungError if it takes longer, by the processor's clock: however busy the machine is, an engine gets as far."""
+    """Raise HungError if the block takes longer, by the processor's clock, so that a busy machine does not matter."""
 
     def stop(*_: Any) -> None:
         raise HungError

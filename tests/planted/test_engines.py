@@ -1,10 +1,15 @@
 """The general engines can fail too: mistakes that they find again without knowing what to look for."""
 
+import time
+from contextlib import suppress
+from types import SimpleNamespace
+
 import pytest
 
 from redpaxos.simulation.runs.drawing import picture
 from redpaxos.simulation.runs.minimize import Minimizer, size
 from redpaxos.simulation.runs.simulation import Result, run
+from tests.planted import engines
 from tests.planted.catalogue.all import BY_NAME, MISTAKES
 from tests.planted.ledger import LEAST_FOUND, read, table
 from tests.planted.planting import Mistake, planted
@@ -53,6 +58,20 @@ def test_a_revision_that_is_given_twice_breaks_fencing() -> None:
         Mistake("a revision is given twice", "KeyValue._carry_out", right, f"{right} - 1", "tokens only grow", "")
     ):
         assert broken("fencing")
+
+
+def test_only_a_run_that_does_not_end_counts_as_a_hang_and_not_many_that_do(monkeypatch):
+    def run_for(seconds):
+        """Work as a simulated node does, which takes every Exception for its own failure."""
+        end = time.thread_time() + seconds
+        while time.thread_time() < end:
+            with suppress(Exception):
+                sum(range(10_000))
+        return SimpleNamespace(violation=None)
+
+    monkeypatch.setattr(engines, "SEED_SECONDS", 0.2)
+    assert engines.simulate(30, lambda seed: run_for(0.01)) == engines.Finding("", 30)
+    assert engines.simulate(30, lambda seed: run_for(20 * seed)) == engines.Finding("it hangs", 2)
 
 
 def test_the_table_has_every_mistake_of_the_catalogue():

@@ -17,7 +17,9 @@ PATIENT_SHARES = (*SHARES, 4.0)
 
 def find_again(name: str, *engines: str) -> Ended:
     """Let the engines that found a mistake look for it, until one finds it."""
-    for share in PATIENT_SHARES:
+    # Small budgets let the engines take turns. A single engine would only repeat its first seeds.
+    shares = PATIENT_SHARES if len(engines) > 1 else PATIENT_SHARES[-1:]
+    for share in shares:
         for engine in engines:
             if found := find(name, engine, [share]):
                 return Ended(f"{engine}: {found}")
