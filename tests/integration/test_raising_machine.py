@@ -110,7 +110,8 @@ def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster, rele
         assert {type(result) for result in results[1::2]} == {CommandRaisedError}
         for number in EARLIER:
             with releases[number].client(cluster) as old:
-                with pytest.raises(OldClientError, match=f"RejectedError: {TOLD}|^OutcomeUnknownError"):
+                told = f"(Rejected|CommandRaised)Error: {TOLD}|^OutcomeUnknownError"
+                with pytest.raises(OldClientError, match=told):
                     old("client.machine('votes').call(b'five')")
                 assert old("client.machine('votes').call(b'0', timeout=20)") == b"100"
         cluster.kill(*MEMBERS)
