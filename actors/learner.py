@@ -118,7 +118,8 @@ class LearnerActor(RoleActor):
     def save(self, part: SnapshotPart) -> None:
         """Save a part of a snapshot. Only the last part has a digest."""
         if part.digest:
-            # The log is synced first, because a snapshot that is ahead of its log is useless.
+            # The log is synced first, because a snapshot that is ahead of its log is useless. That includes the
+            # records whose writing the outbox has put off.
             self._outbox.catch_up()
             self._wiring.storage.write((), sync=True)
         # The log is truncated below a snapshot, so the snapshot is tested first. A replica without state has copied
