@@ -93,10 +93,11 @@ def signalling(first_seconds, interval_seconds):
             places.append(f"{frame.f_code.co_filename}:{frame.f_lineno}")
             raise KeyboardInterrupt
 
-    former = signal.signal(signal.SIGALRM, interrupt)
+    signal.signal(signal.SIGALRM, interrupt)
     signal.setitimer(signal.ITIMER_REAL, first_seconds, interval_seconds)
     try:
         yield places
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, former)
+        # Not the default action, because the timer's last signal may still be on its way to another thread.
+        signal.signal(signal.SIGALRM, lambda *_: None)
