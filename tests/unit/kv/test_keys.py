@@ -30,3 +30,10 @@ def test_keys_are_in_order_after_any_additions_and_removals(
     in_range = {key for key in expected if key >= first and (key.startswith(first) if end is None else key < end)}
     assert found == sorted(key for key in in_range if after is None or key > after)
     assert backwards == found[::-1]
+
+
+def test_a_few_keys_that_are_no_neighbours_leave_and_the_rest_is_read_in_both_directions() -> None:
+    keys = SortedKeys("abcde")
+    keys.remove_all(["b", "d"])
+    assert list(keys.between("", None)) == ["a", "c", "e"]
+    assert list(keys.backwards("", None)) == ["e", "c", "a"]
