@@ -124,5 +124,6 @@ def test_a_voting_follower_keeps_its_budget(puts):
     assert_within(voters, instruction_count=1650, call_count=43)
 
 
-def test_the_cluster_syncs_about_twice_for_a_put(puts):
-    assert 2.0 <= sum(cost.sync_count for put in puts for cost in put.values()) / PUT_COUNT <= 2.1
+def test_the_cluster_syncs_twice_for_the_median_put(puts):
+    """The sum would not do: timers cause syncs too, and more of them the longer a busy machine takes."""
+    assert median_low(sum(cost.sync_count for cost in put.values()) for put in puts) == 2

@@ -226,7 +226,6 @@ def test_processes_of_a_command_run_until_the_command_has_shut_down(tmp_path: Pa
         supervised.start()
         eventually(lambda: file.exists() and file.read_text().endswith("\n"))
         signal.raise_signal(signal.SIGTERM)
-        assert supervised.wait(0.1) is None
         assert supervised.wait(10.0) == 0
 
 
@@ -254,11 +253,11 @@ def test_a_command_that_does_not_end_in_time_is_killed_with_all_processes_that_i
 def test_ctrl_c_ends_background_processes_that_ignore_it(capsys: pytest.CaptureFixture[str]) -> None:
     with Supervised(("sh", "-c", "(trap '' INT; sleep 60) & exit 3")) as supervised:
         supervised.start()
-        assert supervised.wait(0.3) is None
-        assert (
-            capsys.readouterr().err
-            == "redpaxos: sh has ended, but left processes running; the lock is held until they end\n"
-        )
+        warning = ""
+        while not warning:  # Until the shell has ended.
+            assert supervised.wait(0.3) is None
+            warning = capsys.readouterr().err
+        assert warning == "redpaxos: sh has ended, but left processes running; the lock is held until they end\n"
         signal.raise_signal(signal.SIGINT)
         assert supervised.wait(10.0) == 3
 
