@@ -399,10 +399,15 @@ def calm_cluster(redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path) 
     address = {"REDPAXOS_CLUSTER": "calm", "REDPAXOS_REDIS": redis_server.unix_url, "REDPAXOS_TIMEOUT": "60"}
     options = {"cluster": "calm", "members": MEMBERS, "redis": redis_server.unix_url, "settings": settings}
     run = partial(redpaxos, env=address)
+
+    def assert_healthy() -> None:
+        status = run("status")
+        assert status.exit_code == 0, status.output
+
     with ExitStack() as running:
         for name in MEMBERS:
             running.callback(serve(name, data_dir=tmp_path / name, **options).stop)
-        eventually(lambda: run("status").exit_code == 0, 60)
+        eventually(assert_healthy, 60)
         yield run
 
 
