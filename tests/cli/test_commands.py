@@ -401,7 +401,8 @@ def calm_cluster(redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path) 
     run = partial(redpaxos, env=address)
 
     def assert_healthy() -> None:
-        status = run("status")
+        # An actor that is still starting misses the question, and status waits its whole time for that answer.
+        status = run("status", "--timeout", "2")
         assert status.exit_code == 0, status.output
 
     with ExitStack() as running:
