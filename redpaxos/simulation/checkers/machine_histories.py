@@ -108,8 +108,9 @@ def _is_among(one: RecordedRequest, answers: set[bytes]) -> bool:
     if not isinstance(told, TimeLeft) or not isinstance(right, TimeLeft) or told.ttl is None or right.ttl is None:
         return False
     differs_only_in_time = replace(told, ttl=right.ttl) == right
-    has_less_time = 0 <= told.ttl < right.ttl < math.inf
-    return differs_only_in_time and has_less_time
+    expires = right.ttl < math.inf
+    has_less_time = 0 <= told.ttl < right.ttl
+    return differs_only_in_time and expires and has_less_time
 
 
 def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) -> Inconsistency | None:
