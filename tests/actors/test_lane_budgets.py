@@ -19,6 +19,7 @@ from redpaxos.paxos.consensus import partners
 from redpaxos.paxos.effects import StartTimer
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
+from redpaxos.transport.redis import heartbeat
 from tests.transport.inbox import wait_until
 
 pytestmark = pytest.mark.server
@@ -26,9 +27,14 @@ pytestmark = pytest.mark.server
 NAMES = ("n3", "n2", "n1")
 LEADER = "ProposerActor-n1"
 FOLLOWERS = ("AcceptorActor-n2", "AcceptorActor-n3")
-# Timers are rare, so that a busy machine counts no more than an idle one.
+# No periodic work is due during the test, so that a busy machine counts no more than an idle one.
+NEVER_SECONDS = 3600.0
 SETTINGS = Settings(
-    heartbeat_seconds=30.0, election_timeout_seconds=60.0, retry_seconds=10.0, tell_seconds=30.0, audit_seconds=60.0
+    heartbeat_seconds=NEVER_SECONDS,
+    election_timeout_seconds=2 * NEVER_SECONDS,
+    retry_seconds=10.0,
+    tell_seconds=NEVER_SECONDS,
+    audit_seconds=NEVER_SECONDS,
 )
 PUT_COUNT = 100
 
@@ -90,6 +96,8 @@ def puts(redis_server, tmp_path_factory):
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(acceptor, "_VISIT_MILLISECONDS", 60_000)
         patch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
+        # The transport has heartbeats of its own.
+        patch.setattr(heartbeat, "BEAT_SECONDS", NEVER_SECONDS)
         threading.settrace(meter.note_call)
         stack.callback(threading.settrace, None)
         for name in NAMES:
@@ -106,20 +114,13 @@ def puts(redis_server, tmp_path_factory):
 
 
 def assert_within(costs, *, instruction_count, call_count):
-    """Assert that a tenth of the puts keep the budget. On a busy machine, the others also count a heartbeat.
-
-    A median far below the budget would mean that the wrong thread was counted.
-    """
-    ordered = sorted(costs, key=lambda cost: cost.instruction_count)
-    cheap, median = ordered[len(ordered) // 10], ordered[len(ordered) // 2]
-    functions = cheap.by_function.most_common()
+    """Assert that the median put keeps the budget. A much lower count would mean that the wrong thread was counted."""
+    median = median_low(cost.instruction_count for cost in costs)
+    functions = next(cost.by_function for cost in costs if cost.instruction_count == median).most_common()
     # Each version of Python has other instructions.
     if sys.version_info < (3, 12):
-        assert cheap.instruction_count <= instruction_count, functions
-        assert median.instruction_count > instruction_count / 2
-    call_counts = sorted(cost.call_count for cost in costs)
-    assert call_counts[len(costs) // 10] <= call_count, functions
-    assert median_low(call_counts) > call_count / 2
+        assert instruction_count / 2 < median <= instruction_count, functions
+    assert call_count / 2 < median_low(cost.call_count for cost in costs) <= call_count, functions
 
 
 def test_the_leaders_thread_keeps_its_budget(puts):
@@ -131,6 +132,5 @@ def test_a_voting_follower_keeps_its_budget(puts):
     assert_within(voters, instruction_count=1650, call_count=43)
 
 
-def test_the_cluster_syncs_twice_for_the_median_put(puts):
-    """The sum would not do: timers cause syncs too, and more of them the longer a busy machine takes."""
-    assert median_low(sum(cost.sync_count for cost in put.values()) for put in puts) == 2
+def test_the_cluster_syncs_about_twice_for_a_put(puts):
+    assert 2.0 <= sum(cost.sync_count for put in puts for cost in put.values()) / PUT_COUNT <= 2.1

@@ -217,15 +217,17 @@ def test_processes_that_a_terminated_command_leaves_are_terminated_too_and_waite
 
 
 def test_processes_of_a_command_run_until_the_command_has_shut_down(tmp_path: Path) -> None:
-    file = tmp_path / "pid"
+    file, may_end = tmp_path / "pid", tmp_path / "may-end"
     ends = (
-        f"trap 'sleep 0.5; kill -0 $(cat {file}); exit $?' TERM; "
+        f"trap 'until [ -e {may_end} ]; do sleep 0.05; done; sleep 0.5; kill -0 $(cat {file}); exit $?' TERM; "
         f"(sleep 60 & echo $! > {file}); while true; do sleep 0.05; done"
     )
     with Supervised(("sh", "-c", ends)) as supervised:
         supervised.start()
         eventually(lambda: file.exists() and file.read_text().endswith("\n"))
         signal.raise_signal(signal.SIGTERM)
+        assert supervised.wait(0.1) is None
+        may_end.touch()
         assert supervised.wait(10.0) == 0
 
 
