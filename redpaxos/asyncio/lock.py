@@ -37,6 +37,8 @@ _calling_task: ContextVar[Caller | None] = ContextVar("redpaxos.asyncio.lock.cal
 
 def _current_task() -> Caller:
     """Return the running task as the caller of a lock."""
+    # In a notebook, each cell with a top-level `await` is a task of its own. So for a lock that such a cell has
+    # acquired, owned() is false in later cells, and they cannot release it if it is reentrant.
     try:
         task = asyncio.current_task()
     except RuntimeError:  # This thread has no event loop.

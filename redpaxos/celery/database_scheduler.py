@@ -76,6 +76,7 @@ class DatabaseScheduler(Scheduler):
             self._retire(entry)
         # The note has the time of this sending now.
         elif sent_at := self._row_notes.since(entry.row):
+            # This is not repeated, so the row's `total_run_count` falls behind while the database is unreachable.
             with self._tables.logging_errors():
                 self._tables.count_run(entry.row, sent_at)
 
