@@ -46,6 +46,7 @@ class SlotPrinter:
     def _records(self, logged: LoggedSlot) -> Iterator[dict[str, Any]]:
         """Yield a record for each action in a slot, with the keys that `-o json` prints."""
         if not logged.actions:
+            # Not only a filled gap: the turn to a release, and the start and end of times to live, show like this too.
             yield {"kind": "noop"}
         for action in logged.actions:
             match action:

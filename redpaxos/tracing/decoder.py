@@ -154,6 +154,7 @@ class EventDecoder:
                     vote = replace(_own_answer(event, "accepted"), last_slot=event.slot)
                     _remember(self._unheard, (event.group, event.ballot, event.slot), vote)
             case "chosen":
+                # If the other nodes were a quorum by themselves, the sender's own vote is likely, but not certain.
                 yield from self._take_unheard(event, event.slot)
 
     def _note_answer(self, event: ProtocolEvent) -> Iterator[ProtocolEvent]:

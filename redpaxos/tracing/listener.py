@@ -48,7 +48,8 @@ class Listener:
         try:
             transport.subscribe(channels.everything(), self._deliver)
         except TransportError:
-            # A server without PSUBSCRIBE offers only the channels of one target at a time.
+            # A server without PSUBSCRIBE offers only the channels of one target at a time. A node's own channels are
+            # followed only once it has been heard, so its first messages may be missed without notice.
             self._followed = set()
             self._follow(ACCEPTORS, LEARNERS, EVERYONE)
 
