@@ -1,6 +1,7 @@
 """Help texts and usage errors: a mistake is exit code 2, and one line that names the bad value."""
 
 import errno
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -203,6 +204,21 @@ def test_a_directory_of_another_user_is_one_line_that_names_it(
             "node", "run", "n1", "--cluster", "c", "--members", "n1", "--roles", roles, "--data-dir", "/theirs"
         )
         assert "cannot use /theirs: Permission denied" in said(started)
+
+
+@pytest.mark.parametrize(
+    ("number", "exit_code"), [(errno.EIO, 1), (errno.ENOSPC, 1), (errno.EROFS, 1), (errno.EACCES, 2)]
+)
+def test_a_disk_that_fails_while_the_node_takes_its_directory_is_no_usage_error(
+    redpaxos: Redpaxos, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, number: int, exit_code: int
+) -> None:
+    def fail(directory: Path) -> None:
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr("redpaxos.node.stores.create_directory", fail)
+    started = redpaxos("node", "run", "n1", "--cluster", "c", "--members", "n1", "--data-dir", str(tmp_path))
+    assert started.exit_code == exit_code
+    assert started.stderr.endswith(f"cannot use {tmp_path}: {os.strerror(number)}\n")
 
 
 def test_an_unreachable_redis_is_exit_code_4(redpaxos: Redpaxos) -> None:

@@ -155,6 +155,8 @@ def run(
     from redpaxos.errors import NodeFailedError
     from redpaxos.node.incarnation import STOPS
     from redpaxos.node.options import make_node
+    from redpaxos.node.retries import is_fault_of_host
+    from redpaxos.paxos.errors import ConfigurationError
 
     write_in_background()  # A reader of the log that stands still must not keep the node from voting.
     handler = FoldingHandler(sys.stderr, JsonLines(node_name, cluster.name) if log_format == "json" else None)
@@ -176,14 +178,27 @@ def run(
     }
     running = make_node(options if data_dir is None else options | {"data_dir": data_dir})
     _handle_signals(running)
+    try:
+        _run_to_end(running, as_json=as_json or log_format == "json")
+    except ConfigurationError as error:
+        # A disk may fail or be full just when the node takes its directory. The option is not wrong then.
+        if is_fault_of_host(error):
+            raise NodeFailedError(str(error)) from error
+        raise
+    _log.info("node %s has stopped", node_name, extra={"event": "stopped"})
+    return ExitCode.DONE
+
+
+def _run_to_end(running: "Node", *, as_json: bool) -> None:
+    """Start the node, and wait until it ends. If it fails, raise the reason."""
+    from redpaxos.errors import NodeFailedError
+
     running.start()
     try:
-        _await_end(running, as_json=as_json or log_format == "json")
+        _await_end(running, as_json=as_json)
     except NodeFailedError as error:
         # Raise the cause itself, because it chooses the exit code: a refused change of members is a definite no.
         raise running.failure or error from None
-    _log.info("node %s has stopped", node_name, extra={"event": "stopped"})
-    return ExitCode.DONE
 
 
 def _await_end(running: "Node", *, as_json: bool) -> None:
