@@ -4,7 +4,7 @@ PYTHON ?= python3
 VENV ?= .venv
 BIN := $(VENV)/bin
 COMPOSE := docker compose -f docker/compose.yaml
-# These alone have to cover the protocol; tracing would slow the others down. They run in the time that the others leave.
+# These alone have to cover the protocol; tracing would slow the others down, so they run in a process of their own.
 COVERING := tests/unit $(addprefix tests/properties/test_,kv_claims.py kv_together.py decree_fast_path.py lane.py)
 # The other tests wait for servers and nodes half of the time, so there are more of them at once than cores.
 WORKERS ?= 5
@@ -28,7 +28,7 @@ test: $(VENV)/.ready-dev ## Before each commit, about 5 minutes: the tests, but 
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
-	@nice $(BIN)/python -m pytest --quiet --cov --cov-report=term-missing:skip-covered $(COVERING) >$(VENV)/covering.txt 2>&1 & \
+	@$(BIN)/python -m pytest --quiet --cov --cov-report=term-missing:skip-covered $(COVERING) >$(VENV)/covering.txt 2>&1 & \
 		$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'not slow and not prove' $(COVERING:%=--ignore=%); \
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif

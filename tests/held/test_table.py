@@ -40,12 +40,14 @@ WAYS = {
 # Python has eager tasks from 3.12 on. `on_changing_greenlets` does to a task what they do, on every version.
 if hasattr(asyncio, "eager_task_factory"):
     WAYS[frameworks.in_eager_tasks] = lambda row: row.is_async
+# Ctrl-C is tried at many lines, which takes seconds for each row.
+MARKS = {ways.interrupted: pytest.mark.slow}
 
 
 @pytest.mark.parametrize(
     ("way", "row"),
     [
-        pytest.param(way, row, id=f"{way.__name__}-{row}")
+        pytest.param(way, row, id=f"{way.__name__}-{row}", marks=MARKS.get(way, ()))
         for way, applies in WAYS.items()
         for row in ROWS
         if applies(row)
