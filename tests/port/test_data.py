@@ -263,6 +263,13 @@ def test_scan_goes_on_at_any_port_and_finds_each_key_once(port, other_port, pyth
     assert {item.key.rpartition("/")[0] for item in python.kv.items()} == {"redis/cursor"}
 
 
+def test_a_scan_whose_count_lacks_its_number_is_a_syntax_error(port):
+    client = port.raw()
+    client("HSET", "h", "count", "1")
+    assert client("HSCAN", "h", 0, "count") == b"-ERR syntax error\r\n"
+    assert port.redis().hscan("h", match="count") == (0, {b"count": b"1"})
+
+
 def test_a_scan_of_a_large_hash_ends_in_one_call(port):
     client = port.redis()
     client.hset("h", mapping=dict.fromkeys(range(600), ""))

@@ -144,7 +144,7 @@ class Computation:
             rules = [b"ACL", b"SETUSER", SCRIPT_USER, b"resetkeys", *map(_rule_for, instruction.keys)]
             self._commands += [resp.word_list(rules), _AS_SCRIPT_USER]
         self._places.append(len(self._commands))
-        self._commands.append(resp.word_list(words + _WHOLE if words[0] in _SCANS else words))
+        self._commands.append(resp.word_list(_as_whole_scan(words) if words[0] in _SCANS else words))
         if is_script:
             self._commands.append(_AS_PORT)
 
@@ -193,6 +193,12 @@ def _rule_for(key: bytes) -> bytes:
     if _CONTROL_BLANK.search(key):
         raise RefusalError(f"a script's key has no tab and no line end, found {shown(key)}")
     return b"~" + b"\\".join(_BEFORE_WILDCARD.split(key)).replace(b" ", _SPACE)
+
+
+def _as_whole_scan(words: list[bytes]) -> list[bytes]:
+    """Return a scan that ends in one call. A last COUNT that lacks its number would take our word for it."""
+    lacks_number = words[-1].upper() == b"COUNT" and words[-2].upper() != b"MATCH"
+    return words if lacks_number else words + _WHOLE
 
 
 def _seconds(milliseconds: int, *, is_set: bool) -> float | None:
