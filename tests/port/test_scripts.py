@@ -61,6 +61,25 @@ def test_evalsha_finds_the_script_of_an_earlier_eval_in_the_same_multi(port, scr
     assert port.redis().script_exists(sha) == [replies != b"-ERR"]
 
 
+def test_a_port_forgets_the_script_that_was_unused_for_longest(port, monkeypatch):
+    monkeypatch.setattr(limits, "KNOWN_SCRIPT_BYTES", 500)  # Room for two.
+    client, scripts = port.redis(), [b"return 'old'", b"return 'middle'", b"return 'new'"]
+    for script in scripts:
+        client.eval(script, 0)
+    shas = [hashlib.sha1(script, usedforsecurity=False).hexdigest() for script in scripts]
+    assert client.script_exists(*shas) == [False, True, True]
+
+
+def test_a_script_that_does_not_compile_stays_unknown_in_any_multi(port):
+    client, sha = port.raw(), hashlib.sha1(b"return (", usedforsecurity=False).hexdigest()
+    client("MULTI"), client("EVAL", "return (", 0), client("EVALSHA", sha, 0)
+    assert client("EXEC").endswith(b"\r\n-NOSCRIPT No matching script. Please use EVAL.\r\n")
+    client("WATCH", "key"), client("SET", "key", "changed"), client("MULTI"), client("EVAL", "return (", 0)
+    assert client("EXEC") == b"*-1\r\n"
+    assert client("SCRIPT", "EXISTS", sha) == b"*1\r\n:0\r\n"
+    assert client("EVALSHA", sha, 0).startswith(b"-NOSCRIPT")
+
+
 @pytest.mark.parametrize(("declared", "used"), [("a", "b"), ("*", "b"), ("[b]", "b"), ("a b", "a_b"), ("a b", "a\tb")])
 def test_an_undeclared_key_is_an_error_and_never_looks_absent(port, declared, used):
     client = port.raw()

@@ -58,19 +58,20 @@ class Scripts:
 
     def remember(self, script: bytes) -> bytes:
         """Keep a script in this port, and return its SHA-1."""
-        sha = _sha_of(script)
+        sha = sha_of(script)
         if sha not in self._by_sha:
             self._by_sha[sha] = script
             self._size_bytes += len(script) + _OVERHEAD_BYTES
         while self._size_bytes > limits.KNOWN_SCRIPT_BYTES:
-            self.forget(next(iter(self._by_sha.values())))
+            _, oldest = self._by_sha.popitem(last=False)
+            self._size_bytes -= len(oldest) + _OVERHEAD_BYTES
         return sha
 
-    def forget(self, script: bytes) -> None:
-        """Undo remember()."""
-        if self._by_sha.pop(_sha_of(script), None) is not None:
-            self._size_bytes -= len(script) + _OVERHEAD_BYTES
+    def remembers(self, sha: bytes) -> bool:
+        """Return whether this port has the script, without asking the store."""
+        return sha.lower() in self._by_sha
 
 
-def _sha_of(script: bytes) -> bytes:
+def sha_of(script: bytes) -> bytes:
+    """Return the name by which EVALSHA calls this script."""
     return hashlib.sha1(script, usedforsecurity=False).hexdigest().encode()

@@ -5,6 +5,7 @@ from redpaxos.port.calculator.computation import Instruction
 from redpaxos.port.commands import KEY_FINDERS, wrong_arity
 from redpaxos.port.data.asker import Asker
 from redpaxos.port.data.commits import WatchedKey
+from redpaxos.port.data.scripts import sha_of
 from redpaxos.port.refusals import RefusalError, shown
 from redpaxos.port.serving.shared import PortParts
 
@@ -139,8 +140,12 @@ class Transactions:
         """Prepare each request. A short EVALSHA may stand for a long script, so the size is checked again."""
         prepared = []
         size_bytes = 0
+        # ioredis sends a script's text once, and its SHA-1 from then on, even within the same MULTI.
+        sent_scripts: dict[bytes, bytes] = {}
         for words in requests:
-            each = await self._prepared(asker, words)
+            if words[0] in _WITH_TEXT:
+                sent_scripts[sha_of(words[1])] = words[1]
+            each = await self._prepared(asker, words, sent_scripts)
             prepared.append(each)
             if isinstance(each, Instruction) and words[0] in _BY_SHA:
                 size_bytes += len(each.words[1])
@@ -148,18 +153,19 @@ class Transactions:
                 raise RefusalError(f"the scripts of one MULTI have at most {limits.SCRIPT_BYTES} bytes together")
         return prepared
 
-    async def _prepared(self, asker: Asker, words: list[bytes]) -> Instruction | bytes:
+    async def _prepared(
+        self, asker: Asker, words: list[bytes], sent_scripts: dict[bytes, bytes]
+    ) -> Instruction | bytes:
         """Return what the calculator has to compute for a request, or the reply if there is nothing."""
         command = words[0]
         if command == b"UNWATCH":
             return resp.OK
         keys = _checked_keys(asker, words)
-        if command in _WITH_TEXT:
-            # ioredis sends a script's text once, and its SHA-1 from then on, even within the same MULTI.
-            self._parts.scripts.remember(words[1])
         if command not in _BY_SHA:
             return Instruction(words, keys)
-        script = await self._parts.scripts.find(asker, words[1])
+        script = sent_scripts.get(words[1].lower())
+        if script is None:
+            script = await self._parts.scripts.find(asker, words[1])
         return _NO_SCRIPT if script is None else Instruction([_BY_SHA[command], script, *words[2:]], keys)
 
     def _finished(self, words: list[bytes], reply: bytes) -> bytes:
@@ -168,8 +174,12 @@ class Transactions:
         if command == b"PUBLISH":
             # As in a Redis cluster, the count is that of the server that was asked.
             return resp.integer(self._parts.messages.receiver_count(words[1]))
-        if command in _WITH_TEXT and reply.startswith(_NOT_COMPILED):
-            self._parts.scripts.forget(words[1])
+        scripts = self._parts.scripts
+        is_compiled = not reply.startswith(_NOT_COMPILED)
+        if command in _WITH_TEXT and is_compiled:
+            scripts.remember(words[1])
+        if command in _BY_SHA and not is_compiled and not scripts.remembers(words[1]):
+            return _NO_SCRIPT  # The script's text came earlier in this MULTI, and was no script.
         return reply
 
 
