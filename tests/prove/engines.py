@@ -124,8 +124,8 @@ ENGINES = (
     _nemesis("kills", 200),
     _nemesis("crowd", 120_000),
     _nemesis("soak", 10),
-    # In a quarter of an hour it finds a leak of three objects a round, and in the large size one of a single object.
-    _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 15, "tests.prove.lasting"),
+    # A shorter run cannot judge objects. This one finds a leak of two a round, and the large size a leak of one.
+    _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 20, "tests.prove.lasting"),
     _in_parts("frames", "spoiled frames", 500_000, "tests.fuzz"),
     _in_parts("port-streams", "streams of bytes for the port's parser", 500_000, "tests.port.searches", "streams"),
     _in_parts("port-commands", "commands for the port and a real server", 60_000, "tests.port.searches", "commands"),
