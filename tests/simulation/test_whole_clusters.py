@@ -94,6 +94,11 @@ def test_a_plan_can_be_written_and_read() -> None:
         assert run(plan=json.decode(json.encode(plan), type=Plan)).step_count == run(plan=plan).step_count
 
 
+def test_callers_that_share_an_id_may_each_ask_as_often_as_one_alone():
+    result = run(688510249)
+    assert result.violation is None, result.report()
+
+
 def test_a_slow_former_leader_catches_up_in_the_calm():
     """It has a backlog of messages, and would never work it off with one message a cycle."""
     plan = json.decode((Path(__file__).parent / "slow_former_leader.json").read_bytes(), type=Plan)

@@ -139,7 +139,7 @@ class SimulatedClient:
     def _count_and_send(self, target: str, group: str, message: WireMessage) -> bool:
         """Send a message for the engine, and count its requests, because a client that never pauses is a fault."""
         is_sent = self._send(target, group, message)
-        # _serve() compares this count with the time that the request took.
+        # _check_pauses() compares this count with the time that the request took.
         if is_sent and isinstance(message, Submit | Query):
             self._ask_counts[group, message.id if isinstance(message, Query) else message.commands[0].id] += 1
         return is_sent
@@ -155,6 +155,7 @@ class SimulatedClient:
         """Send a request once, and record its result. Return None on the JSON channel, where no answer is awaited."""
         record = RecordedRequest(self.name, request, self._world.moment())
         began = self._world.now
+        former_ask_count = self._ask_counts[group_of(request), request.id]
         self.told.append(record)
         self._world.note(self.name, f"wants {request.verb} {request.key} {request.id}")
         if request.verb in JSON_CHANNEL_VERBS:
@@ -176,11 +177,17 @@ class SimulatedClient:
         # The checker then makes sure that the command never appears in the log or decree.
         if outcome is OutcomeKind.NOT_DONE and request.verb in ("propose", "decide", "members"):
             self.invariants.requests.note_not_done(group_of(request), request.id)
-        ask_count = self._ask_counts.pop((group_of(request), request.id), 0)
-        seconds = self._world.now - began
-        if ask_count > _BURST_ASK_COUNT + _ASKS_A_SECOND * seconds:
-            self.invariants.fail("progress", f"{self.name} asked {ask_count} times in {seconds:.3f} s without a pause")
+        ask_count = self._ask_counts[group_of(request), request.id] - former_ask_count
+        self._check_pauses(record, ask_count, self._world.now - began)
         return outcome
+
+    def _check_pauses(self, record: RecordedRequest, ask_count: int, seconds: float) -> None:
+        """Check that a request's id was not sent too often while the request lasted. Callers may share an id."""
+        namesakes = (other for other in self.told if other.request.id == record.request.id)
+        calls = (other for other in namesakes if other.request.verb not in JSON_CHANNEL_VERBS)
+        call_count = sum(other.outcome is None or other.responded > record.invoked for other in calls)
+        if ask_count > call_count * (_BURST_ASK_COUNT + _ASKS_A_SECOND * seconds):
+            self.invariants.fail("progress", f"{self.name} asked {ask_count} times in {seconds:.3f} s without a pause")
 
     async def _carry_out(self, request: Request, record: RecordedRequest) -> None:
         """Send a request through the engine, and put its answer into the record."""
