@@ -20,6 +20,13 @@ def test_what_callers_were_told_stays_true_and_a_seed_gives_the_same_run():
 
 
 @pytest.mark.slow
+def test_a_changed_class_may_make_another_state_of_the_old_calls_until_their_conversion():
+    result = run(688509074)
+    assert result.violation is None, result.report()
+    assert result.fired["old state converted"]
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_the_runs_reach_deployments_the_turn_and_stale_changes():
     """Runs clusters until each situation has occurred. A stale change takes dozens of runs."""

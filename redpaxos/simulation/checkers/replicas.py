@@ -56,7 +56,8 @@ class ReplicaChecker:
                 "one state", f"before slot {slot} {node} has the digest {executor.digest}, {first} had {digest}"
             )
         # A replica has a digest of its whole state only after a slot that asked for one.
-        if digest_after := executor.digest_after(slot - 1):
+        digest_after = executor.digest_after(slot - 1)
+        if digest_after and not self._has_own_old_state(node, replica):
             digest, first = self._state_digests.setdefault(slot, (digest_after, node))
             if digest != digest_after:
                 return self._fail(
@@ -65,6 +66,10 @@ class ReplicaChecker:
         if checksum_of(executor.sessions) != expected:
             return self._fail("one state", f"before slot {slot} {node} has other sessions than follow from the log")
         return self._check_ephemeral(node, slot, executor.machines.get(KEY_VALUE))
+
+    def _has_own_old_state(self, node: str, replica: Replica) -> bool:
+        """Return whether another version of a class has run the old calls again. The conversion replaces that state."""
+        return node in self.changed_nodes and any(stored.has_old_state for stored in replica.executor.classes.values())
 
     def _check_ephemeral(self, node: str, slot: int, store: Machine | None) -> None:
         """Check that the replica has exactly the ephemeral keys of open sessions."""
