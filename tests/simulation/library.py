@@ -33,6 +33,7 @@ _USER_COUNT = 3
 _TTL_SECONDS = 1.0
 _PAUSE_SECONDS = 0.05
 _TIMEOUT_SECONDS = 2.0
+_KEPT_ID_DAYS = 1.0
 
 
 class ClientSimulation(Simulation):
@@ -81,7 +82,8 @@ class LibrarySimulation(ClientSimulation):
     """A simulated run in which real clients use all features, and record their answers."""
 
     def __init__(self, plan: Plan) -> None:
-        super().__init__(plan)
+        # A call that outlasts its id may be executed twice (docs/guarantees.md), and no history would explain that.
+        super().__init__(replace(plan, settings=replace(plan.settings, kept_id_days=_KEPT_ID_DAYS)))
         self.chronicle = Chronicle()
         self.users = [User(self, f"{USER}{number}") for number in range(_USER_COUNT)]
 
