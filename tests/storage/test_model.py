@@ -26,7 +26,8 @@ from redpaxos.paxos.storage.records import (
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import PAGE, contents
 
-pytestmark = pytest.mark.timeout(300)
+# `make prove` gives all tests a seed, and hypothesis warns about those that always draw the same examples.
+pytestmark = [pytest.mark.timeout(300), pytest.mark.filterwarnings("ignore:The --hypothesis-seed")]
 
 GROUPS = ("a", "ä")
 small = st.integers(0, 6)
