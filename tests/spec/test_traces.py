@@ -179,7 +179,6 @@ def test_a_trace_that_was_tampered_with_is_refused() -> None:
         "an acceptor keeps its votes to itself",
         "an acceptor accepts below its promise",
         "a proposer does not listen to votes",
-        "a broadcaster tells what was decided at another's ballot",
     ],
 )
 def test_a_run_of_actors_with_a_mistake_is_refused(mistake: str) -> None:
@@ -187,6 +186,15 @@ def test_a_run_of_actors_with_a_mistake_is_refused(mistake: str) -> None:
     with planted(BY_NAME[mistake]):
         traces = [events_of(said(plan), LOG) for plan in _plans(_MISTAKEN_SEED_COUNT)]
     assert refusals(_SHAPE, sorted(traces, key=len)[:_MISTAKEN_TRACE_COUNT]) != []
+
+
+@pytest.mark.prove
+def test_a_run_in_which_a_node_tells_what_was_decided_at_the_ballot_of_another_is_refused():
+    """Most such runs end at the decree of the members, before the log has decided anything."""
+    with planted(BY_NAME["a broadcaster tells what was decided at another's ballot"]):
+        traces = [events_of(said(plan), LOG) for plan in _plans(_MISTAKEN_SEED_COUNT)]
+    deciding = [events for events in traces if any(event.kind == "Decided" for event in events)]
+    assert refusals(_SHAPE, sorted(deciding, key=len)[:_MISTAKEN_TRACE_COUNT]) != []
 
 
 # ---- a real run ------------------------------------------------------------------------------------------------------
