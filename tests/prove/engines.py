@@ -15,7 +15,7 @@ from msgspec import Struct
 from redpaxos.simulation.runs.campaign import Campaign
 from tests.nemesis.engines import ENGINES as NEMESIS
 from tests.planted.ledger import LEAST_FOUND, read
-from tests.spec.__main__ import CASES
+from tests.spec.__main__ import CASES, ENDING_CASE_COUNT
 
 Command = list[str]
 
@@ -145,7 +145,7 @@ ENGINES = (
     Engine(
         "model",
         "cases of the model, searched whole by TLC",
-        len(CASES),
+        ENDING_CASE_COUNT,
         lambda count, directory, seed: _module("tests.spec", "--kept", directory / "model.json", *CASES[:count]),
     ),
     _simulation("walk", "clusters on a random walk", 2_000),
@@ -182,6 +182,7 @@ LARGE_COUNTS = {
     "recipes": 20_000,
     "late-writes": 200,
     "rounds": 100_000,
+    "model": len(CASES),
     "walk": 1_000_000,
 }
 """The counts of `--large`, which take days. Any other engine does the same in both sizes."""

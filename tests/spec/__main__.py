@@ -1,7 +1,7 @@
 """Search the large cases of the model, or those that are named: python -m tests.spec [--kept FILE] [NAME ...].
 
-The last two are large: nobody knows how long they take. Stopped, it goes on with the cases that FILE does not have, and
-in the one that was under way from TLC's last checkpoint, beside FILE.
+The last two have never been searched to their end; Rounds has over 30 million states. Stopped, it goes on with the
+cases that FILE does not have, and in the one that was under way from TLC's last checkpoint, beside FILE.
 """
 
 import argparse
@@ -16,6 +16,8 @@ from tests.parts import Ended, work_off
 from tests.spec.tlc import LONG, SPEC, check
 
 CASES = ("Newcomers", "SameNameTwice", "Seats", "Rounds", "Pages")
+ENDING_CASE_COUNT = 3
+"""So many of the first cases take a quarter of an hour together on two cores."""
 _MODULES = dict.fromkeys(CASES[:3], "Members")
 _DAY_SECONDS = 24 * 3600.0
 
