@@ -183,7 +183,8 @@ class SimulatedClient:
 
     def _check_pauses(self, record: RecordedRequest, ask_count: int, seconds: float) -> None:
         """Check that a request's id was not sent too often while the request lasted. Callers may share an id."""
-        namesakes = (other for other in self.told if other.request.id == record.request.id)
+        key = (group_of(record.request), record.request.id)
+        namesakes = (other for other in self.told if (group_of(other.request), other.request.id) == key)
         calls = (other for other in namesakes if other.request.verb not in JSON_CHANNEL_VERBS)
         call_count = sum(other.outcome is None or other.responded > record.invoked for other in calls)
         if ask_count > call_count * (_BURST_ASK_COUNT + _ASKS_A_SECOND * seconds):
