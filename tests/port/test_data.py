@@ -267,6 +267,7 @@ def test_a_scan_whose_count_lacks_its_number_is_a_syntax_error(port):
     client = port.raw()
     client("HSET", "h", "count", "1")
     assert client("HSCAN", "h", 0, "count") == b"-ERR syntax error\r\n"
+    assert client("HSCAN", "h", 0, "match", "match", "count") == b"-ERR syntax error\r\n"
     assert port.redis().hscan("h", match="count") == (0, {b"count": b"1"})
 
 

@@ -196,9 +196,14 @@ def _rule_for(key: bytes) -> bytes:
 
 
 def _as_whole_scan(words: list[bytes]) -> list[bytes]:
-    """Return a scan that ends in one call. A last COUNT that lacks its number would take our word for it."""
-    lacks_number = words[-1].upper() == b"COUNT" and words[-2].upper() != b"MATCH"
-    return words if lacks_number else words + _WHOLE
+    """Return a scan that ends in one call. A last option that lacks its argument would take our word for it."""
+    # The options follow the command, its key and its cursor.
+    options = iter(words[3:])
+    for option in options:
+        takes_argument = option.upper() in (b"MATCH", b"COUNT")
+        if takes_argument and next(options, None) is None:
+            return words
+    return words + _WHOLE
 
 
 def _seconds(milliseconds: int, *, is_set: bool) -> float | None:
