@@ -24,7 +24,7 @@ demo: $(VENV)/.ready-user ## See three nodes agree, lose one, and go on
 	@$(BIN)/redpaxos demo
 
 # `make test TESTS=tests/unit` runs a part with its slow tests, and without the coverage that is asked of the whole.
-test: $(VENV)/.ready-dev ## Before each commit, about 5 minutes: the tests, but for the slow ones; TESTS=tests/unit runs a part
+test: $(VENV)/.ready-dev ## Before each commit, under 5 minutes: the tests, but for the slow ones; TESTS=tests/unit runs a part
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else

@@ -1,6 +1,6 @@
 """The long proof: `python -m tests.prove`, or `make prove`.
 
-It is sized for three hours on two cores, and with `--large` for days. It may be stopped at any time, and goes on where
+It is sized for four hours on two cores, and with `--large` for days. It may be stopped at any time, and goes on where
 it was.
 
 Every engine runs up to its count, one after the other. How far it is can be watched; all that it says is in
