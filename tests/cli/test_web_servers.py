@@ -176,8 +176,7 @@ def test_the_node_outlasts_recycled_workers_and_a_reload(shop, row):
         former = set(shop.workers)
         # The longer word changes the file's size, by which Python notices new code within the same second.
         shop.deploy(row.program, "second")
-        if "--lazy-apps" in row.command:
-            eventually(lambda: have_lazy_workers_loaded(Path("output").read_text()), LONG_SECONDS)
+        wait_for_lazy_workers(row)
         if row.reload:
             server.send_signal(row.reload)
             eventually(lambda: has_reloaded(Path("output").read_text()), LONG_SECONDS)
@@ -189,6 +188,7 @@ def test_the_node_outlasts_recycled_workers_and_a_reload(shop, row):
             return shop.visit() and shop.workers[-1] not in former and shop.versions[-1] == version
 
         eventually(is_new, LONG_SECONDS)
+        wait_for_lazy_workers(row)
         server.terminate()
         server.wait(LONG_SECONDS)
     assert shop.counts == sorted(set(shop.counts))
@@ -197,11 +197,16 @@ def test_the_node_outlasts_recycled_workers_and_a_reload(shop, row):
         assert cluster.counter("visits").add(1) > shop.counts[-1]
 
 
+def wait_for_lazy_workers(row):
+    if "--lazy-apps" in row.command:
+        eventually(lambda: have_lazy_workers_loaded(Path("output").read_text()), LONG_SECONDS)
+
+
 def have_lazy_workers_loaded(output):
     """Return whether each worker of uWSGI has loaded the application, also the successors of those that are done.
 
-    A worker that still loads has the master's signal handlers. It misses the order to end, and delays a reload for a
-    minute.
+    A worker that still loads has the master's signal handlers. It may miss the order to end, and so delay a reload or a
+    stop for a minute.
     """
     worker_count = output.count("spawned uWSGI worker") - output.count("Respawned uWSGI worker") + output.count("Seeya")
     return output.count("WSGI app 0") >= worker_count
