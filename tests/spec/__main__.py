@@ -17,7 +17,7 @@ from tests.spec.tlc import LONG, SPEC, check
 
 CASES = ("Newcomers", "SameNameTwice", "Seats", "Rounds", "Pages")
 ENDING_CASE_COUNT = 3
-"""So many of the first cases take a quarter of an hour together on two cores."""
+"""So many of the first cases take about twenty minutes together on two cores."""
 _MODULES = dict.fromkeys(CASES[:3], "Members")
 _DAY_SECONDS = 24 * 3600.0
 
