@@ -9,6 +9,7 @@ The numbers of all formats follow from the release, so a node can name the relea
     3         12             15, 16                           7
     4         13             17, 18                           8
     5         14             19, 20                           9
+    6         15             21, 22                           10
 
 To *turn* is to begin to run as a later release.
 """
@@ -19,7 +20,7 @@ from redpaxos.paxos.ballot import FORGOTTEN
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.storage.records import Horizon, Marked, PeerStore, Promised, Purged, Record, Removed
 
-RELEASE = 5
+RELEASE = 6
 """The release of this code."""
 
 LINEAGE_RELEASE = 4

@@ -129,9 +129,9 @@ def test_the_format_of_a_later_version_is_refused(open_store: OpenStore, tmp_pat
     open_store().close()
     with (tmp_path / "acceptor.sqlite3").open("r+b") as file:
         file.seek(63)
-        file.write(b"\x15")
+        file.write(b"\x17")
     with pytest.raises(
-        StoreMismatchError, match="has format 21: release 6 of redpaxos wrote it, and this is release 5"
+        StoreMismatchError, match="has format 23: release 7 of redpaxos wrote it, and this is release 6"
     ):
         open_store()
 

@@ -1,8 +1,4 @@
-"""Stores of formats 17 and 18 open whole, and a backup of them is restored. n3 was stopped, and the others
-were killed.
-"""
-
-from pathlib import Path
+"""The stores and backups of 0.4.0 and 0.5.0 open whole. n3 was stopped, and the other nodes were killed."""
 
 import pytest
 
@@ -10,9 +6,10 @@ from redpaxos.paxos.storage.releases import RELEASE
 from tests.cli.test_member import run
 from tests.integration.cluster import Cluster, eventually
 from tests.release_4.hotel import OPTIONS, Hotel
+from tests.releases import wheel_of
 from tests.stores import unpack
 
-pytestmark = [pytest.mark.server, pytest.mark.processes]
+pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5])]
 
 
 def require_whole(client):
@@ -25,24 +22,26 @@ def require_whole(client):
 
 
 @pytest.mark.parametrize("storage", ["journal", "sqlite"])
-def test_a_store_of_release_4_opens_whole_and_turns_under_its_id(redis_server, tmp_path, monkeypatch, storage):
-    """Starts three nodes. The turn waits for the last one."""
-    unpack(Path(__file__).with_name(f"{storage}.tar.xz"), tmp_path)
+def test_a_store_opens_whole_and_keeps_its_id_through_the_upgrade(
+    redis_server, tmp_path, monkeypatch, storage, release
+):
+    """Starts three nodes. The upgrade waits for the last one."""
+    unpack(wheel_of(release).with_name(f"{storage}.tar.xz"), tmp_path)
     monkeypatch.setenv("REDPAXOS_STORAGE", storage)
     with Cluster(redis_server, tmp_path, name="kept") as cluster, cluster.client() as client:
         cluster.start("n1", "n3", options=OPTIONS)
         require_whole(client)
         assert [entry.value for entry in client.log()] == list(range(1, 21))
         assert client.propose(3, id="order-3", timeout=20).revision == 3
-        assert {report["cluster_release"] for report in client.status(timeout=0.3)} == {4}
+        assert {report["cluster_release"] for report in client.status(timeout=0.3)} == {release}
         cluster.start("n2", options=OPTIONS)
         turned = [(RELEASE, (tmp_path / "cluster-id").read_text())] * 6
         eventually(lambda: [(report["cluster_release"], report["cluster_id"]) for report in client.status()] == turned)
 
 
-def test_a_backup_of_release_4_is_restored_whole(redis_server, tmp_path):
+def test_a_backup_is_restored_whole(redis_server, tmp_path, release):
     """Starts a node."""
-    unpack(Path(__file__).with_name("sqlite.tar.xz"), tmp_path)
+    unpack(wheel_of(release).with_name("sqlite.tar.xz"), tmp_path)
     with Cluster(redis_server, tmp_path / "new", ["n1"], name="restored") as cluster, cluster.client() as client:
         cluster.start(options=OPTIONS)
         code, said = run(cluster, f"restore {tmp_path / 'kept.backup'} --timeout 20")
