@@ -160,7 +160,7 @@ class RequestParser:
 
 
 class ReplySplitter:
-    """Splits the calculator's bytes into replies. It does not recurse, so a script's reply may nest as it likes."""
+    """Splits well-formed replies of any depth. The output of clients' commands needs calculator/framing.py instead."""
 
     def __init__(self) -> None:
         self._buffer = b""

@@ -5,5 +5,6 @@ and replaced at any time.
 
     batches      sends computations in batches, and replaces a calculator that fails
     computation  one computation: loads the keys, passes the commands on, and reads the keys back
+    framing      delimits the server's output by command, and makes one reply of each
     process      starts the server, talks to it, and ends it
 """

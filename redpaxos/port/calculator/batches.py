@@ -37,7 +37,7 @@ class _Job:
     result: asyncio.Future[Computed]
     deadline: float
     runs_alone: bool = False
-    replies: slice | None = None  # Its place among the replies of its batch.
+    outputs: slice | None = None  # Its place among the outputs of its batch.
 
 
 class Calculator:
@@ -115,14 +115,14 @@ class Calculator:
                 continue  # Its time is over.
             commands += self._preface_for(job.computation)
             request = job.computation.request()
-            job.replies = slice(len(commands), len(commands) + len(request))
+            job.outputs = slice(len(commands), len(commands) + len(request))
             commands += request
             size_bytes += sum(map(len, request))
             self._batch.append(job)
             if job.runs_alone:  # Such jobs are first in the queue, so this batch has no other.
                 break
         if self._batch:
-            self._process.ask(b"".join(commands), len(commands), SECTION_COUNT * len(self._batch))
+            self._process.ask(commands, SECTION_COUNT * len(self._batch))
             self._sent_at = time.monotonic()
 
     def _preface_for(self, computation: Computation) -> list[bytes]:
@@ -141,13 +141,13 @@ class Calculator:
                 self._compiled_bytes += len(script)
         return commands
 
-    def _take_answer(self, replies: list[bytes], sections: list[Section]) -> None:
+    def _take_answer(self, outputs: list[bytes], sections: list[Section]) -> None:
         """Give each computation of the batch its result, and send the next batch."""
         for number, job in enumerate(self._batch):
-            assert job.replies is not None
+            assert job.outputs is not None
             loading, running = sections[SECTION_COUNT * number : SECTION_COUNT * (number + 1)]
             try:
-                result = job.computation.result(replies[job.replies], loading, running)
+                result = job.computation.result(outputs[job.outputs], loading, running)
             except RefusalError as error:
                 _fail(job, error)
             except IrregularError as error:

@@ -10,6 +10,7 @@ import time
 from typing import NamedTuple
 
 from redpaxos.port import limits, resp
+from redpaxos.port.calculator.framing import single_reply
 from redpaxos.port.calculator.process import MARK_CHANNEL, SCRIPT_USER, Section
 from redpaxos.port.commands import SCRIPT_COMMANDS
 from redpaxos.port.contents import HASH, SET, STRING, ZSET, Contents, from_value, to_value
@@ -110,7 +111,7 @@ class Computation:
         self._sent_at = 0.0  # By the date, which the calculator's times follow.
 
     def request(self) -> list[bytes]:
-        """Return the commands to send now, of which each has one reply."""
+        """Return the commands to send now. result() takes the output of each."""
         now = time.monotonic()
         self._sent_at = time.time()
         self._milliseconds = {
@@ -119,22 +120,22 @@ class Computation:
         times = [resp.word_list([b"PEXPIRE", name, b"%d" % left]) for name, left in self._milliseconds.items()]
         return self._loads + times + self._commands
 
-    def result(self, replies: list[bytes], loading: Section, running: Section) -> Computed | None:
+    def result(self, outputs: list[bytes], loading: Section, running: Section) -> Computed | None:
         """Return the result, or None if a key has ended in the calculator, and the request has to be sent again.
 
         Raises RefusalError if the result must not be committed, and IrregularError.
         """
-        first = len(replies) - len(self._commands)
+        first = len(outputs) - len(self._commands)
         places = [first + place for place in self._places]
-        for place, reply in enumerate(replies):
-            if reply.startswith(b"-") and place not in places:
-                raise IrregularError(f"the calculator has answered {shown(reply)}")
+        for place, output in enumerate(outputs):
+            if output.startswith(b"-") and place not in places:
+                raise IrregularError(f"the calculator has answered {shown(output)}")
         if self._has_lost_key(loading, running):
             return None
         events = [(channel, key) for channel, key in running if channel.startswith(_EVENT)]
         messages = [(channel, message) for channel, message in running if not channel.startswith(_EVENT)]
-        writes = self._writes(events, replies[-1]) if events else []
-        return Computed([_unless_forbidden(replies[place]) for place in places], writes, messages)
+        writes = self._writes(events, outputs[-1]) if events else []
+        return Computed([_unless_forbidden(single_reply(outputs[place])) for place in places], writes, messages)
 
     def _add(self, instruction: Instruction) -> None:
         """Add an instruction's commands. Only a script can use keys that the port has not found, so it gets an ACL."""

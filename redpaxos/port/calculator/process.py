@@ -18,6 +18,7 @@ from typing import TypeAlias
 
 from redpaxos.errors import NotDoneError
 from redpaxos.port import limits, resp
+from redpaxos.port.calculator.framing import Exchange
 from redpaxos.port.commands import IN_SCRIPTS, SCRIPT_COMMANDS
 from redpaxos.transport.redis.fallbacks import make_parser
 
@@ -72,13 +73,11 @@ class CalculatorProcess:
         self._guard: subprocess.Popen[bytes] | None = None
         self._commands = socket.socket(socket.AF_UNIX)
         self._events = socket.socket(socket.AF_UNIX)
-        self._reply_splitter = resp.ReplySplitter()
         self._event_parser = make_parser()
         # Of the request that is under way:
         self._unsent = b""
-        self._replies: list[bytes] = []
+        self._exchange: Exchange | None = None
         self._sections: list[Section] = [[]]  # The last one has not ended.
-        self._reply_count = 0
         self._section_count = 0
         self._received_bytes = 0
 
@@ -95,15 +94,15 @@ class CalculatorProcess:
         except BaseException:
             self.close()
             raise
-        self._loop.add_reader(self._commands, self._attend, self._read_replies)
+        self._loop.add_reader(self._commands, self._attend, self._read_outputs)
         self._loop.add_reader(self._events, self._attend, self._read_events)
 
-    def ask(self, request: bytes, reply_count: int, section_count: int) -> None:
-        """Send commands, whose answer has so many replies and sections."""
-        self._reply_count = reply_count
+    def ask(self, commands: list[bytes], section_count: int) -> None:
+        """Send commands, whose answer has the output of each, and so many sections."""
+        self._exchange = Exchange(commands)
         self._section_count = section_count
         self._received_bytes = 0
-        self._unsent = request
+        self._unsent = self._exchange.request
         self._send()
         if self._unsent:
             self._loop.add_writer(self._commands, self._send_rest)
@@ -195,17 +194,19 @@ class CalculatorProcess:
         except (OSError, ValueError, resp.ProtocolError) as error:
             self._on_failure(str(error))
             return
-        has_replies = len(self._replies) >= self._reply_count > 0
-        if has_replies and len(self._sections) > self._section_count:
-            replies = self._replies
+        has_sections = len(self._sections) > self._section_count
+        if has_sections and self._exchange is not None and self._exchange.is_complete:
+            outputs = self._exchange.outputs
             *sections, unfinished = self._sections
-            self._replies = []
+            self._exchange = None
             self._sections = [unfinished]
-            self._reply_count = 0
-            self._on_answer(replies, sections)
+            self._on_answer(outputs, sections)
 
-    def _read_replies(self) -> None:
-        self._replies += self._reply_splitter.feed(self._receive(self._commands))
+    def _read_outputs(self) -> None:
+        data = self._receive(self._commands)
+        if self._exchange is None:
+            raise resp.ProtocolError("the calculator sent output while it was idle")
+        self._exchange.feed(data)
 
     def _read_events(self) -> None:
         data = self._receive(self._events)
