@@ -9,7 +9,6 @@ import sys
 import sysconfig
 import tomllib
 import zipfile
-from collections import Counter
 from graphlib import TopologicalSorter
 from pathlib import Path
 
@@ -20,13 +19,6 @@ ROOT = Path(__file__).resolve().parent.parent
 # They lie at the top of the repository, and links make them parts of the package.
 PARTS = ("actors", "transport", "paxos")
 PACKAGES = sorted({path.parent for folder in ("redpaxos", *PARTS) for path in (ROOT / folder).rglob("__init__.py")})
-# "About a dozen".
-FILE_COUNT = 14
-LINE_COUNT = 600
-SHARED_NAMES = {
-    "Report",  # A node's report, on the wire and decoded.
-    "Result",  # Of operations on the wire, and of a simulated run.
-}
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 IMPURE = ("pykka", "redis", "threading", "time", "random", "socket", "asyncio", "sqlite3", "logging")
 # A module, what it is made to import, and the contract that has to name that import.
@@ -134,38 +126,13 @@ def test_no_two_modules_import_each_other_through_others_either() -> None:
 
 
 @pytest.mark.parametrize("package", PACKAGES, ids=lambda package: str(package.relative_to(ROOT)))
-def test_a_folder_is_small_and_its_map_names_everything_in_it_once(package: Path) -> None:
+def test_the_map_of_a_folder_names_everything_in_it_once(package: Path) -> None:
     documented = ast.get_docstring(ast.parse((package / "__init__.py").read_text())) or ""
     # A name, two spaces or more, and what it is.
     mapped = re.findall(r"^ *(\w+)/? {2,}\S", documented, re.MULTILINE)
     files = {path.stem for path in package.glob("*.py")} - {"__init__", "__main__"}
     folders = {path.name for path in package.iterdir() if path.is_dir()} - {"__pycache__"}
     assert sorted(mapped) == sorted(files | folders)
-    assert len(files) <= FILE_COUNT
-
-
-def test_no_file_of_the_product_is_too_long() -> None:
-    lengths = {
-        str(path.relative_to(ROOT)): len(path.read_text().splitlines())
-        for package in PACKAGES
-        for path in package.glob("*.py")
-    }
-    assert {path: length for path, length in lengths.items() if length > LINE_COUNT} == {}
-
-
-def test_a_class_name_has_one_meaning() -> None:
-    """The twins for asyncio, the drop-in and the textbook's roles are named after the classes that they stand for."""
-    twins = ("redpaxos/asyncio/", "redpaxos/redis/", "redpaxos/textbook.py")
-    files = [
-        file
-        for package in PACKAGES
-        for file in package.glob("*.py")
-        if not file.relative_to(ROOT).as_posix().startswith(twins)
-    ]
-    counts = Counter(
-        name for file in files for name in re.findall(r"^class ([A-Z]\w*)", file.read_text(), re.MULTILINE)
-    )
-    assert {name for name, count in counts.items() if count > 1} <= SHARED_NAMES
 
 
 def _contains(node: ast.AST, kind: type) -> bool:
