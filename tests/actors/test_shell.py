@@ -64,6 +64,7 @@ def test_promises_and_votes_are_synced_and_what_a_quorum_has_on_disk_is_not(stag
         learner.play(
             "n2", ChosenPage(slot, ((BALLOT, encode_batch(BALLOT, (Command("", b"1"),))),), slot + 1), target="n1"
         )
+    learner.play("n2", AskReport(), target="n1")
     assert learner.storage.syncs == [False, False]
 
 
@@ -82,7 +83,9 @@ def test_slow_commands_are_executed_after_the_answers_were_sent() -> None:
     values = [encode_batch(BALLOT, (Command("", b"x" * size),)) for size in (SLOW_VALUE_BYTES, 1)]
     learner.put("n2", ChosenPage(0, tuple((BALLOT, value) for value in values), 2), AskReport(), target="n1")
     learner.drain()
-    assert learner.acts == ["publish", "write", "write"]
+    assert learner.acts == ["publish", "write"]
+    # The small slot is written lazily.
+    learner.play("n2", AskReport(), target="n1")
     assert [record.slot for records in learner.writes for record in records if isinstance(record, Learned)] == [0, 1]
 
 

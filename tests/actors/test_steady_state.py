@@ -241,12 +241,18 @@ def written_slots(stage):
     return [[record.slot for record in records if isinstance(record, Learned)] for records in stage.writes]
 
 
-def test_small_slots_without_commands_are_written_32_at_a_time():
+def test_small_slots_are_written_32_at_a_time():
     assert written_slots(learner_of(*[NOOP] * 40)) == [list(range(32))]
 
 
-def test_a_slot_with_a_command_is_written_at_once_after_those_before_it():
-    assert written_slots(learner_of(NOOP, encode_batch(OTHER, (Command("id", b"1"),)))) == [[0, 1]]
+def test_a_large_slot_is_written_immediately_after_those_before_it():
+    assert written_slots(learner_of(NOOP, encode_batch(OTHER, (Command("id", b"1" * 5000),)))) == [[0, 1]]
+
+
+def test_an_id_is_executed_once_both_before_and_after_its_slot_is_written():
+    stage = learner_of(*[encode_batch(OTHER, (Command("id", b"1"),))] * 64)
+    assert written_slots(stage) == [list(range(32)), list(range(32, 64))]
+    assert stage.storage.learned_end(LOG) == (64, 2)
 
 
 def test_slots_are_written_before_a_role_may_read_them():

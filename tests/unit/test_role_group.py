@@ -32,6 +32,7 @@ from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import Demand, QueryHandler
 from redpaxos.paxos.requests.retention import Retention
+from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import RoundUsed
 from tests.unit.node_context import FIRST, context, empty_store
@@ -142,6 +143,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
         *learning,
         Follower,
+        WatchTrigger,
         QueryHandler,
         Demand,
         SnapshotSource,
@@ -161,6 +163,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         Candidate,
         JsonAnnouncer,
         CommandHandler,
+        WatchTrigger,
         QueryHandler,
         Demand,
         SnapshotSource,

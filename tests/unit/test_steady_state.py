@@ -83,10 +83,21 @@ def test_an_observer_that_waits_gets_every_slot_at_once() -> None:
     assert observer.got == [executed(0), "flush", executed(1), "flush"]
 
 
-@pytest.mark.parametrize("news", [Executed(2, FIRST, (ENTRY,)), Executed(2, FIRST, (), digest=7), Deposed(RIVAL)])
-def test_an_observer_catches_up_before_entries_a_digest_or_another_local_message(news) -> None:
+@pytest.mark.parametrize("news", [Executed(2, FIRST, (), digest=7), Deposed(RIVAL)])
+def test_an_observer_catches_up_before_a_digest_or_another_local_message(news) -> None:
     run(observer := Observer(), Chosen(1, FIRST, b""), executed(1), news)
     assert observer.got == [executed(1), news, "flush"]
+
+
+@pytest.mark.parametrize("answer", [NOTHING, sending("n2", AskReport())])
+def test_an_observer_that_needs_entries_gets_each_slot_with_entries_once(answer) -> None:
+    observer = Observer(answer=answer)
+    observer.needs_entries = True
+    first, second = (Executed(slot, FIRST, (ENTRY,)) for slot in (1, 3))
+    role_group = run(observer, first, executed(2), second)
+    assert observer.got == [first, second]
+    role_group.handle("n1", TIMER)
+    assert observer.got == [first, second, TIMER]
 
 
 def test_what_an_observer_does_as_it_catches_up_is_carried_out() -> None:
@@ -116,9 +127,9 @@ def test_what_waits_is_answered_in_the_cycle_of_its_slot(read) -> None:
     assert [b"value" in answer.body for answer in answers if isinstance(answer, Answer)] == [True]
 
 
-def test_only_small_slots_of_the_log_without_commands_may_wait_for_their_write() -> None:
+def test_only_small_slots_of_the_log_may_wait_for_their_write() -> None:
     assert may_wait(Learned(LOG, 0, FIRST, b"small", 1, 0, ()))
-    assert not may_wait(Learned(LOG, 0, FIRST, b"small", 1, 1, (("id", 1),)))
+    assert may_wait(Learned(LOG, 0, FIRST, b"small", 1, 1, (("id", 1),)))
     assert not may_wait(Learned(LOG, 0, FIRST, bytes(10_000), 1, 0, ()))
     assert not may_wait(Learned(decree_group("colour"), 0, FIRST, b"small", 1, 0, ()))
     assert not may_wait(RoundUsed(LOG, 1))

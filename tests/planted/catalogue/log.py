@@ -22,7 +22,7 @@ MISTAKES = (
     Mistake(
         "a replica forgets what it executed in this drain",
         "Replica._revision_of",
-        "self._unwritten.get(command_id)",
+        "self.unwritten.get(command_id)",
         "None",
         "a command with an id is executed once",
         REPLICA + "test_a_command_with_an_id_is_executed_once_however_often_it_is_chosen",

@@ -17,11 +17,11 @@ MISTAKES = (
     ),
     Mistake(
         "the ids of commands wait for their write",
-        "may_wait",
-        "not record.command_count",
-        "True",
+        "Replica.flush",
+        "self._store_reader.learned_end(self.group)[0]",
+        "self.next_slot",
         "each id is executed once",
-        _ACTORS + "test_a_slot_with_a_command_is_written_at_once_after_those_before_it",
+        _ACTORS + "test_an_id_is_executed_once_both_before_and_after_its_slot_is_written",
     ),
     Mistake(
         "observers never hear of the slots that they missed",
@@ -33,8 +33,8 @@ MISTAKES = (
     ),
     Mistake(
         "a watch waits for the next heartbeat",
-        "QueryHandler.is_idle",
-        "self._watches.watchers.size_bytes",
+        "WatchTrigger.flush",
+        "self.watchers.find_affected()",
         "False",
         "progress: a watch is answered with its slot",
         _ROLES + "test_what_waits_is_answered_in_the_cycle_of_its_slot[watch]",

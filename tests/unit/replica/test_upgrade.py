@@ -150,4 +150,4 @@ def test_a_stores_format_names_its_release():
         store_format(release, has_journal=has_journal) for release in KNOWN_RELEASES for has_journal in (False, True)
     ]
     assert formats == [11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]
-    assert [*map(release_of_store, formats)] == [1, 1, 2, 2, 3, 3, 4, 4, 5, 5]
+    assert [*map(release_of_store, formats)] == [1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 6]
