@@ -10,7 +10,7 @@ const Redis = require("ioredis");
 const { Mutex } = require("redis-semaphore");
 
 // The storage keeps the highest token that it has seen, and checks it in the same step as it writes.
-// In SQL: UPDATE reports SET text = :text, token = :token WHERE name = 'report' AND token <= :token
+// That is enough because the text depends on no read. If yours does, raise the token before you read: see docs/locks.md.
 const WRITE_UNLESS_LATE = `
   if tonumber(redis.call("HGET", KEYS[1], "token") or 0) > tonumber(ARGV[1]) then return 0 end
   redis.call("HSET", KEYS[1], "token", ARGV[1], "text", ARGV[2])

@@ -26,6 +26,14 @@ def find_uwsgi() -> str | None:
     return shutil.which("uwsgi", path=Path(sys.executable).parent) or shutil.which(f"uwsgi_python{major}{minor}")
 
 
+def find_postgresql() -> Path | None:
+    """Return the directory of PostgreSQL's server programs: on the PATH, or where Debian puts them."""
+    initdb = shutil.which("initdb")
+    if initdb is None and shutil.which("pg_ctlcluster"):
+        initdb = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
+    return Path(initdb).resolve().parent if initdb else None
+
+
 def _succeeds(*command: str) -> bool:
     return is_there(command[0]) and subprocess.run(command, capture_output=True, check=False).returncode == 0
 
@@ -42,6 +50,7 @@ ABILITIES: dict[str, Callable[[], bool]] = {
     "user namespaces": lambda: is_there("mount") and _succeeds("unshare", "--map-root-user", "--mount", "true"),
     "node-redis": lambda: _has_node_package("redis"),
     "redis-semaphore": lambda: _has_node_package("redis-semaphore") and _has_node_package("ioredis"),
+    "PostgreSQL": lambda: find_postgresql() is not None,
     "uWSGI": lambda: find_uwsgi() is not None,
     # The server in the wheel is built without it.
     "redis-server with TLS": lambda: b"SSL_CTX_new" in Path(find_server()).read_bytes(),
