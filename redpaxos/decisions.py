@@ -17,7 +17,8 @@ class Decision(Struct, frozen=True):
     - `json` is the text that was proposed, and `value` is read from it.
     - `ballot` is the round and the node of the ballot at which it was proposed.
     - `revision` is its place in the log's order: 1, 2, 3 and so on.
-    - `mine` is whether this request proposed the value; always False for what was only read.
+    - `mine` is whether this request proposed the value; always False for what was only read. Test it to find the
+      winner: the decision itself is always true.
 
     >>> decision = cluster.decide("primary", {"host": "db-7"})
     >>> decision.value, decision.mine

@@ -163,7 +163,7 @@ class AdvisesOnNames:
 
 
 class Swap(Struct, frozen=True):
-    """The result of a compare-and-set.
+    """The result of a compare-and-set, which is true only if it succeeded.
 
     >>> cluster.kv.cas("winner", b"ann", revision=0).succeeded
     True
@@ -172,6 +172,9 @@ class Swap(Struct, frozen=True):
     succeeded: bool
     revision: int  # Of the write; 0 if the comparison failed.
     current: Item | None  # What the key has instead, if the comparison failed; None if it does not exist.
+
+    def __bool__(self) -> bool:
+        return self.succeeded
 
 
 class KeyValueStore(AdvisesOnNames):

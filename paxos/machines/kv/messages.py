@@ -351,7 +351,7 @@ class Written(Struct, frozen=True, array_like=True, tag=1, gc=False):
 class Deleted(Struct, frozen=True, array_like=True, tag=2, gc=False):
     """How many keys were removed, and what a single one had if the command asked for that.
 
-    If `count` is 0, nothing changed.
+    If `count` is 0, nothing changed, and the result is false.
 
     A transaction never has `previous`.
     """
@@ -360,14 +360,20 @@ class Deleted(Struct, frozen=True, array_like=True, tag=2, gc=False):
     count: int
     previous: Item | None = None
 
+    def __bool__(self) -> bool:
+        return self.count > 0
+
 
 class Refused(Struct, frozen=True, array_like=True, tag=3, gc=False):
     """The key does not have the expected revision, or no number to add to.
 
-    `current` is its item, or None if it is missing.
+    `current` is its item, or None if it is missing. This result is always false.
     """
 
     current: Item | None
+
+    def __bool__(self) -> bool:
+        return False
 
 
 class Found(Struct, frozen=True, array_like=True, tag=4, gc=False):
@@ -391,11 +397,17 @@ class TimeLeft(Found, frozen=True, tag=9):
 
 
 class Branch(Struct, frozen=True, array_like=True, tag=5, gc=False):
-    """Whether the conditions of a transaction held, and the result of each operation that was carried out."""
+    """Whether the conditions of a transaction held, and the result of each operation that was carried out.
+
+    It is true only if the conditions held.
+    """
 
     succeeded: bool
     revision: int
     results: tuple["Written | Deleted | Found | TimeLeft", ...]
+
+    def __bool__(self) -> bool:
+        return self.succeeded
 
 
 class Change(Struct, frozen=True, array_like=True, gc=False):
