@@ -5,6 +5,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
 
     commands/          the commands
     options            options that several commands share, and other words for commands, such as `kv set`
+    repeated           warns when a repeated option drops a value
     input              values from an argument or from standard input
     output             results as text or as JSON; escapes what would control the terminal
     exit_codes         from an exception to an exit code and a one-line message

@@ -35,6 +35,8 @@ _FILE = "redpaxos.file"
 _CONNECT = "redpaxos.connect"
 # Keys of the file whose parameter has another name: `name` is the node's, and not the NAME that some commands take.
 _ARGUMENTS = {"name": "node_name", "cluster": "cluster_name", "output": "as_json"}
+# Options that take a list with commas, and may be repeated.
+_COMMA_LISTS = ("members", "roles", "machines")
 # `--help` lists only the names on the right.
 _SYNONYMS = {"set": "put", "delete": "del", "rm": "del", "list": "ls"}
 
@@ -342,9 +344,15 @@ def settings_of(context: click.Context) -> Any:
     return context.meta.get(_SETTINGS, Settings())
 
 
-def split_names(context: click.Context, parameter: click.Parameter, value: str) -> tuple[str, ...]:
-    """Split a list of names at its commas."""
-    return tuple(name.strip() for name in value.split(","))
+def split_names(context: click.Context, parameter: click.Parameter, value: tuple[str, ...]) -> tuple[str, ...]:
+    """Split each list of names at its commas, and join the lists.
+
+    A name that an earlier list has counts once. A duplicate within one list is likely a typo, and stays to be rejected.
+    """
+    names: list[str] = []
+    for text in value:
+        names += [name for name in map(str.strip, text.split(",")) if name not in names]
+    return tuple(names)
 
 
 def _load_config(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
@@ -355,8 +363,8 @@ def _load_config(context: click.Context, parameter: click.Parameter, value: str 
 
     config = read_config(Path(value))
     defaults = {_ARGUMENTS.get(key, key): given for key, given in config.options().items()}
-    if "machines" in defaults:
-        defaults["machines"] = [defaults["machines"]]  # The option may be repeated, so its default is a list.
+    for key in defaults.keys() & _COMMA_LISTS:
+        defaults[key] = [defaults[key]]  # The option may be repeated, so its default is a list.
     context.default_map = defaults
     context.meta[_SETTINGS] = config.settings
     context.meta[_FILE] = value
@@ -373,7 +381,7 @@ def place_in_file(error: click.BadParameter) -> str:
         return ""
     key = next((key for key, name in _ARGUMENTS.items() if name == parameter.name), parameter.name)
     given = context.lookup_default(parameter.name)
-    if key == "machines" and isinstance(given, list):
+    if key in _COMMA_LISTS and isinstance(given, list):
         (given,) = given
     return f"{context.meta[_FILE]}: {key} = {given!r}"
 

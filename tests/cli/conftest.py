@@ -130,7 +130,9 @@ class NodeProcess:
 
     def __init__(self, directory: Path, url: str, name: str, *options: str, cluster: str, is_fork: bool) -> None:
         command = ["node", "run", name, "--cluster", cluster, "--redis", url]
-        command += ["--members", ",".join(MEMBERS), "--data-dir", str(directory / name), *options]
+        if "--members" not in options:
+            command += ["--members", ",".join(MEMBERS)]
+        command += ["--data-dir", str(directory / name), *options]
         start = (
             partial(Fork, command) if is_fork else partial(start_child, [sys.executable, "-m", "redpaxos", *command])
         )

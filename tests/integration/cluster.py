@@ -88,17 +88,9 @@ class Cluster:
     ) -> None:
         """Start these nodes, or all members, with the code of this release or of an earlier one."""
         for node in nodes or self.members:
-            command = [
-                "node",
-                "run",
-                node,
-                "--cluster",
-                self.name,
-                "--members",
-                ",".join(self.members),
-                "--redis",
-                self.url,
-            ]
+            command = ["node", "run", node, "--cluster", self.name, "--redis", self.url]
+            if "--members" not in options:
+                command += ["--members", ",".join(self.members)]
             command += ["--roles", roles, "--data-dir", str(self.data_directory(node)), *self._options, *options]
             prefix = [*self.inside(node), *(release.prefix if release else ())]
             program = [*prefix, self.python, "-m", "redpaxos", *command]

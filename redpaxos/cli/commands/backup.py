@@ -16,6 +16,7 @@ from redpaxos.cli.commands.node import imported_machines
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_json, print_line
+from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
     from redpaxos.admin.backup.file import Header, Summary
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 
 
-@click.command(short_help="Write the keys, the log and the decrees to FILE.")
+@click.command(cls=CheckedCommand, short_help="Write the keys, the log and the decrees to FILE.")
 @click.argument("file", type=click.Path(dir_okay=False, readable=False, allow_dash=True))
 @click.option(
     "--require-quorum", is_flag=True, help="Exit with 4 if there is no quorum, instead of saving what one node has."
@@ -107,7 +108,7 @@ def backup(
         _report("saved", header, summary, as_json=as_json)
 
 
-@click.command(short_help="Load a backup into a new cluster.")
+@click.command(cls=CheckedCommand, short_help="Load a backup into a new cluster.")
 @click.argument("file", type=click.File("rb"))
 @client_options()
 def restore(*, file: BinaryIO, cluster: Cluster, timeout: float, as_json: bool) -> None:

@@ -5,6 +5,7 @@ import click
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.options import Cluster, Text
 from redpaxos.cli.output import print_result
+from redpaxos.cli.repeated import CheckedCommand
 
 
 @click.group()
@@ -12,7 +13,7 @@ def decree() -> None:
     """List decrees, and forget them. `redpaxos decide` makes and reads one."""
 
 
-@decree.command("list", short_help="Print the names of the decided decrees.")
+@decree.command("list", cls=CheckedCommand, short_help="Print the names of the decided decrees.")
 @click.argument("prefix", type=Text(), default="")
 @click.option("--forgotten", is_flag=True, help="List the names that are forgotten instead.")
 @client_options()
@@ -26,7 +27,7 @@ def list_names(*, prefix: str, forgotten: bool, cluster: Cluster, timeout: float
             print_result({"name": name, "forgotten": forgotten}, name, as_json=as_json)
 
 
-@decree.command()
+@decree.command(cls=CheckedCommand)
 @click.argument("name", type=Text())
 @click.option("--prefix", is_flag=True, help="Forget every decided decree whose name begins with NAME.")
 @client_options()

@@ -11,13 +11,14 @@ import click
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.options import Cluster, Name, Seconds, Text
 from redpaxos.cli.output import print_result
+from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import LockLostError
 
 if TYPE_CHECKING:
     from redpaxos.locks import Claim
 
 
-@click.command(short_help="Lead the election NAME until stopped, or print who leads.")
+@click.command(cls=CheckedCommand, short_help="Lead the election NAME until stopped, or print who leads.")
 @click.argument("name", type=Name(may_be_empty=False))
 @click.argument("holder", type=Text(may_be_empty=False), required=False)
 @click.option("-l", "--listen", is_flag=True, help="Do not campaign: print who leads, now and at each change.")

@@ -12,13 +12,14 @@ from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Urls, config_option, env_option, login_options, output_option
 from redpaxos.cli.output import print_json, print_line
+from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError
 
 # The longest wait for the reports of the nodes, in which a node that is down never answers.
 _REPORT_SECONDS = 1.0
 
 
-@click.command()
+@click.command(cls=CheckedCommand)
 @client_options(timeout=5.0)
 def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     """Say in one line whether the cluster works. Exits with 4 if it does not.
@@ -60,7 +61,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     return ExitCode.DONE if is_well else ExitCode.NOT_DONE
 
 
-@click.command()
+@click.command(cls=CheckedCommand)
 @click.argument("urls", nargs=-1, metavar="[URL]...")
 @env_option("--redis", type=Urls(), multiple=True, metavar="URL", help="The server to try if no URL is given.")
 @login_options
@@ -105,7 +106,7 @@ def doctor(
     return ExitCode.NOT_DONE if failed else ExitCode.DONE
 
 
-@click.command()
+@click.command(cls=CheckedCommand)
 @client_options(timeout=_REPORT_SECONDS)
 def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Print versions, settings and status, for a report of a fault.

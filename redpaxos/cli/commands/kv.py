@@ -23,6 +23,7 @@ from redpaxos.cli.options import (
     with_cluster,
 )
 from redpaxos.cli.output import numbered, print_json, print_line, print_raw, print_result, print_value
+from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.text import has_byte_order_mark, shortened
 
@@ -94,7 +95,7 @@ def kv() -> None:
     """
 
 
-@kv.command()
+@kv.command(cls=CheckedCommand)
 @click.argument("key", type=Text())
 @click.option("--prefix", is_flag=True, help="Print every key that begins with KEY, and its value, as `kv ls` does.")
 @_node_option
@@ -116,7 +117,7 @@ def get(
     return ExitCode.DONE
 
 
-@kv.command()
+@kv.command(cls=CheckedCommand)
 @click.argument("prefix", type=Text(), default="")
 @_node_option
 @_consistency_option
@@ -134,7 +135,7 @@ def _print_items(
             _print_item(item, as_json=as_json, with_key=True)
 
 
-@kv.command()
+@kv.command(cls=CheckedCommand)
 @click.argument("key", type=Text())
 @click.argument("value")
 @_ttl_option
@@ -156,7 +157,7 @@ def put(
     )
 
 
-@kv.command(short_help="Write VALUE to KEY if the key is still at --revision.")
+@kv.command(cls=CheckedCommand, short_help="Write VALUE to KEY if the key is still at --revision.")
 @click.argument("key", type=Text())
 @click.argument("value", required=False)
 @click.option(
@@ -198,7 +199,7 @@ def cas(
     return ExitCode.NO
 
 
-@kv.command(name="del")
+@kv.command(cls=CheckedCommand, name="del")
 @click.argument("key", type=Text())
 @click.option("--prefix", is_flag=True, help="Delete every key that begins with KEY, in one atomic step.")
 @_previous_option
@@ -218,7 +219,7 @@ def delete(*, key: str, prefix: bool, previous: bool, cluster: Cluster, timeout:
     _print_written(record, str(deleted.count), deleted.previous, asked=previous, as_json=as_json)
 
 
-@kv.command(help=_TXN_HELP, short_help="Execute operations atomically, depending on conditions.")
+@kv.command(cls=CheckedCommand, help=_TXN_HELP, short_help="Execute operations atomically, depending on conditions.")
 @click.argument("transaction")
 @client_options()
 def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) -> int:
@@ -230,7 +231,7 @@ def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) ->
     return ExitCode.DONE if branch.succeeded else ExitCode.NO
 
 
-@kv.command(short_help="Print every change to keys that begin with PREFIX.")
+@kv.command(cls=CheckedCommand, short_help="Print every change to keys that begin with PREFIX.")
 @click.argument("prefix", type=Text(), default="")
 @click.option(
     "--prefix",

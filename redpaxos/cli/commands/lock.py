@@ -15,6 +15,7 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Name, Seconds, SynonymGroup, Text, timeout_option, with_cluster
 from redpaxos.cli.output import print_result
 from redpaxos.cli.output_thread import write_in_background
+from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.cli.watchdog import Watchdog
 from redpaxos.errors import LockLostError, NotDoneError, OtherClusterError, OutcomeUnknownError
 
@@ -61,7 +62,7 @@ def lock() -> None:
     """
 
 
-class RunCommand(click.Command):
+class RunCommand(CheckedCommand):
     """A click command that leaves all options after COMMAND to COMMAND."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -269,7 +270,7 @@ def run_held(
     return code, was_held_to_the_end
 
 
-@lock.command()
+@lock.command(cls=CheckedCommand)
 @click.argument("prefix", type=Text(), default="")
 @client_options()
 def ls(*, prefix: str, cluster: Cluster, timeout: float, as_json: bool) -> None:

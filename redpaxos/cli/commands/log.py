@@ -12,6 +12,7 @@ from redpaxos.cli.commands import client_options, node_option
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster, Position
 from redpaxos.cli.output import print_entry, print_result
+from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, OtherClusterError
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ def log() -> None:
     """
 
 
-@log.command()
+@log.command(cls=CheckedCommand)
 @click.option(
     "--from",
     "from_revision",
@@ -67,7 +68,7 @@ def show(
             print_entry(LOG, entry, as_json=as_json)
 
 
-@log.command(short_help="Print the end of the log, and then new values as they come.")
+@log.command(cls=CheckedCommand, short_help="Print the end of the log, and then new values as they come.")
 @click.option(
     "--from",
     "from_revision",
@@ -95,7 +96,7 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
             print_entry(LOG, entry, as_json=as_json)
 
 
-@log.command(short_help="Print every slot of the log, with the actions of sessions.")
+@log.command(cls=CheckedCommand, short_help="Print every slot of the log, with the actions of sessions.")
 @click.option(
     "--from",
     "from_slot",
@@ -134,7 +135,7 @@ def slots(
             printer.show(logged)
 
 
-@log.command(short_help="Forget the oldest proposed values.")
+@log.command(cls=CheckedCommand, short_help="Forget the oldest proposed values.")
 @click.option("--before", type=Position(), required=True, metavar="REVISION", help="The first revision to keep.")
 @client_options()
 def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> None:

@@ -9,6 +9,7 @@ from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster, Text
 from redpaxos.cli.output import print_json, print_line, print_result
+from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
     from redpaxos.admin.members.steps import MemberCommand
@@ -27,7 +28,7 @@ def member() -> None:
     """List and change the members."""
 
 
-@member.command("list", short_help="Show the members, and the nodes that wait to join.")
+@member.command("list", cls=CheckedCommand, short_help="Show the members, and the nodes that wait to join.")
 @client_options(timeout=1.0)
 def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Show the members with their states, and the nodes that wait to become members."""
@@ -58,7 +59,7 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         print_line(f"{name.ljust(width)}  {state}")
 
 
-@member.command(short_help="Add nodes that were started with --waits.")
+@member.command(cls=CheckedCommand, short_help="Add nodes that were started with --waits.")
 @click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
 @_force_option
 @client_options(timeout=_CHANGE_SECONDS)
@@ -67,7 +68,7 @@ def add(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: float
     _carry_out(lambda command: command.add(names), names, cluster, timeout, insists=force, as_json=as_json)
 
 
-@member.command(short_help="Remove members for good.")
+@member.command(cls=CheckedCommand, short_help="Remove members for good.")
 @click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
 @_force_option
 @client_options(timeout=_CHANGE_SECONDS)
@@ -76,7 +77,7 @@ def remove(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: fl
     _carry_out(lambda command: command.remove(names), names, cluster, timeout, insists=force, as_json=as_json)
 
 
-@member.command(short_help="Replace a lost member by a node started with --waits.")
+@member.command(cls=CheckedCommand, short_help="Replace a lost member by a node started with --waits.")
 @click.argument("old", type=Text())
 @click.argument("new", type=Text(), required=False)
 @client_options(timeout=_CHANGE_SECONDS)
@@ -124,7 +125,7 @@ def lead() -> None:
     """Choose which node leads the cluster."""
 
 
-@lead.command()
+@lead.command(cls=CheckedCommand)
 @click.argument("node", type=Text())
 @client_options()
 def transfer(*, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:

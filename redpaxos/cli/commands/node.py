@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from redpaxos.cli.child_process import foreground_group
-from redpaxos.cli.exit_codes import ExitCode
+from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, FilePath, env_option, output_option, settings_of, split_names, with_cluster
 from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
+from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
     from redpaxos.node import Node
@@ -33,8 +34,8 @@ _POLL_SECONDS = 0.05
 _SIGNAL_SECONDS = 0.5
 
 
-class _MachineList(click.types.StringParamType):
-    """The text of one --machines. A variable has one such text, also if it has spaces."""
+class _CommaList(click.types.StringParamType):
+    """The text of one --members, --roles or --machines. A variable has one such text, also if it has spaces."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
         return [rv]
@@ -59,6 +60,9 @@ def imported_machines(
             later = load_machines(text, may_be_missing=may_be_missing)
         except ConfigurationError as error:
             raise click.BadParameter(str(error), context, parameter) from error
+        for name, make in machines:
+            if dict(later).get(name, make) != make:
+                say(f"warning: --machines names {name} more than once; only the last is used")
         kept = [(name, make) for name, make in machines if name not in dict(later)]
         machines = (*kept, *later)
     return machines
@@ -69,17 +73,25 @@ def node() -> None:
     """Run a node of a cluster."""
 
 
-@node.command(short_help="Run the node NAME until SIGTERM or Ctrl-C.")
+@node.command(cls=CheckedCommand, short_help="Run the node NAME until SIGTERM or Ctrl-C.")
 @click.argument("node_name", envvar="REDPAXOS_NAME", metavar="NAME")
 @env_option(
     "--members",
+    type=_CommaList(),
+    multiple=True,
     required=True,
     callback=split_names,
     metavar="NAMES",
-    help="All nodes whose acceptors vote, such as n1,n2,n3; the same on every node.",
+    help="All nodes whose acceptors vote, such as n1,n2,n3; the same on every node. May be repeated.",
 )
 @env_option(
-    "--roles", default="acceptor,proposer,learner", callback=split_names, metavar="ROLES", help="Roles of this node."
+    "--roles",
+    type=_CommaList(),
+    multiple=True,
+    default=["acceptor,proposer,learner"],
+    callback=split_names,
+    metavar="ROLES",
+    help="Roles of this node. May be repeated.",
 )
 @env_option(
     "--data-dir",
@@ -96,7 +108,7 @@ def node() -> None:
 )
 @env_option(
     "--machines",
-    type=_MachineList(),
+    type=_CommaList(),
     multiple=True,
     callback=partial(imported_machines, may_be_missing=True),
     metavar="NAME=MODULE:CLASS,…",

@@ -12,6 +12,7 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.input import value_of
 from redpaxos.cli.options import Cluster, Name
 from redpaxos.cli.output import print_decision
+from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import IdUsedError, UndecidedError
 
 _NAME_CHARACTERS = 128  # The longest name that the nodes allow for a decree.
@@ -25,7 +26,7 @@ _string_option = click.option(
 )
 
 
-@click.command()
+@click.command(cls=CheckedCommand)
 @click.argument("value")
 @_id_option
 @_string_option
@@ -69,7 +70,7 @@ def _repeatable(request_id: str) -> Iterator[None]:
         raise
 
 
-@click.command(short_help="Decide NAME once and for all, and print the value that won.")
+@click.command(cls=CheckedCommand, short_help="Decide NAME once and for all, and print the value that won.")
 @click.argument("name", type=Name())
 @click.argument("value", required=False)
 @_id_option

@@ -10,6 +10,7 @@ from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
+from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
     from redpaxos.admin.quota import Usage
@@ -52,7 +53,7 @@ def quota() -> None:
     """
 
 
-@quota.command()
+@quota.command(cls=CheckedCommand)
 @client_options()
 def show(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Print the size of the state, and its quota."""
@@ -64,7 +65,7 @@ def show(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     print_result(record, usage.line, as_json=as_json)
 
 
-@quota.command("set")
+@quota.command("set", cls=CheckedCommand)
 @click.argument("size", type=Size())
 @client_options()
 def set_quota(*, size: int, cluster: Cluster, timeout: float, as_json: bool) -> None:
@@ -75,7 +76,7 @@ def set_quota(*, size: int, cluster: Cluster, timeout: float, as_json: bool) -> 
     _change(cluster, size, timeout, as_json=as_json)
 
 
-@quota.command()
+@quota.command(cls=CheckedCommand)
 @client_options()
 def off(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Remove the quota, so that only the nodes' memory limits the state."""

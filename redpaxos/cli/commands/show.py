@@ -3,9 +3,10 @@
 import click
 
 from redpaxos.cli.options import Cluster, Position, Text, connect_timeout_option, output_option, with_cluster
+from redpaxos.cli.repeated import CheckedCommand
 
 
-@click.command()
+@click.command(cls=CheckedCommand)
 @click.option("--in-process", is_flag=True, help="Run everything in one process, with fakeredis as the server.")
 @click.option("--keep", is_flag=True, help="Keep the cluster running afterwards, until Ctrl-C, so that you can try it.")
 def demo(in_process: bool, keep: bool) -> int:
@@ -23,7 +24,7 @@ def demo(in_process: bool, keep: bool) -> int:
     return run(in_process=in_process, keep=keep)
 
 
-@click.command(short_help="Print the messages of Paxos as the nodes send them.")
+@click.command(cls=CheckedCommand, short_help="Print the messages of Paxos as the nodes send them.")
 @click.option(
     "--decree", type=Text(may_be_empty=False), metavar="NAME", help="Only the messages that decide this decree."
 )

@@ -13,6 +13,7 @@ from click.core import ParameterSource
 from redpaxos.cli.exit_codes import ExitCode
 from redpaxos.cli.options import Command, output_option
 from redpaxos.cli.output import print_json
+from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.text import read_file, to_utf8
 
 if TYPE_CHECKING:
@@ -53,7 +54,7 @@ def sim() -> None:
     """
 
 
-@sim.command()
+@sim.command(cls=CheckedCommand)
 @_seed_option("First seed; the following runs count up from it.")
 @_scheduler_option
 @click.option(
@@ -103,7 +104,7 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
     return ExitCode.NO if campaign.summary.violations else ExitCode.DONE
 
 
-@sim.command()
+@sim.command(cls=CheckedCommand)
 @_seed_option("Seed to run again.")
 @_scheduler_option
 @click.option("--trace", is_flag=True, help="Print one line for every event.")
@@ -135,7 +136,7 @@ def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path |
     return ExitCode.DONE if result.violation is None else ExitCode.NO
 
 
-@sim.command(short_help="Reduce a failing run to the few messages that make it fail.")
+@sim.command(cls=CheckedCommand, short_help="Reduce a failing run to the few messages that make it fail.")
 @_seed_option("Seed that fails.")
 @_scheduler_option
 @click.option(

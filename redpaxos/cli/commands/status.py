@@ -11,6 +11,7 @@ from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Text, env_option
 from redpaxos.cli.output import Part, print_json, print_line
+from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ _COLUMNS = ("node", "actors", "phase", "leader", "ballot", "slots", "revision", 
 _COLOURS = {"leading": "green", "waiting": "yellow", "restoring": "yellow", "stalled": "red", "no answer": "red"}
 
 
-@click.command()
+@click.command(cls=CheckedCommand)
 @click.option("--node", type=Text(), default="", metavar="NAME", help="Show only this node.")
 @click.option(
     "--check", is_flag=True, help="Health check of one node: exits with 4 if it is not healthy. Takes at most 5 s."

@@ -5,9 +5,10 @@ import sys
 import click
 
 from redpaxos.cli.input import utf8_of
+from redpaxos.cli.repeated import CheckedCommand
 
 
-@click.command("hash", short_help="Print the hash of a password, for the users' file.")
+@click.command("hash", cls=CheckedCommand, short_help="Print the hash of a password, for the users' file.")
 def hash_password() -> None:
     """Print the hash of a password, for the file of `port run --users-file`.
 

@@ -16,6 +16,7 @@ from redpaxos.cli.child_process import foreground_group
 from redpaxos.cli.options import Cluster, FilePath, connect_timeout_option, env_option, output_option, with_cluster
 from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
+from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
     from redpaxos.port.serving.server import Port
@@ -25,7 +26,7 @@ _log = logging.getLogger("redpaxos")
 _SPARE_FILE_COUNT = 256
 
 
-@click.command(short_help="Run a port until SIGTERM or Ctrl-C.")
+@click.command(cls=CheckedCommand, short_help="Run a port until SIGTERM or Ctrl-C.")
 @env_option(
     "--listen",
     default="127.0.0.1:6380",

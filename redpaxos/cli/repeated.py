@@ -1,0 +1,33 @@
+"""Warn when an option that takes one value is given several.
+
+The last value counts, because scripts override an option by appending it.
+"""
+
+from copy import copy
+
+import click
+
+from redpaxos.cli.exit_codes import say
+
+
+class CheckedCommand(click.Command):
+    """A command that warns of each value that a repeated option drops. Every command has this class."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the arguments, and warn. The warning shows no value, because one may contain a password."""
+        rest = super().parse_args(ctx, list(args))
+        if not ctx.resilient_parsing:  # Shell completion prints no warnings.
+            for name in self._overridden_options(ctx, args):
+                say(f"warning: {name} takes one value but was given several; only the last is used")
+        return rest
+
+    def _overridden_options(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Return the long names of the single-value options that have different values in these arguments."""
+        # The parser keeps all values only of an option with `multiple`, so parse again with such copies.
+        parameters = [copy(parameter) for parameter in self.params]
+        options = [parameter for parameter in parameters if isinstance(parameter, click.Option)]
+        single = [option for option in options if not (option.multiple or option.is_flag)]
+        for option in single:
+            option.multiple = True
+        values, _, _ = click.Command(None, params=parameters).make_parser(ctx).parse_args(list(args))
+        return [max(option.opts, key=len) for option in single if len(set(values.get(str(option.name), ()))) > 1]
