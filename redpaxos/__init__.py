@@ -144,20 +144,25 @@ def connect(
         with redpaxos.connect() as cluster:
             cluster.kv.put("greeting", "hello")
 
+    If you pass both, only a configured cluster id applies, and only if the configuration names the same cluster and
+    server. A warning is logged for the options that are ignored, unless the configuration names another cluster.
+
     A forked process cannot use the client, and has to connect itself. Raises AddressError if the URL, the name or the
     environment is invalid, RejectedError if the secret or the timeout is, and NotDoneError if an ACL of Redis refuses
     the client's channel.
     """
     from redpaxos.client.environment import Target
+    from redpaxos.client.explicit import options_for
     from redpaxos.config import read_options, with_arguments
 
     if url is not None and transport is not None:
         raise AddressError("give either a URL or a transport")
-    # A program that names both the servers and the cluster may use another cluster than its environment does. The
-    # environment's secret and login must not apply then.
-    names_servers = url is not None or transport is not None
-    options = {} if names_servers and cluster is not None else read_options()
     given = {"second_secret": second_secret, "login_file": login_file, "login_command": login_command}
+    names_servers = url is not None or transport is not None
+    if names_servers and cluster is not None:
+        options = options_for(url, cluster, {**given, "secret": secret, "timeout": timeout, "cluster_id": cluster_id})
+    else:
+        options = read_options()
     target = Target.find(with_arguments(options, given), url, cluster, secret, timeout)
     if cluster_id is not None:
         target = target._replace(cluster_id=cluster_id)

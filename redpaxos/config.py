@@ -109,9 +109,13 @@ def read_options(file: str | None = None) -> dict[str, Any]:
         config = read_config(Path(expand_home(file))) if file else ConfigFile()
     except ConfigurationError as error:
         raise AddressError(str(error)) from error
-    variables = {name: value for name in config.__struct_fields__ if (value := os.environ.get(variable_of(name)))}
     # No variable sets the settings, so the file's come last.
-    return config.options() | variables | {"settings": config.settings}
+    return config.options() | read_variables() | {"settings": config.settings}
+
+
+def read_variables() -> dict[str, Any]:
+    """Return the options that environment variables set."""
+    return {name: value for name in ConfigFile.__struct_fields__ if (value := os.environ.get(variable_of(name)))}
 
 
 def with_arguments(options: dict[str, Any], arguments: dict[str, Any]) -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """Use a cluster: its locks, leaders, key-value store, log and decrees.
 
 environment  finds the cluster that the environment names, and connects to it
+explicit     decides which configured options apply when a program names its servers and its cluster
 forgetting   trims the log, lists and forgets decrees
 shared       keeps the clients that the parts of a process share
 """

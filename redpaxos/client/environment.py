@@ -20,7 +20,7 @@ from redpaxos.transport.base import Transport, TransportError, TransportUrlError
 from redpaxos.transport.custom import OwnTransport, open_own
 from redpaxos.transport.open import Servers, open_transport
 
-_DEFAULT_REDIS = "redis://localhost:6379"
+DEFAULT_REDIS = "redis://localhost:6379"
 
 
 class Target(NamedTuple):
@@ -52,7 +52,7 @@ class Target(NamedTuple):
             cluster_id = checked_cluster_id(options.get("cluster_id", "") if is_same_cluster else "")
             keys = secret_in(options if secret is None else options | {"secret": secret})
             timeout = timeout_in(options, TIMEOUT_SECONDS) if timeout is None else timeout
-            servers = servers_in(options, options.get("redis", _DEFAULT_REDIS) if url is None else url)
+            servers = servers_in(options, options.get("redis", DEFAULT_REDIS) if url is None else url)
         except ConfigurationError as error:
             raise AddressError(str(error)) from error
         return cls(servers, cluster, keys, checked_seconds("timeout", timeout), cluster_id)

@@ -68,7 +68,7 @@ def test_a_mistake_in_the_environment_is_named(environment, variables, reason):
 
 
 @pytest.mark.server
-def test_only_a_program_that_leaves_something_out_reads_the_environment(environment, redis_server, loop):
+def test_only_a_program_that_leaves_something_out_gets_the_configured_secret(environment, redis_server, loop):
     def connect(*arguments, **options):
         return (
             redpaxos.connect(*arguments, **options)

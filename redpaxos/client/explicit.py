@@ -1,0 +1,88 @@
+"""Decide what the configuration means for a connect() that names both its servers and its cluster.
+
+Such a program may use another cluster than the configured one, even one of the same name. So it never gets the
+configured secret or login. It gets the cluster id if name and server match, since an id only restricts whom it trusts.
+"""
+
+import logging
+import os
+from functools import lru_cache
+from typing import Any
+
+from redpaxos.client.environment import DEFAULT_REDIS
+from redpaxos.config import LOGIN_OPTIONS, expand_home, read_options, read_variables, variable_of
+from redpaxos.errors import AddressError
+from redpaxos.transport.base import TransportUrlError
+from redpaxos.transport.open import Servers
+
+# Each option of a client, and the arguments of connect() that replace it.
+_ARGUMENTS = {
+    "cluster_id": ("cluster_id",),
+    "secret_file": ("secret",),
+    "second_secret_file": ("second_secret",),
+    "login_file": LOGIN_OPTIONS,
+    "login_command": LOGIN_OPTIONS,
+    "timeout": ("timeout",),
+}
+
+_log = logging.getLogger("redpaxos")
+
+
+def options_for(servers: "Servers | None", cluster: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    """Return the configured options that apply to this cluster, and warn of others that may be meant for it.
+
+    `servers` is None for a custom transport. `arguments` are the other arguments of connect().
+    """
+    configured = _configured()
+    if configured.get("cluster", cluster) != cluster:
+        return {}
+    missing = [
+        option
+        for option, names in _ARGUMENTS.items()
+        if configured.get(option) and all(arguments[name] is None for name in names)
+    ]
+    applied = {}
+    has_id_for_name = "cluster_id" in missing and "cluster" in configured
+    if has_id_for_name and _share_a_server(servers, configured.get("redis", DEFAULT_REDIS)):
+        applied["cluster_id"] = configured["cluster_id"]
+    if ignored := [f"{option} ({variable_of(option)})" for option in missing if option not in applied]:
+        _warn_once(
+            f"connect() ignores the configured {', '.join(ignored)}, because it was given both the servers and "
+            f"cluster={cluster!r}: pass each as an argument, or leave out the URL or `cluster` to use the configuration"
+        )
+    return applied
+
+
+def _configured() -> dict[str, Any]:
+    """Return the configured options. A bad file is no error, because it may belong to another cluster."""
+    file = os.environ.get(variable_of("config"))
+    if not file:
+        return read_variables()
+    if os.path.isfile(expand_home(file)):
+        try:
+            return read_options()
+        except AddressError as error:
+            reason = str(error)
+    else:
+        reason = f"{file} is not a regular file"  # Reading a pipe could block, or take another reader's data.
+    _warn_once(f"connect() ignores REDPAXOS_CONFIG: {reason}")
+    return read_variables()
+
+
+def _share_a_server(given: "Servers | None", configured: "Servers") -> bool:
+    """Return whether both name one server, whatever the login and the database. Host names are not resolved."""
+    if given is None:
+        return False
+    from redpaxos.transport.redis.urls import find_addresses  # A custom transport does not pay for importing redis-py.
+
+    try:
+        names = {address.name for address in find_addresses(given)}
+        return any(address.name in names for address in find_addresses(configured))
+    except TransportUrlError:
+        return False
+
+
+@lru_cache
+def _warn_once(message: str) -> None:
+    """Log a warning once, also in a program that connects for each request."""
+    _log.warning("%s", message)
