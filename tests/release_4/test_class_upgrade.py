@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from redpaxos.admin.health import Health
+from redpaxos.paxos.storage.releases import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.release_4.ledger import Ledger, Twins, options
 
@@ -28,7 +29,7 @@ def cluster(redis_server, tmp_path, releases, monkeypatch):
 
 
 def has_turned(client):
-    return [report["cluster_release"] for report in client.status()] == [5] * 6
+    return [report["cluster_release"] for report in client.status()] == [RELEASE] * 6
 
 
 def has_old_calls(client):
