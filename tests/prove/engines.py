@@ -122,6 +122,7 @@ ENGINES = (
     _nemesis("redis", 6),
     _nemesis("network", 6),
     _nemesis("kills", 200),
+    _in_parts("published", "kills under a publisher that repeats ids", 100, "tests.nemesis.published"),
     _nemesis("crowd", 120_000),
     _nemesis("soak", 10),
     # A shorter run cannot judge objects. This one finds a leak of two a round, and the large size a leak of one.
