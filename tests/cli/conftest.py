@@ -132,7 +132,9 @@ class NodeProcess:
         command = ["node", "run", name, "--cluster", cluster, "--redis", url]
         if "--members" not in options:
             command += ["--members", ",".join(MEMBERS)]
-        command += ["--data-dir", str(directory / name), *options]
+        if "--data-dir" not in options:
+            command += ["--data-dir", str(directory / name)]
+        command += options
         start = (
             partial(Fork, command) if is_fork else partial(start_child, [sys.executable, "-m", "redpaxos", *command])
         )

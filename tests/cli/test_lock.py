@@ -320,7 +320,8 @@ def supervisor(
     terminal: int | None = None,
 ) -> "subprocess.Popen[bytes] | Fork":
     """Start `redpaxos lock run` as a process, in the foreground of the terminal if one is given."""
-    run = ["lock", "run", name, "--cluster", CLUSTER, "--redis", server.unix_url, *options, "--", *command]
+    cluster = () if "--cluster" in options else ("--cluster", CLUSTER)
+    run = ["lock", "run", name, *cluster, "--redis", server.unix_url, *options, "--", *command]
     if errors is terminal is None:
         with Path(os.devnull).open("wb") as null:
             return Fork(run, null.fileno())
