@@ -125,6 +125,15 @@ def test_a_client_that_reads_an_entry_of_this_cycle_gets_an_empty_page(store_rea
     assert handler.handle("c", ReadLog(7, 4)) == sending("c", LogPage(7, (), 5))
 
 
+def test_a_read_that_waits_for_an_entry_of_this_cycle_gets_it_in_the_next(store_reader: MemoryStorage) -> None:
+    handler = LogPageHandler(LOG, store_reader, SETTINGS)
+    handler.handle("n", Executed(3, FIRST, (FOURTH,)))
+    assert handler.handle("c", ReadLog(7, 4, waits=True)) == Effects(timers=(StartTimer(CONTINUE, 0.0),))
+    replica = Replica(LOG, store_reader)
+    end_cycle(store_reader, replica, replica.handle("n", Chosen(3, FIRST, batch(GREEN))))
+    assert handler.handle("n", Expired(CONTINUE)) == sending("c", LogPage(7, (FOURTH,), 5))
+
+
 def test_many_page_requests_are_answered_over_several_cycles(store_reader: MemoryStorage) -> None:
     handler = LogPageHandler(LOG, store_reader, SETTINGS)
     continuing = Effects(timers=(StartTimer(CONTINUE, 0.0),))
