@@ -13,4 +13,5 @@ queries           read the state machines without a write
 watches           read the state machines when they change
 answers           makes the answers to queries and watches, and limits those of one cycle
 log_pages         read the log
+json_reads        read the log over the JSON channels
 """

@@ -27,6 +27,7 @@ from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decrees import DecreeHandler, DecreeLister
+from redpaxos.paxos.requests.json_reads import JsonReadHandler
 from redpaxos.paxos.requests.key_expiry import KeyExpiry
 from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
@@ -175,6 +176,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         Retention,
         KeyExpiry,
         Compaction,
+        JsonReadHandler,
         Transferee,
         LeadershipTransfer,
         ConsistencyCheck,

@@ -1,0 +1,189 @@
+"""Answers published reads of the log, `{"read": REVISION, "reply": NAME}`, with a page or a refusal.
+
+Only the leader sends pages. A read waits for a quorum confirmation that began after it arrived (queries.py), and then
+until the store has every slot that the confirmation names. So a page's end is above every entry that was chosen before
+the read, even if another node has taken over unnoticed.
+
+Writes come first: reads are answered one at a time, and each page is followed by a pause in proportion to its cost. A
+timer drives all of this, so the role observes no slots and adds nothing to the write path.
+"""
+
+from collections import Counter, deque
+from typing import assert_never, get_args
+
+import msgspec
+from msgspec import Raw, Struct
+
+from redpaxos.paxos.batch import entries_of
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Announcement, Effects, StartTimer, merge_effects, sending_local
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.json_channels import chosen_text, reply_channel
+from redpaxos.paxos.messages.local import Deposed, Elected, Expired, JsonRead
+from redpaxos.paxos.messages.wire import OVERLOADED
+from redpaxos.paxos.requests.queries import ConfirmEnd, EndConfirmed
+from redpaxos.paxos.storage.reader import StoreReader
+
+JsonReadMessage = JsonRead | EndConfirmed | Elected | Deposed | Expired
+
+NEXT_READ = "next published read"
+
+_PAGE_ENTRY_COUNT = 1000
+# A page is made from about this many bytes of slots. It bounds how long a write waits behind one page.
+_SCAN_BYTES = 64 * 1024
+_WAITING_COUNT = 1000
+# One consumer cannot fill the queue.
+_WAITING_COUNT_PER_NAME = 64
+# The parts of the pause after a page. Each is several times what the leader spends on that work.
+_READ_SECONDS = 0.002
+_SLOT_SECONDS = 50e-6
+_COMMAND_SECONDS = 15e-6
+_BYTE_SECONDS = 30e-9
+
+# As for proposals, "unknown:" tells the client to retry.
+_NO_LEADER = "unknown: no leader is confirmed by a quorum, try later"
+_NO_ROOM = f"unknown: {OVERLOADED}"
+
+
+class _Page(Struct, omit_defaults=True):
+    read: int
+    entries: list[Raw]
+    first_revision: int
+    next_revision: int
+    end_revision: int
+    id: str = ""
+
+
+class _Refusal(Struct, omit_defaults=True):
+    read: int
+    reason: str
+    first_revision: int = 0
+    id: str = ""
+
+
+class _WaitingRead(Struct):
+    read: JsonRead
+    number: int
+    deadline_milliseconds: float
+
+
+def _reply(read: JsonRead, answer: _Page | _Refusal) -> Effects:
+    return Effects(announce=(Announcement(reply_channel(read.reply), msgspec.json.encode(answer)),))
+
+
+def _refuse(read: JsonRead, reason: str, first_revision: int = 0) -> Effects:
+    return _reply(read, _Refusal(read.first_revision, reason, first_revision, read.id))
+
+
+class JsonReadHandler:
+    """Handles the published reads of the log on a node that may lead."""
+
+    handles = get_args(JsonReadMessage)
+
+    def __init__(self, context: NodeContext, store_reader: StoreReader) -> None:
+        self._settings = context.settings
+        self._time = context.time
+        self._store_reader = store_reader
+        self._is_leader = False
+        self._waiting: deque[_WaitingRead] = deque()
+        self._count_by_name: Counter[str] = Counter()
+        # Reads are numbered as they arrive. A confirmation covers all reads up to its number.
+        self._last_number = 0
+        self._requested_number = 0
+        self._confirmed = EndConfirmed(number=0, end_slot=0)
+        # The timer runs whenever a read waits, and during the pause after a page.
+        self._is_timer_running = False
+
+    def handle(self, source: str, message: JsonReadMessage) -> Effects:
+        """Take a read, or a message that reads wait for."""
+        match message:
+            case JsonRead():
+                return self._add(message)
+            case EndConfirmed():
+                self._confirmed = message
+                return self._serve_oldest()
+            case Elected():
+                self._is_leader = True
+                return NOTHING
+            case Deposed():
+                self._is_leader = False
+                return merge_effects([_refuse(self._take_oldest(), _NO_LEADER) for _ in range(len(self._waiting))])
+            case Expired():
+                if message.timer != NEXT_READ:
+                    return NOTHING
+                self._is_timer_running = False
+                return self._refuse_late() + self._serve_oldest()
+            case _:
+                assert_never(message)
+
+    def _add(self, read: JsonRead) -> Effects:
+        if not self._is_leader:
+            return _refuse(read, _NO_LEADER)
+        if len(self._waiting) >= _WAITING_COUNT or self._count_by_name[read.reply] >= _WAITING_COUNT_PER_NAME:
+            return _refuse(read, _NO_ROOM)
+        self._last_number += 1
+        deadline = self._time.milliseconds + 1000 * self._settings.patience_seconds
+        self._waiting.append(_WaitingRead(read, self._last_number, deadline))
+        self._count_by_name[read.reply] += 1
+        return NOTHING if self._is_timer_running else self._serve_oldest()
+
+    def _take_oldest(self) -> JsonRead:
+        read = self._waiting.popleft().read
+        self._count_by_name[read.reply] -= 1
+        if not self._count_by_name[read.reply]:
+            del self._count_by_name[read.reply]
+        return read
+
+    def _refuse_late(self) -> Effects:
+        refusals = []
+        reason = _NO_ROOM if self._confirmed.number == self._requested_number else _NO_LEADER
+        while self._waiting and self._waiting[0].deadline_milliseconds <= self._time.milliseconds:
+            refusals.append(_refuse(self._take_oldest(), reason))
+        return merge_effects(refusals)
+
+    def _serve_oldest(self) -> Effects:
+        """Answer the oldest read, or wait for its confirmation or its slots."""
+        if not self._waiting:
+            return NOTHING
+        number = self._waiting[0].number
+        if number > self._requested_number:
+            self._requested_number = self._last_number
+            return sending_local(ConfirmEnd(self._last_number)) + self._wait(self._settings.retry_seconds)
+        if number > self._confirmed.number:
+            return self._wait(self._settings.retry_seconds)
+        end_slot, end_revision = self._store_reader.learned_end(LOG)
+        if end_slot < self._confirmed.end_slot:
+            return self._wait(_READ_SECONDS)
+        return self._answer(self._take_oldest(), end_revision)
+
+    def _wait(self, seconds: float) -> Effects:
+        self._is_timer_running = True
+        return Effects(timers=(StartTimer(NEXT_READ, seconds),))
+
+    def _answer(self, read: JsonRead, end_revision: int) -> Effects:
+        """Send the page, or say where a trimmed log begins. Then pause."""
+        start = max(read.first_revision, 1)
+        first_revision = self._store_reader.horizon(LOG).first_revision
+        if start < first_revision:
+            reason = f"revision {start} is trimmed: the log begins at revision {first_revision}"
+            return _refuse(read, reason, first_revision) + self._wait(_READ_SECONDS)
+        end_revision = max(end_revision, first_revision)
+        entries, pause_seconds = self._read_entries(start, end_revision)
+        page = _Page(read.first_revision, entries, first_revision, start + len(entries), end_revision, read.id)
+        return _reply(read, page) + self._wait(pause_seconds)
+
+    def _read_entries(self, start: int, end_revision: int) -> tuple[list[Raw], float]:
+        """Return a page of entries from `start` on, and the seconds to pause for that work."""
+        entries: list[Raw] = []
+        pause_seconds = _READ_SECONDS
+        first = self._store_reader.learned_at_revision(LOG, start) if start < end_revision else None
+        if first is None:
+            return entries, pause_seconds
+        for slot in self._store_reader.learned(LOG, first.slot, min(self._settings.page_bytes, _SCAN_BYTES)):
+            pause_seconds += _SLOT_SECONDS + len(slot.value) * _BYTE_SECONDS
+            room = _PAGE_ENTRY_COUNT - len(entries)
+            if room and slot.command_count:
+                pause_seconds += slot.command_count * _COMMAND_SECONDS
+                wanted = [entry for entry in entries_of(slot, self._store_reader) if entry.revision >= start]
+                entries += [Raw(chosen_text(LOG, entry)) for entry in wanted[:room]]
+        return entries, pause_seconds

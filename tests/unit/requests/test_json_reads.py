@@ -1,0 +1,154 @@
+"""A published read gets a bounded page with a quorum-confirmed end, or a refusal."""
+
+import json
+from typing import Any
+
+import pytest
+
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.context import CycleTime
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.json_channels import chosen_text
+from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Expired, JsonRead, Message
+from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.requests.json_reads import NEXT_READ, JsonReadHandler
+from redpaxos.paxos.requests.queries import EndConfirmed, QueryHandler
+from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.values import Command, Entry, Trim, Upgrade
+from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, batch, context, empty_store, end_cycle, started
+
+NO_LEADER = {"read": 1, "reason": "unknown: no leader is confirmed by a quorum, try later"}
+OVERLOADED = {"read": 1, "reason": "unknown: overloaded, try later"}
+READ = JsonRead(1, "me")
+TIMER = Expired(NEXT_READ)
+
+
+class Leader:
+    """The roles that a published read passes through, with a log of the given slots."""
+
+    def __init__(self, *values: bytes) -> None:
+        self.store = empty_store()
+        self.time = CycleTime()
+        node = context(time=self.time)
+        replica = Replica(LOG, self.store)
+        self.queries = QueryHandler(node, replica.executor, 0)
+        self.roles = RoleGroup("p1", [replica, self.queries, JsonReadHandler(node, self.store)])
+        self.round = 0
+        self.cycle(Elected(FIRST, 0))
+        for slot, value in enumerate(values):
+            self.cycle(Chosen(slot, FIRST, value))
+
+    def cycle(self, message: Message, source: str = "p1") -> list[Any]:
+        """Handle the message, and return what was published."""
+        self.effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
+        for send in self.effects.send:
+            if isinstance(send.message, ConfirmLeader):
+                self.round = send.message.number
+        assert {reply.json_channel for reply in self.effects.announce} <= {"reply:me"}
+        return [json.loads(reply.payload) for reply in self.effects.announce]
+
+    def confirm(self) -> list[Any]:
+        """Let a quorum confirm the latest round. One acceptor is not enough."""
+        assert self.cycle(LeaderConfirmed(FIRST, self.round), "a1") == []
+        return self.cycle(LeaderConfirmed(FIRST, self.round), "a2")
+
+    def read(self, revision: int, request_id: str = "") -> Any:
+        """Return the answer to a read."""
+        assert self.cycle(TIMER) == self.cycle(JsonRead(revision, "me", request_id)) == []
+        (answer,) = self.confirm()
+        assert self.queries.is_idle
+        return answer
+
+
+def test_a_page_has_entries_as_they_are_announced() -> None:
+    page = Leader(batch(BLUE, RED)).read(2, "r")
+    assert page.pop("entries") == [json.loads(chosen_text(LOG, Entry(2, 0, FIRST, RED.id, RED.value)))]
+    assert page == {"read": 2, "first_revision": 1, "next_revision": 3, "end_revision": 3, "id": "r"}
+
+
+@pytest.mark.parametrize(
+    ("start", "values", "next_revision"),
+    [(0, ["blue", "red", "green"], 4), (3, ["green"], 4), (4, [], 4), (2**64, [], 2**64)],
+)
+def test_a_page_skips_repeated_ids(start: int, values: list[str], next_revision: int) -> None:
+    page = Leader(batch(BLUE), batch(BLUE), batch(RED, BLUE, GREEN)).read(start)
+    assert [entry["value"] for entry in page["entries"]] == values
+    assert (page["next_revision"], page["end_revision"]) == (next_revision, 4)
+
+
+@pytest.mark.parametrize(
+    ("value_bytes", "slot_size", "page_sizes"), [(1, 700, [1000, 1000, 100]), (300_000, 1, [1] * 3)]
+)
+def test_pages_are_bounded_in_entries_and_bytes(value_bytes: int, slot_size: int, page_sizes: list[int]) -> None:
+    command = Command("", b'"%s"' % (b"x" * value_bytes))
+    leader = Leader(*[batch(*[command] * slot_size)] * 3)
+    start = 1
+    for size in page_sizes:
+        page = leader.read(start)
+        assert [entry["revision"] for entry in page["entries"]] == list(range(start, start + size))
+        assert started(leader.effects)[NEXT_READ].after_seconds > 0.01
+        start = page["next_revision"]
+    assert start == page["end_revision"]
+
+
+@pytest.mark.parametrize("first_revision", [2, 3])
+def test_a_trimmed_start_is_named(first_revision: int) -> None:
+    leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(first_revision, 1)]))
+    reason = f"revision 1 is trimmed: the log begins at revision {first_revision}"
+    assert leader.read(1, "r") == {"read": 1, "reason": reason, "first_revision": first_revision, "id": "r"}
+    page = leader.read(first_revision)
+    assert (page["first_revision"], page["next_revision"], page["end_revision"]) == (first_revision, 3, 3)
+
+
+def test_a_confirmation_does_not_cover_a_read_that_arrived_after_it_began() -> None:
+    leader = Leader()
+    assert leader.cycle(READ) == leader.cycle(READ) == []
+    assert len(leader.confirm()) == 1
+    assert leader.cycle(TIMER) == leader.cycle(TIMER) == []
+    assert len(leader.confirm()) == 1
+
+
+def test_a_page_waits_for_the_slots_that_were_in_flight() -> None:
+    leader = Leader()
+    assert leader.cycle(READ) == leader.cycle(EndConfirmed(1, end_slot=1)) == leader.cycle(TIMER) == []
+    assert NEXT_READ in started(leader.effects)
+    leader.cycle(Chosen(0, FIRST, batch(BLUE)))
+    assert leader.cycle(TIMER)[0]["end_revision"] == 2
+
+
+def test_a_leader_without_a_quorum_refuses_and_later_recovers() -> None:
+    leader = Leader(batch(BLUE))
+    assert leader.cycle(READ) == leader.cycle(TIMER) == []
+    leader.time.milliseconds += 3000
+    assert leader.cycle(TIMER) == [NO_LEADER]
+    assert leader.cycle(READ) == leader.confirm() == []
+    assert leader.confirm()[0]["end_revision"] == 2
+
+
+def test_a_deposed_leader_refuses_waiting_and_new_reads() -> None:
+    leader = Leader(batch(BLUE))
+    leader.cycle(READ)
+    assert leader.cycle(Deposed(RIVAL)) == leader.cycle(READ) == [NO_LEADER]
+    assert leader.confirm() == []
+    assert leader.queries.is_idle
+
+
+def test_a_flood_gets_one_page_after_each_pause_and_the_rest_is_refused() -> None:
+    leader = Leader(batch(BLUE))
+    leader.read(1)
+    assert [answer for _ in range(100) for answer in leader.cycle(READ)] == [OVERLOADED] * 36
+    assert leader.cycle(TIMER) == []
+    assert len(leader.confirm()) == 1
+    assert leader.cycle(READ) == leader.cycle(Expired("another")) == []
+    assert len(leader.cycle(TIMER)) == 1
+    leader.time.milliseconds += 3000
+    assert leader.cycle(TIMER) == [OVERLOADED] * 63
+    assert leader.read(1)["entries"]
+
+
+def test_the_reads_of_many_consumers_are_bounded_together() -> None:
+    leader = Leader()
+    for number in range(1000):
+        assert leader.cycle(JsonRead(1, f"c{number}")) == []
+    assert leader.cycle(READ) == [OVERLOADED]
