@@ -21,15 +21,17 @@ True
 >>> # print(recording) or print(recording.ladder()) shows all events.
 >>> list(dict.fromkeys(event.kind for event in recording.events))
 ['prepare', 'promise', 'accept', 'accepted', 'chosen']
->>> bob.propose("Hello, Raft!").value, learner.value(timeout=10)
+>>> bob.propose("Hello, Raft!").value, learner.value()
 ('Hello, Paxos!', 'Hello, Paxos!')
 >>> for actor in (alice, bob, learner, *acceptors):
 ...     actor.stop()
 """
 
 import secrets
+import threading
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Self
 
@@ -37,11 +39,12 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.channels.names import Channels
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
-from redpaxos.errors import AddressError, UndecidedError
+from redpaxos.errors import AddressError, NotDoneError, UndecidedError
 from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group
+from redpaxos.rpc.futures import TimeBudget
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import EventKind, ProtocolEvent, draw_events
 from redpaxos.tracing.listener import Listener
@@ -54,6 +57,9 @@ _DECREE = "value"
 # A recording ends after this pause between events, or at the latest after the longer time.
 _QUIET_SECONDS = 0.1
 _ENDING_SECONDS = 2.0
+# How long a learner that has missed the decision waits for the acceptors' votes, and then for a new ballot.
+_CATCH_UP_SECONDS = 1.0
+_RECOVERY_SECONDS = 4.0
 
 
 @dataclass(frozen=True)
@@ -67,6 +73,8 @@ class Network:
     cluster: str = field(default_factory=lambda: f"textbook-{secrets.token_hex(6)}")
     # The role of each member that runs, by its name.
     _roles: dict[str, str] = field(default_factory=dict, init=False, repr=False, compare=False)
+    # Set once a propose() has returned. It tells learners that waiting is worthwhile; the value comes only in messages.
+    _decided: threading.Event = field(default_factory=threading.Event, init=False, repr=False, compare=False)
 
     def __call__(self) -> Transport:
         return self.connect()
@@ -139,7 +147,7 @@ class Recording:
             self._read(left_seconds)
 
     def stop(self) -> None:
-        """Wait a moment for the messages that are under way, and end the recording; idempotent. The events stay."""
+        """Wait a moment for the messages that are in flight, and end the recording; idempotent. The events stay."""
         if self._is_stopped:
             return
         self._is_stopped = True
@@ -230,6 +238,8 @@ class _MemberWithClient(Member):
 
     def __init__(self, node: Node, network: Network) -> None:
         super().__init__(node, network)
+        self._network = network
+        self._decided = network._decided  # noqa: SLF001
         self._client = Client(network(), network.cluster, node=self.name)
 
     def stop(self) -> None:
@@ -249,7 +259,9 @@ class Proposer(_MemberWithClient):
         Raises NotDoneError if the proposal failed, mostly for lack of a quorum, and OutcomeUnknownError if the value
         may still be chosen.
         """
-        return self._client.decide(_DECREE, value, timeout=timeout)
+        decision = self._client.decide(_DECREE, value, timeout=timeout)
+        self._decided.set()
+        return decision
 
 
 class Learner(_MemberWithClient):
@@ -258,12 +270,36 @@ class Learner(_MemberWithClient):
     role = "learner"
 
     def value(self, *, timeout: float = 0.0) -> Any:
-        """Return the chosen value. Raises UndecidedError if this learner knows none within `timeout` seconds."""
+        """Return the chosen value. Raises UndecidedError if this learner knows none within `timeout` seconds.
+
+        No timeout is needed once a propose() on the same network object has returned: a learner that started late or
+        lost messages then catches up first. If it cannot reach a quorum, it gives up after one to five seconds.
+        """
         return self.decision(timeout=timeout).value
 
     def decision(self, *, timeout: float = 0.0) -> Decision:
         """Return the chosen value with its ballot. Raises UndecidedError as value() does."""
-        decision = self._client.learned(_DECREE, timeout=timeout)
+        budget = TimeBudget(timeout)
+        decision = self._catch_up() if self._decided.is_set() else None
         if decision is None:
-            raise UndecidedError(f"learner {self.name} knows of no chosen value")
+            decision = self._client.learned(_DECREE, timeout=budget.left)
+        if decision is None:
+            hint = ": one was chosen, but no quorum of acceptors has confirmed it" if self._decided.is_set() else ""
+            raise UndecidedError(f"learner {self.name} knows of no chosen value{hint}")
         return decision
+
+    def _catch_up(self) -> Decision | None:
+        """Learn a value that is known to be chosen. Return None if no quorum answers."""
+        # While a client waits, the learner asks the acceptors for their votes.
+        decision = self._client.learned(_DECREE, timeout=_CATCH_UP_SECONDS)
+        acceptors = self._node.config.members
+        is_quorum_running = 2 * sum(name in self._roles for name in acceptors) > len(acceptors)
+        if decision is not None or not is_quorum_running:
+            return decision
+        # If a voter has stopped, the remaining votes may prove nothing. A new ballot then chooses the same value again
+        # ("Paxos Made Simple", section 2.3). Its proposer has a new name, so that no ballot is used twice.
+        with Proposer.start(self._network, f"recovery-{secrets.token_hex(4)}", acceptors) as proposer:
+            budget = TimeBudget(_RECOVERY_SECONDS)
+            with suppress(NotDoneError):
+                proposer._client.decision(_DECREE, timeout=budget.left)  # noqa: SLF001
+            return self._client.learned(_DECREE, timeout=budget.left)
