@@ -2,6 +2,7 @@
 checkout.
 """
 
+import posixpath
 import re
 import shutil
 
@@ -49,11 +50,16 @@ html_css_files = ["site.css"]
 
 
 def add_contents(app, name, source):
-    """Make the site's contents from the README's table of pages: a part for each row."""
-    if name == root_doc:
-        for caption, cell in re.findall(r"^\| \*\*(.+)\*\* \| (.+) \|$", source[0], re.MULTILINE):
-            pages = "\n".join(re.findall(r"\]\((\S+)\.md\)", cell))
-            source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```\n"
+    """Make the site's contents from docs/index.md: a part for each of its sections."""
+    if name != root_doc:
+        return
+    index = app.srcdir / "docs" / "index.md"
+    app.env.note_dependency(str(index))
+    source[0] += "\n```{toctree}\n:hidden:\n\ndocs/index\n```\n"
+    for section in index.read_text(encoding="utf-8").split("\n## ")[1:]:
+        caption = section.partition("\n")[0]
+        pages = "\n".join(posixpath.normpath(f"docs/{page}") for page in re.findall(r"\]\((\S+)\.md\)", section))
+        source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```\n"
 
 
 def use_directives(app, name, source):

@@ -10,7 +10,10 @@ pids=
 trap 'kill $pids 2>/dev/null || true; wait; rm -rf "$data"' EXIT
 trap 'exit 130' INT TERM
 
-redis-cli -u "$redis" PING >/dev/null
+redis-cli -u "$redis" PING >/dev/null || {
+    echo "This example needs redis-cli and a running Redis: start redis-server, or pass its URL." >&2
+    exit 1
+}
 export REDPAXOS_REDIS="$redis" REDPAXOS_CLUSTER="$cluster"
 
 # Only acceptors are members, because only they vote.
@@ -25,7 +28,8 @@ start a3 acceptor
 start p1 proposer
 start l1 learner
 
-# Redis keeps no message for a proposer that does not listen yet. So publish until the learner knows the value: the id makes that safe.
+# Redis keeps no message for a proposer that does not listen yet. So publish until the learner knows the value.
+# The id makes the retries safe.
 for _ in $(seq 60); do
     redis-cli -u "$redis" PUBLISH "redpaxos:$cluster:propose" '{"value": "Hello, Paxos!", "id": "greeting"}' >/dev/null
     if learned=$(redpaxos log show --node l1 --timeout 2 2>/dev/null) && [ -n "$learned" ]; then

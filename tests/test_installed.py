@@ -12,10 +12,12 @@ import venv
 import zipfile
 from collections.abc import Iterator
 from contextlib import closing
+from importlib import metadata
 from pathlib import Path
 
 import pytest
 import redis
+from packaging.requirements import Requirement
 
 from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.version import __version__
@@ -80,8 +82,8 @@ def test_the_description_needs_no_file_of_the_repository_and_has_the_readmes_pro
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     description = project["readme"]
     assert links(description) == []
-    (program,) = (block.text for block in blocks(description) if block.language == "python")
-    assert program in [block.text for block in blocks("README.md") if block.is_run]
+    programs = [block.text for block in blocks(description) if block.language == "python"]
+    assert programs == [block.text for block in blocks("README.md") if block.is_run and block.language == "python"]
     listed = {quoted(extra)[0] for extra, _ in table(description, "| extra")}
     assert listed == project["optional-dependencies"].keys() - {"dev"}
 
@@ -239,6 +241,7 @@ def modules_in(folder: Path) -> set[str]:
 
 @pytest.mark.prove
 @pytest.mark.needs("redis-cli")
+@pytest.mark.needs("redis-server")
 @pytest.mark.parametrize("kind", ["wheel", "sdist", pytest.param("git", marks=pytest.mark.needs("git"))])
 def test_it_is_installed_over_the_last_release_keeps_the_data_and_runs_the_readme(
     kind: str, wheel: Path, tmp_path: Path
@@ -258,14 +261,39 @@ def test_it_is_installed_over_the_last_release_keeps_the_data_and_runs_the_readm
         assert modules_in(environment.packages) == shipped
         assert run_on_the_kept_node(environment, server, "kv", "get", "written by").strip() == "the last release"
 
-        follow_the_readme(environment, server, tmp_path / "reader")
+        follow_the_readme(environment, tmp_path / "reader")
 
 
-def follow_the_readme(environment: Environment, server: RedisServer, directory: Path) -> None:
+def required_by(package: metadata.Distribution, extras: set[str]) -> Iterator[metadata.Distribution]:
+    """Yield what pip would install for a package with these extras."""
+    for requirement in map(Requirement, package.requires or ()):
+        if requirement.marker is None or any(requirement.marker.evaluate({"extra": each}) for each in {"", *extras}):
+            required = metadata.distribution(requirement.name)
+            yield required
+            yield from required_by(required, requirement.extras)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("redis-cli")
+@pytest.mark.needs("redis-server")
+def test_the_readme_needs_only_what_it_installs(wheel: Path, tmp_path: Path) -> None:
+    """The whole README runs in an environment that has only the packages of its `pip install`."""
+    (extras,) = re.findall(r"pip install '\.\[(.+)\]'", "".join(block.text for block in blocks("README.md")))
+    with closing(Environment(tmp_path / "environment", wheel)) as environment:
+        (environment.packages / "dependencies.pth").unlink()
+        (installed,) = metadata.distributions(name="redpaxos", path=[str(environment.packages)])
+        required = required_by(installed, set(extras.split(",")))
+        owners = {file.parts[0]: package for package in required for file in package.files or ()}
+        for name in owners.keys() - {"..", "__pycache__"}:
+            (environment.packages / name).symlink_to(str(owners[name].locate_file(name)))
+        follow_the_readme(environment, tmp_path / "reader")
+
+
+def follow_the_readme(environment: Environment, directory: Path) -> None:
     """Run the README's commands, its program and its test with what the environment has installed."""
     directory.mkdir()
     readme = blocks("README.md")
-    with Reader(server, directory, is_recorded=False, python=str(environment.bin / "python")) as reader:
+    with Reader(directory, is_recorded=False, python=str(environment.bin / "python")) as reader:
         results = list(reader.read(readme))
     assert len(results) == sum(block.is_run for block in readme)
     assert [(str(block), printed) for block, expected, printed in results if not matches(expected, printed)] == []

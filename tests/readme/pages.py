@@ -39,7 +39,7 @@ class Block(Struct, frozen=True):
     @property
     def is_run(self):
         """Return whether a reader types the block, and compares what it prints."""
-        return self.language in ("console", "python") and self.mark in ("", "nodes", "listens", "answered by")
+        return self.language in ("console", "python") and self.mark in ("", "server", "nodes", "listens", "answered by")
 
     def commands(self):
         """Return each command of a console block, and what it prints.

@@ -2,6 +2,8 @@
 
 The server is not on port 6379, so the URL is replaced in the text, and `redis-cli` is a script on the PATH that adds
 the port. A page's `redpaxos port` gets a free number in place of 6380.
+
+The README, and any page that starts Redis itself, gets no server and no cluster but those that its commands start.
 """
 
 import os
@@ -13,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from itertools import islice
 from pathlib import Path
 
@@ -75,12 +78,13 @@ def matches(expected: str, printed: str) -> bool:
 class Reader:
     """Run the blocks of one page in their order; use it in a `with` statement."""
 
-    def __init__(
-        self, server: RedisServer, directory: Path, *, is_recorded: bool, python: str = sys.executable
-    ) -> None:
+    def __init__(self, directory: Path, *, is_recorded: bool, python: str = sys.executable) -> None:
         """The blocks use the redpaxos that is installed for this `python`."""
         self._python = python
-        self.server = server
+        self._held = ExitStack()
+        # It runs only for a page that assumes a server. Any other page starts its own on this port.
+        self.server = server = RedisServer()
+        self._held.push(server)
         self._directory = directory
         self._port_number = free_port()
         self._nodes: list[subprocess.Popen[str]] = []
@@ -113,11 +117,11 @@ class Reader:
             process.communicate()
         for node in self._nodes_here:
             node.stop()
+        self._held.close()
 
     def read(self, blocks: Sequence[Block]) -> Iterator[tuple[Block, str, str]]:
         """Each block that is run, what it should print, and what it printed."""
-        if not any(block.mark == "nodes" and "node run n1 " in block.text for block in blocks):
-            self._start_cluster()
+        self._supply(blocks)
         listening: Block | None = None
         for block, following in zip(blocks, [*blocks[1:], None], strict=True):
             match block.language, block.mark:
@@ -127,6 +131,8 @@ class Reader:
                     continue
                 case _ if not block.is_run:
                     continue
+                case "console", "server":
+                    yield self._start_server(block)
                 case "console", "nodes":
                     yield self._start_nodes(block)
                 case "console", "listens":
@@ -138,7 +144,7 @@ class Reader:
                 case "python", _:
                     yield self._run_python(block, following)
             if listening is not None:
-                yield self._hear(listening)
+                yield self._hear(listening, following)
                 listening = None
 
     def chronicle(self) -> Chronicle:
@@ -151,6 +157,25 @@ class Reader:
         for history in self._histories.iterdir():
             made.take_in(read_history(history.read_bytes().splitlines()))
         return made
+
+    def _supply(self, blocks: Sequence[Block]) -> None:
+        """Start what a page may assume that its reader has from the README."""
+        if any(block.page == "README.md" or block.mark == "server" for block in blocks):
+            return
+        self.server.start()
+        if not any(block.mark == "nodes" and "node run n1 " in block.text for block in blocks):
+            self._start_cluster()
+
+    def _start_server(self, block: Block) -> tuple[Block, str, str]:
+        """Run the page's own command for Redis, on a free port."""
+        ((command, _),) = block.commands()
+        words = shlex.split(command)
+        words[words.index("6379")] = str(self.server.port)
+        process = subprocess.Popen(words, env=self._environment, cwd=self._directory, stdout=subprocess.PIPE, text=True)
+        self._held.enter_context(process)
+        self._held.callback(process.kill)
+        ready = "…Ready to accept connections…\n"
+        return block, ready, _await_lines(process, ready)
 
     def _start_cluster(self) -> None:
         """Start the cluster of the README in this process, which spares each page the start of three interpreters."""
@@ -169,7 +194,8 @@ class Reader:
         Wait for a leader if the block starts the cluster.
         """
         output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-        commands = block.commands()
+        self._exports += [self._replaced(command) for command, _ in block.commands() if command.startswith("export ")]
+        commands = [(command, lines) for command, lines in block.commands() if not command.startswith("export ")]
         scripts = [
             "\n".join([*self._exports, f"exec {self._replaced(command).removesuffix(' &')}"]) for command, _ in commands
         ]
@@ -180,7 +206,8 @@ class Reader:
         self._nodes += started
         expected = [self._replaced(line) for _, line in commands]
         heard = "".join(map(_await_lines, started, expected))
-        if "node run n1 " in block.text:
+        # The README tells its reader to wait only until the nodes are up.
+        if "node run n1 " in block.text and block.page != "README.md":
             self._await_leader(len(started))
         return block, "".join(expected), heard
 
@@ -201,17 +228,25 @@ class Reader:
                 command.split(), env=self._environment, cwd=self._directory, stdout=subprocess.PIPE, text=True
             )
         )
-        self._heard = _lines(self._listeners[-1], _SUBSCRIBED_LINES)
+        channel_count = len(command.partition("SUBSCRIBE")[2].split()) or 1
+        self._heard = _lines(self._listeners[-1], _SUBSCRIBED_LINES * channel_count)
 
-    def _hear(self, block: Block) -> tuple[Block, str, str]:
+    def _hear(self, block: Block, following: Block | None) -> tuple[Block, str, str]:
         """What the listener has heard by now: as much as it should hear."""
         ((_, expected),) = block.commands()
-        return block, expected, self._heard + _lines(self._listeners[-1], expected.count("\n") - _SUBSCRIBED_LINES)
+        if following is not None and following.mark == "heard":
+            expected = self._heard + following.text
+        return (
+            block,
+            expected,
+            self._heard + _lines(self._listeners[-1], expected.count("\n") - self._heard.count("\n")),
+        )
 
     def _run_console(self, block: Block) -> tuple[Block, str, str]:
         commands = block.commands()
         script = "".join(f"{command}\necho '{_MARK}'\n" for command, _ in commands)
         script = _JOB.sub(lambda job: str(self._job(job[0]).pid), self._replaced(script))
+        script = script.replace("$(jobs -p)", " ".join(str(node.pid) for node in self._nodes))
         printed = self._run(["bash", "-c", "\n".join([*self._exports, script])])
         if block.mark == "answered by":
             printed = (

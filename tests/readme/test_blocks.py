@@ -15,7 +15,6 @@ import pytest
 from tests.histories import MODELS
 from tests.readme.pages import PAGES, ROOT, blocks
 from tests.readme.reader import Reader, comparable, matches
-from tests.servers import RedisServer
 
 BLOCKS = [block for page in PAGES for block in blocks(page)]
 # The clients of these pages are recorded, and their histories are checked.
@@ -30,6 +29,8 @@ def marks_of(page):
         if any(block.is_run and "$ redis-cli" in block.text for block in blocks(page))
         else []
     )
+    if any(block.mark == "server" for block in blocks(page)):
+        needs.append(pytest.mark.needs("redis-server"))
     return needs if page == "README.md" else [*needs, pytest.mark.slow]
 
 
@@ -43,7 +44,7 @@ def story(tmp_path_factory):
     @cache
     def run(page):
         directory = tmp_path_factory.mktemp("reader")
-        with RedisServer() as server, Reader(server, directory, is_recorded=page in RECORDED) as reader:
+        with Reader(directory, is_recorded=page in RECORDED) as reader:
             return {
                 block: (expected, printed) for block, expected, printed in reader.read(blocks(page))
             }, reader.chronicle()
@@ -65,6 +66,7 @@ def test_each_block_prints_what_its_page_says(story, block):
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.needs("redis-cli")
+@pytest.mark.needs("redis-server")
 @pytest.mark.slow
 def test_one_order_explains_what_all_clients_were_told(story):
     """It runs the pages if no other test has."""
@@ -95,7 +97,7 @@ def test_the_tests_on_the_pages_pass(tmp_path):
 @pytest.mark.parametrize("page", PAGES)
 def test_every_block_is_run_or_says_why_not(page):
     for before, block in pairwise([None, *blocks(page)]):
-        assert block.mark in ("", "nodes", "listens", "test", *MARKS_WITH_ARGUMENT), (
+        assert block.mark in ("", "server", "nodes", "listens", "heard", "test", *MARKS_WITH_ARGUMENT), (
             f"{block}: unknown mark {block.mark!r}"
         )
         assert bool(block.argument) == (block.mark in MARKS_WITH_ARGUMENT), (

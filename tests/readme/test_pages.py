@@ -1,6 +1,7 @@
 """The pages are a short manual in plain English, and their links lead somewhere."""
 
 import re
+from posixpath import normpath
 
 import pytest
 
@@ -82,8 +83,14 @@ def test_history_is_told_from_other_uses_of_its_words(text, is_history):
 
 
 def test_the_readme_is_short_enough_to_be_read():
-    assert len(read("README.md").splitlines()) <= 120
+    assert word_count(re.sub(r"[|#-]", "", prose("README.md"))) <= 600
 
 
-def test_the_readme_lists_every_page():
-    assert set(links("README.md")) >= set(PAGES) - {"README.md"}
+@pytest.mark.parametrize("page", ["README.md", "DESCRIPTION.md"])
+def test_the_code_of_the_front_pages_fits_80_columns(page):
+    assert [line for block in blocks(page) for line in block.text.splitlines() if len(line) > 80] == []
+
+
+def test_the_index_lists_every_page():
+    assert "docs/index.md" in links("README.md")
+    assert {normpath(f"docs/{link}") for link in links("docs/index.md")} >= set(PAGES) - {"docs/index.md"}
