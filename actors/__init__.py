@@ -4,6 +4,7 @@ base            the loop of every actor: decode, call the roles, write, then sen
 acceptor        the actor of an acceptor
 learner         the actor of a learner
 proposer        the actor of a proposer, which also learns and serves the JSON channels
+json_intake     passes the requests of the JSON channel to a proposer's roles
 frame_checks    decides whether the roles may have a frame
 lineage_driver  carries out the effects of the lineage, which detects old copies of stores
 wiring          what a node gives to an actor

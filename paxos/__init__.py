@@ -33,5 +33,6 @@ How a node holds its roles
     role_group     the roles of one actor for one group
     lane           the leader's short path for one operation at a time
     assembly       which roles make an acceptor, a learner and a proposer
+    json_address   finds the id and reply name of a published request, even an invalid one
     json_channels  proposals and announcements as JSON, for redis-cli and any language
 """

@@ -20,7 +20,8 @@ DecreeRequest = Submit | Query | JsonRequest
 class DecreeQueue:
     """The waiting requests for new decrees, oldest first, bounded by number and by bytes."""
 
-    def __init__(self, limit_bytes: int) -> None:
+    def __init__(self, limit_bytes: int, limit_count: int | None = _WAITING_DECREE_COUNT) -> None:
+        self._limit_count = limit_count
         self._left_bytes = limit_bytes
         # By group, sender and what the request asks for. A client that waits long sends its request again, with another
         # attempt number.
@@ -29,10 +30,11 @@ class DecreeQueue:
     def put(self, group: str, source: str, message: DecreeRequest) -> bool:
         """Add a request, or let it take the place of an earlier attempt. Return False if there is no room."""
         asked_for = message.id if isinstance(message, Query) else _commands(message)
-        key = (group, source, asked_for)
+        # Published requests with different ids or reply names each need an answer.
+        key = (group, source, message if isinstance(message, JsonRequest) else asked_for)
         if key not in self.waiting:
             size_bytes = _size_bytes(message)
-            if len(self.waiting) >= _WAITING_DECREE_COUNT or size_bytes > self._left_bytes:
+            if len(self.waiting) == self._limit_count or size_bytes > self._left_bytes:
                 return False
             self._left_bytes -= size_bytes
         self.waiting[key] = message

@@ -1,6 +1,7 @@
 """What clients ask a node, one file for each kind of request.
 
 commands          put values into the log
+backlog           the published proposals that a node keeps in case it leads next
 waiting_commands  keeps the commands that wait for their outcome
 decrees           decide named values, each once, and list their names
 key_expiry        ends keys that have a time to live

@@ -22,7 +22,7 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import decides_members, decree_group, decree_name
 from redpaxos.paxos.joining.changes import objection
-from redpaxos.paxos.json_channels import rejection, repetition
+from redpaxos.paxos.json_channels import as_replies, chosen, rejection, repetition, with_replies
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON, NAME_COUNT, DecreesPage, ListDecrees, ListedDecree
 from redpaxos.paxos.messages.local import (
     Executed,
@@ -63,6 +63,7 @@ class WaitingRequest(Struct, frozen=True):
     attempt: int
     id: str
     command: Command | None
+    reply: str = ""
 
 
 class DecreeBudget:
@@ -101,8 +102,8 @@ class DecreeHandler:
         # How often that timer has expired without a decision.
         self._timeout_count = 0
         # Proposals from the JSON channel that another node should propose; this one does if the decision takes too
-        # long.
-        self._deferred: list[Command] = []
+        # long. With each, whether this node replies to it even if another node gets the decision.
+        self._deferred: dict[WaitingRequest, bool] = {}
 
     def handle(self, source: str, message: DecreeMessage) -> Effects:
         """Take a request, or a message that decides its outcome."""
@@ -155,7 +156,8 @@ class DecreeHandler:
         is_repeated = any(waiting.command == command for waiting in self.requests)
         if not self._has_room(request):
             # An earlier attempt with this command waits, so "not done" could be wrong. That attempt gets the answer.
-            return NOTHING if is_repeated else self._refuse([request], OutcomeKind.NOT_DONE, OVERLOADED)
+            is_answered_later = is_repeated and not request.reply
+            return NOTHING if is_answered_later else self._refuse([request], OutcomeKind.NOT_DONE, OVERLOADED)
         self._wait(request)
         return (NOTHING if is_repeated else sending_local(Propose((command,)))) + self._start_timer()
 
@@ -198,27 +200,27 @@ class DecreeHandler:
         Until the decree is decided, only the leader proposes at once. The others defer the proposal, and all do
         if there is no leader. Any other request is answered by the leader, or without one by all (`answers`).
         """
+        command = message.command
+        request = WaitingRequest(JSON_CHANNEL, 0, message.id if command is None else command.id, command, message.reply)
         # `eager` is true only on the leader, and a request without a command is a query.
-        if not message.eager and message.command is not None:
+        if not message.eager and command is not None:
             is_open = self._winner() is None and not self._is_forgotten
-            if is_open:
-                return self._defer(message.command)
+            if is_open and not rejection_reason(command, self._settings):
+                return self._defer(request, answers=message.answers)
         # Another node answers on the JSON channel.
         if not (message.eager or message.answers):
             return NOTHING
-        if message.command is None:
-            return self._query(WaitingRequest(JSON_CHANNEL, attempt=0, id="", command=None))
-        return self._propose(WaitingRequest(JSON_CHANNEL, 0, message.command.id, message.command), message.command)
+        return self._query(request) if command is None else self._propose(request, command)
 
-    def _defer(self, command: Command) -> Effects:
+    def _defer(self, request: WaitingRequest, *, answers: bool) -> Effects:
         """Keep a proposal, to propose it here if no decision comes soon. Only the first one starts the timer."""
-        request = WaitingRequest(JSON_CHANNEL, 0, command.id, command)
-        if command in self._deferred or len(self._deferred) >= _DEFERRED_COUNT:
+        if request in self._deferred:
             return NOTHING
-        # The node that acts at once has this proposal too, and announces a rejection.
-        if rejection_reason(command, self._settings) or not self._has_room(request):
-            return NOTHING
-        self._deferred.append(command)
+        if len(self._deferred) >= _DEFERRED_COUNT or not self._has_room(request):
+            # If a rival proposal is kept, the decree gets its decision, which answers this one too.
+            may_vanish = request.id and not self._deferred
+            return self._refuse([request], OutcomeKind.NOT_DONE, OVERLOADED) if answers or may_vanish else NOTHING
+        self._deferred[request] = answers
         self._set_waiting_bytes(self._waiting_bytes + _size_bytes(request))
         if len(self._deferred) > 1:
             return NOTHING
@@ -242,7 +244,10 @@ class DecreeHandler:
         if self._deferred:
             effects += Effects(timers=(CancelTimer(DEFERRED),))
         self._is_timer_running = False
-        self._deferred = []
+        waiting += [request for request, answers in self._deferred.items() if answers]
+        self._deferred = {}
+        if names := [request.reply for request in waiting if request.reply]:
+            effects += Effects(announce=as_replies(chosen(self.group, entry), names))
         for request in waiting:
             # The JSON channel gets the decision from the JsonAnnouncer.
             if request.client != JSON_CHANNEL:
@@ -252,7 +257,7 @@ class DecreeHandler:
     def _answer(self, request: WaitingRequest, entry: Entry) -> Effects:
         """Tell the sender of a request the decision."""
         if request.client == JSON_CHANNEL:
-            return Effects(announce=(repetition(self.group, entry),))
+            return Effects(announce=with_replies(repetition(self.group, entry), (request.reply,)))
         outcome = Outcome(request.id, OutcomeKind.DONE, (entry,), reason="", leader="", attempts=(request.attempt,))
         return Effects(send=(Send(request.client, outcome),))
 
@@ -266,10 +271,10 @@ class DecreeHandler:
         """Propose the deferred commands, or end the requests that have waited too long for a quorum."""
         if message.timer == DEFERRED:
             deferred = self._deferred
-            self._deferred = []
+            self._deferred = {}
             self._set_waiting_bytes(sum(map(_size_bytes, self.requests)))
             # The deferred commands have just given back their bytes, and are counted again as waiting requests.
-            return self._submit(JSON_CHANNEL, 0, tuple(deferred))
+            return sum((self._propose(request, request.command) for request in deferred if request.command), NOTHING)
         if message.timer != PATIENCE:
             return NOTHING
         self._is_timer_running = False
@@ -304,7 +309,8 @@ class DecreeHandler:
             if request.client == JSON_CHANNEL:
                 # Other nodes may have received the same proposal, and may still get it chosen.
                 text = f"unknown: {reason}" if request.command is not None and kind is OutcomeKind.NOT_DONE else reason
-                effects += Effects(announce=(rejection(self.group, request.command or Command("", b""), text),))
+                refusal = rejection(self.group, Command(request.id, b""), text)
+                effects += Effects(announce=with_replies(refusal, (request.reply,)))
             else:
                 outcome = Outcome(request.id, kind, entries=(), reason=reason, leader="", attempts=(request.attempt,))
                 effects += Effects(send=(Send(request.client, outcome),))
@@ -331,7 +337,9 @@ def answered_at_once(
         return None
     if isinstance(message, JsonRequest):
         # On the JSON channel only the leader answers, or every node if no leader is known.
-        return Effects(announce=(repetition(group, entry),)) if message.eager or message.answers else NOTHING
+        if not (message.eager or message.answers):
+            return NOTHING
+        return Effects(announce=with_replies(repetition(group, entry), (message.reply,)))
     outcomes = (
         Outcome(request_id, OutcomeKind.DONE, (entry,), reason="", leader="", attempts=(message.attempt,))
         for request_id in request_ids(message)

@@ -8,6 +8,7 @@ from redpaxos.actors.wiring import WAKE
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.messages.wire import Accept, FindLeader, LeaderInfo
+from redpaxos.paxos.settings import Settings
 from tests.actors.stage import CHANNELS, Stage
 from tests.actors.test_resigning import leading
 
@@ -58,44 +59,46 @@ def test_the_leader_proposes_a_burst_bit_by_bit_and_in_order() -> None:
     assert [getattr(action, "id", "") for action in actions] == [f"id-{number}" for number in range(700)]
 
 
-def test_the_publisher_of_too_many_proposals_is_told_that_the_cluster_is_overloaded() -> None:
-    stage = leading()
-    stage.journal.clear()
+def test_each_proposal_without_room_is_refused_by_its_id_and_counted_and_the_overload_is_logged_once() -> None:
+    stage = Stage(ProposerActor, settings=Settings(waiting_bytes=100_000))
+    publish(stage, 5000)
+    stage.drain()
+    report = stage.actor.report()
+    assert rejected(stage) == [
+        {"reason": "unknown: overloaded, try later", "group": "log", "id": f"id-{number}"}
+        for number in range(report["queued_proposals"], 5000)
+    ]
+    assert report["overloaded_proposals"] == 5000 - report["queued_proposals"] > 4000
+    assert sum("overloaded" in line for line in stage.lines) == 1
+
+
+def test_a_node_that_does_not_lead_keeps_a_whole_burst() -> None:
+    stage = Stage(ProposerActor)
     publish(stage, 25_000)
     stage.drain()
-    told = rejected(stage)
-    assert {"reason": "unknown: overloaded, try later", "group": "log", "id": "id-24999"} in told
-    assert told[-1] == {
-        "reason": f"unknown: overloaded, try later; {5000 - len(told) + 1} more proposals found no room"
-    }
+    assert (rejected(stage), stage.actor.report()["queued_proposals"]) == ([], 25_000)
 
 
-def test_without_a_leader_every_node_tells_it() -> None:
-    stage = Stage(ProposerActor)
-    publish(stage, 11_000)
-    stage.drain()
-    assert {"reason": "unknown: overloaded, try later", "group": "log", "id": "id-10999"} in rejected(stage)
-
-
-def test_a_proposal_that_waited_in_one_term_is_never_proposed_in_the_next() -> None:
+def test_a_proposal_that_waited_in_one_term_is_stale_in_the_next() -> None:
     queue = queue_of(b"1", b"2", b"3")
-    assert queue.next(TERM, 1) == [b"1"]
+    assert queue.take_proposals(TERM, 1) == ([b"1"], 0)
     queue.put(b"4")
     # Another leader may have got 2 and 3 chosen.
-    assert queue.next(NEXT_TERM, 10) == [b"4"]
-    assert queue.take_refused() == ([b"2", b"3"], 0)
+    assert queue.take_proposals(NEXT_TERM, 1) == ([b"2"], 1)
+    assert queue.take_proposals(NEXT_TERM, 10) == ([b"3", b"4"], 1)
 
 
-def test_a_node_that_does_not_lead_keeps_nothing_waiting() -> None:
-    queue = queue_of(b"1", b"2", b"3")
-    assert (queue.next(None, 2), queue.has_work) == ([b"1", b"2"], False)
-    assert queue.take_refused() == ([b"3"], 0)
-
-
-def test_large_proposals_are_bounded_by_their_bytes_and_counted() -> None:
-    queue = queue_of(*[b"x" * 100_000] * 20)
-    assert queue.take_refused() == ([], 11)
-    assert len(queue.next(None, 20)) == 9
+def test_large_proposals_are_bounded_by_their_bytes_and_refused_by_id() -> None:
+    queue = queue_of(*[b'{"value": "%b", "id": "%d"}' % (b"x" * 100_000, number) for number in range(20)])
+    assert [int(address.id) for address in queue.take_refused()[0]] == list(range(9, 20))
+    assert len(queue.take_proposals(None, 0)[0]) == 9
     queue.put(b"small again")
-    assert queue.has_work
-    assert queue.next(None, 20) == [b"small again"]
+    assert queue.take_proposals(None, 0) == ([b"small again"], 0)
+
+
+def test_a_flood_of_reads_takes_no_room_from_proposals() -> None:
+    proposal = b'{"value": {"read": 1}}'
+    queue = queue_of(*[b'{"read": 1, "reply": "me"}'] * 10_005, proposal, limit_bytes=1000)
+    assert queue.take_proposals(TERM, 1) == ([proposal], 0)
+    reads, dropped_count = queue.take_reads()
+    assert (len(reads), dropped_count) == (32, 5)

@@ -89,7 +89,7 @@ def test_arbitrary_bytes_are_refused_with_a_reason_that_can_be_announced(payload
         try:
             parse_proposal(text)
         except MalformedError as error:
-            json.loads(malformed(text, str(error)).payload)
+            json.loads(malformed(text, str(error))[0].payload)
     with contextlib.suppress(MalformedError):
         json.loads(check_json(payload))
 

@@ -13,6 +13,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.json_address import Address, address_of
 from redpaxos.paxos.json_channels import (
     CHOSEN,
     REJECTED,
@@ -114,8 +115,6 @@ def test_a_proposal_much_longer_than_a_value_is_refused_unread() -> None:
         (b'{"value": 1} {"value": 2}', "not a proposal"),
         (b'{"valeu": 1}', "not a proposal"),
         (b'{"value": 1, "id": 7}', "not a proposal"),
-        (b'{"value": 1, "id": null}', "not a proposal"),
-        (b'{"value": 1, "decree": null}', "not a proposal"),
         (b'{"value": "\xff"}', "not a proposal"),
         (b'{"value": "\xed\xa0\x80"}', "not a proposal"),
         (b'{"value": "\\ud800"}', "not a proposal"),
@@ -147,7 +146,7 @@ def test_an_invalid_proposal_is_refused(payload: bytes, kind: str) -> None:
         (b'{"value": -Infinity}', "JSON has no -Infinity"),
         (b'{"value": "\xff"}', "byte 12 is not UTF-8"),
         (b'{"value": ' + b"[" * 100_000, "nested more than 100 deep"),
-        (b'{"valeu": 1}', "unknown key 'valeu'; the keys are value, id and decree"),
+        (b'{"valeu": 1}', "unknown key 'valeu'; the keys are value, id, decree, reply and read"),
         (b'{"' + b"k" * 10_000 + b'": 1}', "unknown key 'kkk"),
         (b'{"value": 1, "id": ' + b"7" * 5000 + b"}", '"id" and "decree" are strings'),
         (b"[1]", 'expected an object such as {"value": 1}'),
@@ -196,20 +195,19 @@ def test_a_rejection_has_the_reason_and_the_group() -> None:
 
 
 def test_malformed_bytes_are_quoted_in_part_as_text() -> None:
-    announcement = malformed(b"\xff" + b"x" * 10_000, "not JSON")
+    (announcement,) = malformed(b"\xff" + b"x" * 10_000, "not JSON")
     assert announcement.json_channel == REJECTED
     assert json.loads(announcement.payload) == {"reason": "not JSON", "proposal": "\ufffd" + "x" * 199}
 
 
 def test_proposals_without_room_are_each_answered_and_the_rest_is_counted():
     """Their outcome is unknown, because another node may have taken them."""
-    payloads = (b'{"value": 1, "id": "a"}', b'{"decree": "d"}', b"not json")
-    *answered, rest = [json.loads(announcement.payload) for announcement in overload(payloads, more_count=7)]
-    assert [(answer["group"], answer.get("id")) for answer in answered[:2]] == [(LOG, "a"), (decree_group("d"), None)]
-    assert all(answer["reason"] == "unknown: overloaded, try later" for answer in answered[:2])
-    assert answered[2]["proposal"] == "not json"
+    addresses = (Address(id="a"), Address(decree="d"))
+    *answered, rest = [json.loads(announcement.payload) for announcement in overload(addresses, more_count=7)]
+    assert [(answer["group"], answer.get("id")) for answer in answered] == [(LOG, "a"), (decree_group("d"), None)]
+    assert all(answer["reason"] == "unknown: overloaded, try later" for answer in answered)
     assert rest["reason"] == "unknown: overloaded, try later; 7 more proposals found no room"
-    assert len(overload(payloads[:1])) == 1
+    assert len(overload(addresses[:1])) == 1
 
 
 def mixed(depth: int) -> bytes:
@@ -229,7 +227,7 @@ def test_arrays_and_objects_count_together_against_the_depth(depth: int) -> None
 def test_what_release_4_took_is_taken_beside_its_nodes_and_from_its_backups() -> None:
     proposal = b'{"value":%b}' % mixed(200)
     assert parse_proposal(proposal, release=4) == (LOG, Command("", check_stored_json(mixed(200))))
-    assert b"unknown: " in overload([proposal])[0].payload
+    assert b"unknown: " in overload([address_of(proposal)])[0].payload
     assert rejection_reason(Command("old", mixed(200)), Settings()) == ""
     assert "nested more" in rejection_reason(Command("new", mixed(201)), Settings())
 

@@ -130,7 +130,8 @@ def test_one_node_rejects_an_invalid_json_proposal_with_the_reason(settings: Set
     handler = new_handler(settings=settings)
     assert rejections(handler.handle("p1", json_request(BLUE))) == [expected]
     handler.handle("p1", Following("p2"))
-    assert handler.handle("p1", json_request(BLUE)) == NOTHING
+    # A follower leaves a final refusal to the leader, but drops no valid proposal in silence.
+    assert rejections(handler.handle("p1", json_request(BLUE))) == ([expected] if "unknown" in reason else [])
 
 
 def test_a_client_that_repeats_a_json_proposal_takes_no_room_after_the_answer() -> None:
@@ -171,10 +172,12 @@ def test_a_change_of_leader_does_not_affect_json_proposals() -> None:
     assert handler.handle("p1", Elected(FIRST, 0)) == sending_local(Propose((BLUE,)))
 
 
-def test_a_follower_gives_up_a_json_proposal_without_an_announcement() -> None:
+def test_a_follower_refuses_by_its_id_a_proposal_that_the_leader_never_takes() -> None:
     handler = following()
     handler.handle("p1", json_request(BLUE))
-    assert sweeps(handler, 4).announce == ()
+    handler.handle("p1", json_request(GREEN))
+    reason = "unknown: the leader has not taken the proposal in time"
+    assert rejections(sweeps(handler, 4)) == [{"reason": reason, "group": "log", "id": "id-blue"}]
     assert handler.handle("p1", Elected(FIRST, 0)) == NOTHING
 
 

@@ -328,7 +328,8 @@ def test_held_json_proposals_are_checked_and_count_towards_the_limit() -> None:
     large = Command("large", b'"%s"' % (b"x" * 800_000))
     assert first.handle("p1", JsonRequest(Command("larger", b"1" * (1024 * 1024 + 1)), eager=False)) == NOTHING
     assert DEFERRED in started(first.handle("p1", JsonRequest(large, eager=False)))
-    assert second.handle("p1", JsonRequest(large, eager=False)) == NOTHING
+    (refusal,) = second.handle("p1", JsonRequest(large, eager=False)).announce
+    assert json.loads(refusal.payload)["id"] == large.id
     assert first.handle("p1", Expired(DEFERRED)).send_local == (Propose((large,)),)
     first.handle("p1", Withdrawn((large,)))
     assert DEFERRED in started(second.handle("p1", JsonRequest(large, eager=False)))

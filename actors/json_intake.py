@@ -1,0 +1,171 @@
+"""Parse the requests of the JSON channel `propose`, and pass them to a proposer's roles as far as they have room.
+
+All proposers receive each request. The leader proposes and answers it; while no leader is known, every node answers.
+The others keep a proposal in case the leader fails. Any node that drops a proposal with an id refuses it by that id,
+because it may be the only one that has received it.
+"""
+
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
+
+from redpaxos.actors.incoming.decree_queue import DecreeQueue
+from redpaxos.actors.incoming.json_queue import JsonQueue
+from redpaxos.actors.incoming.rejections import Rejections
+from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos import json_channels
+from redpaxos.paxos.consensus.log_proposer import LogProposer
+from redpaxos.paxos.consensus.proposer_phases import Leading
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.groups import LOG, decree_name
+from redpaxos.paxos.json_address import Address
+from redpaxos.paxos.messages.local import JsonCommands, JsonRead, JsonRequest, Message
+from redpaxos.paxos.requests.commands import CommandHandler
+from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.values import Command
+
+_DECREE_CYCLE_COUNT = 256
+_WARNING_MILLISECONDS = 10_000
+
+
+class JsonIntake:
+    """The way from the JSON channel to the roles of one proposer."""
+
+    def __init__(
+        self, wiring: Wiring, outbox: Outbox, rejections: Rejections, dispatch: Callable[[str, str, Message], None]
+    ) -> None:
+        self._wiring = wiring
+        self._context = wiring.context
+        self._node = wiring.context.node
+        self._outbox = outbox
+        self._rejections = rejections
+        self._dispatch = dispatch
+        self._channel = wiring.channels.json_channel(json_channels.PROPOSE)
+        self._queue = JsonQueue(wiring.context.settings.waiting_bytes, wiring.mailbox.wake)
+        self.decrees = DecreeQueue(wiring.context.settings.waiting_bytes, limit_count=None)
+        # The total of overloaded proposals at the last warning, and when the next warning may come.
+        self._warned_count = 0
+        self._next_warning_milliseconds = 0
+
+    def subscribe(self) -> None:
+        """Subscribe to the channel."""
+        self._wiring.mailbox.side_queues[self._channel] = self._queue.put
+        self._wiring.transport.subscribe(self._channel, self._wiring.mailbox.deliver)
+
+    def attach(self, roles: RoleGroup) -> None:
+        """Serve these roles of the log. Call it before the first cycle."""
+        self._proposer = roles.role(LogProposer)
+        self._commands = roles.role(CommandHandler)
+
+    def report(self) -> dict[str, int]:
+        """Return how many proposals were refused for lack of room, and how many are queued."""
+        queued_count = len(self._queue.proposals) + len(self.decrees.waiting) + self._commands.backlog_count
+        return {"overloaded_proposals": self._commands.overloaded_count, "queued_proposals": queued_count}
+
+    def lone_command(self, channel: str, payload: bytes) -> JsonCommands | None:
+        """Return the payload as a request for the lane, if it is a proposal for the log that overtakes no other."""
+        if channel != self._channel or self._commands.leader != self._node or self._queue.proposals:
+            return None
+        try:
+            request = json_channels.parse_request(payload, self._context.releases.cluster)
+        except MalformedError:
+            return None
+        if isinstance(request, JsonRead) or request.group != LOG or request.command is None:
+            return None
+        return JsonCommands((request.command,), (request.reply,))
+
+    def begin_cycle(self) -> None:
+        """Handle one cycle's share of the proposals, refusals and reads."""
+        queue = self._queue
+        if queue.proposals:
+            phase = self._proposer.phase
+            term = phase.ballot if isinstance(phase, Leading) else None
+            self._handle(*queue.take_proposals(term, self._commands.json_room()))
+        if queue.refused:
+            self._refuse(*queue.take_refused())
+        if queue.reads:
+            reads, dropped_count = queue.take_reads()
+            self._handle(reads, stale_count=0)
+            if dropped_count:
+                self._rejections.refused["too many reads"] += dropped_count
+                self._rejections.warn_once("too many reads", "JSON channel", "drops published reads: too many wait")
+
+    def open_decrees(self, has_room: Callable[[], bool]) -> None:
+        """Pass waiting requests to their decrees while there is room for open decrees."""
+        # The leader may have changed while a request waited.
+        is_leader = self._commands.leader == self._node
+        answers = self._commands.answers_json_channels()
+        for _ in range(_DECREE_CYCLE_COUNT):
+            if not self.decrees.waiting or not has_room():
+                return
+            group, source, request = self.decrees.take()
+            self._dispatch(group, source, replace(request, eager=is_leader, answers=answers))
+        self._wiring.mailbox.wake()
+
+    def end_cycle(self) -> None:
+        """Ask for another cycle if work is left, since no arrival may come to start one, and log any overload."""
+        queue = self._queue
+        queue.is_urgent = self._commands.leader in ("", self._node)
+        if queue.refused or queue.reads or (queue.proposals and self._has_room()):
+            self._wiring.mailbox.wake()
+        if self._commands.overloaded_count != self._warned_count:
+            self._warn_of_overload()
+
+    def _has_room(self) -> bool:
+        return not isinstance(self._proposer.phase, Leading) or self._commands.json_room() > 0
+
+    def _handle(self, payloads: Sequence[bytes], stale_count: int) -> None:
+        """Parse requests and pass them on. The first `stale_count` may have been chosen under another leader."""
+        answers = self._commands.answers_json_channels()
+        release = self._context.releases.cluster
+        value_bytes = self._context.settings.value_bytes
+        commands: list[Command] = []
+        replies: list[str] = []
+        for index, payload in enumerate(payloads):
+            try:
+                if len(payload) > value_bytes:
+                    json_channels.check_size(payload, value_bytes)
+                request = json_channels.parse_request(payload, release)
+            except MalformedError as error:
+                self._rejections.refuse(error.kind, "JSON channel", str(error))
+                if answers:
+                    self._outbox.announcements += json_channels.malformed(payload, str(error))
+                continue
+            if isinstance(request, JsonRead):
+                if answers:
+                    self._dispatch(LOG, self._node, request)
+            elif request.group != LOG or request.command is None:
+                self._queue_decree(request)
+            elif request.id or index >= stale_count:
+                commands.append(request.command)
+                replies.append(request.reply)
+            elif answers:
+                self._refuse((Address(reply=request.reply),))
+        if commands:
+            self._dispatch(LOG, self._node, JsonCommands(tuple(commands), tuple(replies)))
+
+    def _queue_decree(self, proposal: json_channels.Proposal) -> None:
+        request = JsonRequest(proposal.command, eager=False, reply=proposal.reply, id=proposal.id)
+        if not self.decrees.put(proposal.group, self._node, request):
+            self._refuse((Address(proposal.id, decree_name(proposal.group), proposal.reply),))
+
+    def _refuse(self, addresses: Sequence[Address], unnamed_count: int = 0) -> None:
+        """Refuse proposals for lack of room."""
+        if not self._commands.answers_json_channels():
+            addresses = [address for address in addresses if address.id]
+        self._commands.overloaded_count += len(addresses) + unnamed_count
+        self._outbox.announcements += json_channels.overload(addresses, unnamed_count)
+
+    def _warn_of_overload(self) -> None:
+        now_milliseconds = self._context.time.milliseconds
+        if now_milliseconds < self._next_warning_milliseconds:
+            return
+        self._next_warning_milliseconds = now_milliseconds + _WARNING_MILLISECONDS
+        count = self._commands.overloaded_count - self._warned_count
+        self._warned_count += count
+        self._wiring.host.warn(
+            "refused",
+            f"{self._node} proposer is overloaded, and has refused {count} published proposals: "
+            "limit how many are in flight, or raise the setting waiting_bytes",
+        )

@@ -1,0 +1,75 @@
+"""Finds the fields by which a published request is answered, even if the request is invalid."""
+
+import contextlib
+import re
+from itertools import islice
+from typing import TypeVar
+
+import msgspec
+from msgspec import Raw, Struct
+
+REPLY_NAME = re.compile(r"[A-Za-z0-9_.-]{1,128}")
+"""A reply name has no colon, so it cannot reach another channel."""
+
+# A longer field is not quoted. The longest valid id fits, with every character escaped.
+_FIELD_BYTES = 2048
+# These limit the time that is spent on invalid JSON.
+_SCANNED_BYTES = 2 * 1024 * 1024
+_TOKEN_COUNT = 20_000
+_STRING = rb'"(?:[^"\\]++|\\.)*+"?'
+_TOKEN = re.compile(rb"(?P<open>[\[{]+)|(?P<close>[\]}]+)|(?P<key>%b)(?:\s*+:\s*+(?P<text>%b))?" % (_STRING, _STRING))
+_ABSENT = Raw(b"null")
+
+Field = TypeVar("Field")
+
+
+class Address(Struct, frozen=True, gc=False):
+    """What a refusal needs of its request. A field that is absent or unreadable is empty."""
+
+    id: str = ""
+    decree: str = ""
+    reply: str = ""
+    read: int | None = None
+
+
+class _Fields(Struct, gc=False):
+    id: Raw = _ABSENT
+    decree: Raw = _ABSENT
+    reply: Raw = _ABSENT
+    read: Raw = _ABSENT
+
+
+_decoder = msgspec.json.Decoder(_Fields)
+
+
+def address_of(payload: bytes) -> Address:
+    """Return the address of any payload. Its value is skipped, and takes no memory."""
+    try:
+        fields = _decoder.decode(payload)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        fields = _scan(payload)
+    reply = _decoded(fields.reply, str) or ""
+    return Address(
+        _decoded(fields.id, str) or "",
+        _decoded(fields.decree, str) or "",
+        reply if REPLY_NAME.fullmatch(reply) else "",
+        _decoded(fields.read, int),
+    )
+
+
+def _decoded(field: Raw, kind: type[Field]) -> Field | None:
+    if field is not _ABSENT and len(field) <= _FIELD_BYTES:
+        with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
+            return msgspec.json.decode(field, type=kind)
+    return None
+
+
+def _scan(payload: bytes) -> _Fields:
+    """Return the string fields of the outermost object of invalid JSON, such as a proposal of NaN."""
+    found: dict[bytes, Raw] = {}
+    depth = 0
+    for token in islice(_TOKEN.finditer(payload, 0, _SCANNED_BYTES), _TOKEN_COUNT):
+        depth += len(token["open"] or b"") - len(token["close"] or b"")
+        if depth == 1 and token["text"]:
+            found[token["key"]] = Raw(token["text"])
+    return _Fields(*(found.get(key, _ABSENT) for key in (b'"id"', b'"decree"', b'"reply"')))

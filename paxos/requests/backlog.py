@@ -1,0 +1,94 @@
+"""The published proposals with an id that a node keeps in case it leads next.
+
+A burst may take the leader much longer than the patience, so a proposal does not expire by its age. The leader works in
+order of arrival. So a proposal is *overdue* at a sweep if a later one was executed, or none since the last sweep. It
+expires when it has been overdue for the whole patience. No method looks at more proposals than it returns.
+"""
+
+from collections import OrderedDict, deque
+
+from msgspec import Struct
+
+from redpaxos.paxos.values import Command
+
+SWEEPS_PER_PATIENCE = 4
+# What a proposal counts as beside its id and value, and what each of its reply names counts as.
+_PROPOSAL_BYTES = 200
+_REPLY_BYTES = 100
+# Proposals without an id may be ahead of the whole backlog. They count as progress for so many sweeps in a row.
+_ANONYMOUS_SWEEP_COUNT = 20
+
+
+class KeptProposal(Struct, gc=False):
+    """A proposal in the backlog. Its value is empty if there was room only for the id."""
+
+    command: Command
+    replies: tuple[str, ...]
+    number: int
+    size_bytes: int
+
+
+class Backlog:
+    """Proposals in order of arrival. Beyond `limit_bytes` only ids are kept, up to as much again, to refuse them."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        self._limit_bytes = limit_bytes
+        self._size_bytes = 0
+        self.by_id: OrderedDict[str, KeptProposal] = OrderedDict()
+        self._added_number = 0
+        # The proposal that was last removed since the last sweep; 0 if none was.
+        self._removed_number = 0
+        # Whether a proposal without an id was executed since the last sweep.
+        self.has_anonymous_progress = False
+        self._stalled_sweep_count = 0
+        # Up to which number proposals were overdue at each of the latest sweeps.
+        self._overdue_numbers = deque([0] * SWEEPS_PER_PATIENCE, maxlen=SWEEPS_PER_PATIENCE)
+
+    def add(self, command: Command, replies: tuple[str, ...]) -> bool:
+        """Keep a proposal whose id is not here yet. Return False if there is no room even for the id."""
+        size_bytes = _PROPOSAL_BYTES + len(command.id) + len(command.value) + _REPLY_BYTES * len(replies)
+        if self._size_bytes + size_bytes > self._limit_bytes:
+            size_bytes -= len(command.value)
+            if self._size_bytes + size_bytes > 2 * self._limit_bytes:
+                return False
+            command = Command(command.id, b"")
+        self._size_bytes += size_bytes
+        self._added_number += 1
+        self.by_id[command.id] = KeptProposal(command, replies, self._added_number, size_bytes)
+        return True
+
+    def remove(self, command_id: str) -> KeptProposal | None:
+        """Remove and return the proposal with this id, which was executed."""
+        kept = self.by_id.pop(command_id, None)
+        if kept is not None:
+            self._size_bytes -= kept.size_bytes
+            self._removed_number = kept.number
+        return kept
+
+    def take(self) -> KeptProposal:
+        """Remove and return the oldest proposal, to propose it."""
+        kept = self._pop_oldest()
+        self._removed_number = kept.number
+        return kept
+
+    def sweep(self) -> None:
+        """Note which proposals are overdue."""
+        is_stalled = bool(self.by_id) and not self._removed_number
+        self._stalled_sweep_count = self._stalled_sweep_count + 1 if is_stalled else 0
+        is_excused = self.has_anonymous_progress and self._stalled_sweep_count <= _ANONYMOUS_SWEEP_COUNT
+        self._overdue_numbers.append(self._added_number if is_stalled and not is_excused else self._removed_number)
+        self._removed_number = 0
+        self.has_anonymous_progress = False
+
+    def take_expired(self, limit_count: int) -> list[KeptProposal]:
+        """Remove and return the oldest expired proposals."""
+        last_number = min(self._overdue_numbers)
+        expired: list[KeptProposal] = []
+        while self.by_id and len(expired) < limit_count and next(iter(self.by_id.values())).number <= last_number:
+            expired.append(self._pop_oldest())
+        return expired
+
+    def _pop_oldest(self) -> KeptProposal:
+        _, kept = self.by_id.popitem(last=False)
+        self._size_bytes -= kept.size_bytes
+        return kept
