@@ -9,6 +9,8 @@ What they are made of
     opening         checks a store before it is used
     database        writes records to SQLite, and reads rows
     schema          one table for each record type, and a checksum in every row
+    id_index        the revision of each command id, in memory
+    slot_cache      decoded slots, from which repeated proposals are answered
     journal         a preallocated file, where a synced write is small
     write_behind    moves records from the journal to the database, on its own thread
     worker          such a thread

@@ -21,8 +21,9 @@ from msgspec.structs import replace
 from redpaxos.actors.storage.base import R, StorageError, StoreIdentity, first_page
 from redpaxos.actors.storage.snapshot_file import MemorySnapshotFile
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.paxos.batch import decode_slot
 from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.storage.reader import AcceptorState
+from redpaxos.paxos.storage.reader import AcceptorState, DecodedSlot
 from redpaxos.paxos.storage.records import (
     Horizon,
     KnownChosen,
@@ -259,6 +260,11 @@ class MemoryStorage:
         # END_SLOT is above all slots, so this finds the end of those that begin at or before the revision.
         index = bisect_right(revisions, (revision, END_SLOT))
         return self._learned[group].by_slot.get(revisions[index - 1][1]) if index else None
+
+    def decoded_at_revision(self, group: str, revision: int) -> DecodedSlot | None:
+        """Return the slot of learned_at_revision(), decoded."""
+        learned = self.learned_at_revision(group, revision)
+        return None if learned is None else decode_slot(learned, self)
 
     def learned_end(self, group: str) -> tuple[int, int]:
         """Return the slot and the revision after the last learned slot."""

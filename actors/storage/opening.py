@@ -96,9 +96,9 @@ def open_database(
             write_count = max(last, owner.write_count) + 1
             database.check(before)
             records = [record for frame in frames for record in _decode(frame.payload)]
-            database.add_to_filters(records)
+            database.add_to_filter(records)
             reopened = owner._replace(boot_count=owner.boot_count + 1, write_count=write_count)
-            database.commit(records, reopened, sync=True)
+            database.commit(database.ids.apply(records), reopened, sync=True)
             _convert(database, journal_bytes)
             # A file shrinks only at the first opening in a process, not at a restart within it.
             if before is None:

@@ -38,6 +38,9 @@ LANE_RELEASE = 5
 REPEAT_RELEASE = 5
 """From this release on, an idle cluster repeats frames (paxos/messages/repeats.py), and echoes fewer heartbeats."""
 
+SLOT_IDS_RELEASE = 6
+"""From this release on, a store appends the ids of a slot as one row (actors/storage/schema.py)."""
+
 KNOWN_RELEASES = range(1, RELEASE + 1)
 _NAME = "/release/"
 

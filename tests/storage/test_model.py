@@ -23,6 +23,7 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
+from redpaxos.paxos.storage.releases import RELEASE, Releases
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import PAGE, contents
 
@@ -82,6 +83,10 @@ class Comparison(RuleBasedStateMachine):
     @rule(batch=st.lists(records, max_size=6), sync=st.booleans())
     def write(self, batch: list[Record], sync: bool) -> None:
         assert self.is_taken(self.store, batch, sync) == self.is_taken(self.model, batch, sync)
+
+    @rule()
+    def upgrade(self) -> None:
+        self.write(list(Releases().turn_to(RELEASE)), sync=True)
 
     @rule()
     def reopen(self) -> None:

@@ -132,7 +132,7 @@ MISTAKES = (
     ),
     Mistake(
         "a store takes another value for a slot that was learned",
-        "JournalStorage._without_known",
+        "SqliteStorage._without_known",
         "known is not None and known != value",
         "False",
         "PMS 2.3: one value is chosen",

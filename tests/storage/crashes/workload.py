@@ -34,7 +34,7 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
-from redpaxos.paxos.storage.releases import Releases
+from redpaxos.paxos.storage.releases import SLOT_IDS_RELEASE, Releases
 from tests.storage.crashes import planted
 
 NAME = "acceptor.sqlite3"
@@ -120,6 +120,7 @@ def batch(run: Run, seed: int, number: int) -> Batch:
     records += [PeerStore(f"n{number}/log", f"{number:032x}")] * (number % 10 == 0)
     # The store changes its format in the middle of a run, and is trimmed from then on.
     records += Releases().turn_to(2) * (number == 32)
+    records += Releases().turn_to(SLOT_IDS_RELEASE) * (number == 43)
     old = number - 30
     trimmed = [
         Horizon("log", number, old + 3, old + 2),
