@@ -75,6 +75,7 @@ bench: $(VENV)/.ready-dev ## Measure latency and throughput on this machine, in 
 bench-peers: $(VENV)/.ready-dev ## The same beside etcd, ZooKeeper and others; installs them (Debian, root)
 	@benchmarks/peers/install.sh $(abspath $(BIN))/python
 	@$(BIN)/python -m benchmarks peers
+	@$(BIN)/python -m benchmarks published
 	@$(BIN)/python -m benchmarks port
 
 up: ## Start three nodes, two Redis servers and a port in Docker; PIP_CONF=FILE names a package mirror

@@ -21,6 +21,8 @@ from benchmarks.links import enter_own_network
 from benchmarks.peers.plan import PLANS, Plan
 from benchmarks.peers.running import run_plan
 from benchmarks.peers.tables import picture, tables
+from benchmarks.published import DEFAULT_ROWS, ROW_NAMES, published_tables, run_published
+from benchmarks.published import Plan as Published
 from benchmarks.report import print_run, write_json
 from benchmarks.server_faults import FAULTS, run_server_faults
 from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, find_checkout
@@ -214,6 +216,57 @@ def port(*, quick: bool, json_path: Path | None, data_dir: Path | None) -> None:
     console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
     click.echo("".join(f"\n{table}\n" for table in port_tables(outcome)))
     write_json(outcome, json_path or _RESULTS / "port.json")
+
+
+@main.command()
+@click.argument("rows", metavar="[ROW]...", type=click.Choice(ROW_NAMES), nargs=-1)
+@click.option(
+    "--before",
+    type=click.Path(path_type=Path, exists=True),
+    help="The baseline: a checkout, or the Python of its environment.  [default: the wheel of 0.5.0]",
+)
+@click.option("--rounds", default=10, show_default=True, type=click.IntRange(1), help="Each starts new clusters.")
+@click.option("--seconds", default=0.4, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
+@click.option("--entries", default=1_000_000, show_default=True, type=click.IntRange(10), help="For `growth`.")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/published.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
+)
+def published(
+    *,
+    rows: tuple[str, ...],
+    before: Path | None,
+    rounds: int,
+    seconds: float,
+    entries: int,
+    json_path: Path | None,
+    data_dir: Path | None,
+) -> None:
+    """Compare published proposals, puts and locks with 0.5.0, and published proposals with etcd's puts.
+
+    \b
+    published-1, published-1000  proposals on the JSON channel, with so many in flight
+    put-1, put-1000              puts, with so many in flight
+    watch                        lone puts beside an idle watch at the leader
+    lock                         a free lock
+    growth                       the rate and the leader's writes, as a log with random ids grows
+    growth-before                the same for the baseline; only if named, since it takes minutes
+    """
+    plan = Published(rows or DEFAULT_ROWS, rounds, seconds, entries)
+    baseline = _older_checkout(before) if before else None
+    console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+    with console.status("starting") as status:
+        outcome = run_published(plan, baseline, status.update, data_dir)
+    write_json(outcome, json_path or _RESULTS / "published.json")
+    console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
+    click.echo("".join(f"\n{table}\n" for table in published_tables(outcome)))
 
 
 @main.command()

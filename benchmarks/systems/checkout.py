@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 
 from msgspec import Struct
@@ -44,6 +45,14 @@ def find_checkout(path: Path) -> Checkout:
     if not (found.directory / "benchmarks" / "load").is_dir():
         raise ValueError(f"{found.directory} is no checkout of redpaxos")
     return found
+
+
+def unpack_wheel(wheel: Path, directory: Path) -> Checkout:
+    """Make a checkout of a released wheel. A wheel has no benchmarks, so it gets the loads of this checkout."""
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(directory)
+    (directory / "benchmarks").symlink_to(THIS_CHECKOUT.directory / "benchmarks")
+    return Checkout(directory.absolute())
 
 
 def describe_python(python: str) -> str:

@@ -125,6 +125,10 @@ class RedpaxosCluster:
             "redis": [server.pid for server in self._servers],
         }
 
+    def pid(self, node: str) -> int:
+        """Return the process id of a node."""
+        return self._nodes.pid(node)
+
     def loads(self) -> Sequence[LoadProcess]:
         """One process a client."""
         return self._loads

@@ -39,3 +39,21 @@ def test_a_short_run_of_a_replicated_class_measures_changes_and_reads(tmp_path, 
     cases = json.loads((tmp_path / "run.json").read_text())["cases"]
     assert [case["kind"] for case, _ in cases] == ["change", "read"]
     assert all(rounds["this"][0]["calls_per_second"] > 0 for _, rounds in cases)
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_a_short_run_of_published_proposals_measures_every_row_beside_release_5(tmp_path, monkeypatch):
+    monkeypatch.setattr("os.environ", os.environ.copy())
+    short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000"]
+
+    ran = CliRunner().invoke(
+        main, ["published", *short, "--json", str(tmp_path / "run.json"), "--data-dir", str(tmp_path)]
+    )
+
+    assert ran.exit_code == 0, ran.output
+    outcome = json.loads((tmp_path / "run.json").read_text())
+    assert outcome["conditions"]["baseline runs as"] == "release 5"
+    assert [len(rates["redpaxos"] + rates["baseline"]) for rates in outcome["rates"].values()] == [2] * 6
+    assert [step["entry_count"] for step in outcome["growth"]["redpaxos"]] == list(range(200, 2001, 200))

@@ -1,0 +1,226 @@
+"""Measure published proposals, puts and locks beside a baseline and etcd: `python -m benchmarks published`.
+
+Each round starts new clusters, so that no round inherits a long log. The systems take turns at each row, and a ratio is
+taken within a round. All connections are TCP on the loopback. The publisher runs in this process.
+"""
+
+import math
+import secrets
+import shutil
+import tempfile
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from statistics import median
+
+from msgspec import Struct
+
+import redpaxos
+from benchmarks.conditions import gather, is_memory
+from benchmarks.load.publisher import publish, published_rate
+from benchmarks.measuring import Job
+from benchmarks.peers.roster import ETCD, OURS, ROSTER, Setting
+from benchmarks.report import markdown
+from benchmarks.rounds import opened
+from benchmarks.systems.base import System, direct, measure
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, unpack_wheel
+from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
+from redpaxos.admin.health import Health
+
+_BASELINE = "baseline"
+_WHEEL = THIS_CHECKOUT.directory / "tests/release_5/redpaxos-0.5.0-py3-none-any.whl"
+_STEP_COUNT = 10
+_WATCH_SECONDS = 60.0
+# A system goes on working for a moment after its load.
+_PAUSE_SECONDS = 0.1
+
+
+class Row(Struct, frozen=True):
+    """One load. If it `is_published`, redpaxos gets published proposals, and etcd gets puts."""
+
+    label: str
+    outstanding: int = 1
+    load: str = "put"
+    style: str = "each"
+    is_published: bool = False
+    is_watched: bool = False
+
+
+# Lone requests come first, while the nodes have nothing left to write from a heavy load.
+_ROWS = {
+    "published-1": Row("published, one at a time", is_published=True),
+    "put-1": Row("lone puts", style="client"),
+    "watch": Row("lone puts beside an idle watch at the leader", style="client", is_watched=True),
+    "lock": Row("free lock", load="lock", style="client"),
+    "published-1000": Row("published, 1,000 in flight", 1000, is_published=True),
+    "put-1000": Row("puts, 1,000 in flight", 1000),
+}
+DEFAULT_ROWS = (*_ROWS, "growth")
+ROW_NAMES = (*DEFAULT_ROWS, "growth-before")
+
+
+class Plan(Struct, frozen=True):
+    """What to measure, and for how long."""
+
+    rows: tuple[str, ...]
+    round_count: int
+    seconds: float
+    entry_count: int
+
+
+class Step(Struct, frozen=True):
+    """A tenth of a growing log. The bytes are the leader's, for each entry."""
+
+    entry_count: int
+    per_second: float
+    written_bytes: float  # Passed to write calls, which leaves out what is sent on sockets.
+    disk_bytes: float  # As the kernel counts them for the disk, in whole pages.
+
+
+class Outcome(Struct, frozen=True):
+    """The results of a run."""
+
+    conditions: dict[str, str]
+    rates: dict[str, dict[str, list[float]]] = {}  # By row and system, for each round.
+    growth: dict[str, list[Step]] = {}  # By system.
+
+
+def run_published(
+    plan: Plan, baseline: Checkout | None, note: Callable[[str], None], data_directory: Path | None
+) -> Outcome:
+    """Measure the plan's rows. The default baseline is 0.5.0."""
+    with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary:
+        directory = Path(temporary)
+        outcome = Outcome(gather(directory))
+        outcome.conditions["rounds"] = f"{plan.round_count} of {plan.seconds} s a case"
+        outcome.conditions[_BASELINE] = str(baseline.directory) if baseline else _WHEEL.name
+        if is_memory(directory):
+            outcome.conditions["WARNING"] = "the data is in memory: name a directory on a disk with --data-dir"
+        checkouts = {OURS: THIS_CHECKOUT, _BASELINE: baseline or unpack_wheel(_WHEEL, directory / "wheel")}
+        _compare(plan, checkouts, directory, note, outcome)
+        for row, name in (("growth", OURS), ("growth-before", _BASELINE)):
+            if row in plan.rows:
+                note(f"{name}: {plan.entry_count:,} random ids")
+                with _clusters({name: checkouts[name]}, directory / row) as (cluster,):
+                    outcome.growth[name] = list(_grow(cluster, plan.entry_count // _STEP_COUNT))
+        return outcome
+
+
+@contextmanager
+def _clusters(checkouts: dict[str, Checkout], directory: Path) -> Iterator[list[RedpaxosCluster]]:
+    """Run a new cluster of each checkout, and delete the data afterwards."""
+    clusters = [
+        RedpaxosCluster(directory / name, route=direct, checkout=checkout, client_count=1, name=name)
+        for name, checkout in checkouts.items()
+    ]
+    with opened(clusters):
+        yield clusters
+    shutil.rmtree(directory)
+
+
+def _compare(
+    plan: Plan, checkouts: dict[str, Checkout], directory: Path, note: Callable[[str], None], outcome: Outcome
+) -> None:
+    """Run the rounds, and add their rates to the outcome."""
+    rows = [row for name, row in _ROWS.items() if name in plan.rows]
+    if not rows:
+        return
+    peers = []
+    setting = Setting(directory / ETCD)
+    if lacking := ROSTER[ETCD].lacks(setting):
+        outcome.conditions[ETCD] = f"left out: {lacking}"
+    elif any(row.is_published for row in rows):
+        peers.append(ROSTER[ETCD].make(setting))
+        outcome.conditions[ETCD] = peers[0].about()["version"]
+    with opened(peers):
+        for number in range(plan.round_count):
+            note(f"round {number + 1} of {plan.round_count}")
+            with _clusters(checkouts, directory / "round") as clusters:
+                outcome.conditions.update({f"{each.name} runs as": each.about()["release"] for each in clusters})
+                for row in rows:
+                    systems: list[System] = [*clusters, *(peers if row.is_published else ())]
+                    rates = outcome.rates.setdefault(row.label, {system.name: [] for system in systems})
+                    for system in reversed(systems) if number % 2 else systems:
+                        rates[system.name].append(_rate(system, row, plan.seconds))
+
+
+def _rate(system: System, row: Row, seconds: float) -> float:
+    time.sleep(_PAUSE_SECONDS)
+    job = Job(row.load, row.outstanding, seconds, style=row.style, prefix=secrets.token_hex(4))
+    if not isinstance(system, RedpaxosCluster):
+        return measure(system, job, 1).per_second
+    if row.is_published:
+        return published_rate(system.url, CLUSTER, job)
+    with _idle_watch(system, seconds) if row.is_watched else nullcontext():
+        return measure(system, job, 1).per_second
+
+
+@contextmanager
+def _idle_watch(cluster: RedpaxosCluster, seconds: float) -> Iterator[None]:
+    """Watch a key at the leader. It changes only at the end, so that no watch stays behind for the next row."""
+    leader = _leader(cluster)
+    with ThreadPoolExecutor(1) as pool, redpaxos.connect(cluster.url, cluster=CLUSTER) as client:
+        changes = client.kv.watch("watched", node=leader, timeout=seconds + _WATCH_SECONDS)
+        change = pool.submit(changes.__next__)
+        yield
+        client.kv.put("watched", b"end")
+        change.result()
+
+
+def _leader(cluster: RedpaxosCluster) -> str:
+    with redpaxos.connect(cluster.url, cluster=CLUSTER) as client:
+        client.kv.get("read")  # Waits until a node leads.
+        return Health(client.status(timeout=10)).leader
+
+
+def _grow(cluster: RedpaxosCluster, step_size: int) -> Iterator[Step]:
+    """Publish proposals with UUIDs as ids, 1,000 in flight, and yield each step."""
+    for number in range(1, _STEP_COUNT + 1):
+        pid = cluster.pid(_leader(cluster))
+        ids = (str(uuid.uuid4()) for _ in range(step_size))
+        before = _io_counters(pid)
+        began = time.perf_counter()
+        count = sum(publish(cluster.url, CLUSTER, ids, 1000))
+        seconds = time.perf_counter() - began
+        used = {name: (value - before[name]) / count for name, value in _io_counters(pid).items()}
+        yield Step(number * step_size, count / seconds, used["wchar"], used["write_bytes"])
+
+
+def _io_counters(pid: int) -> dict[str, int]:
+    fields = (line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return {name: int(value) for name, value in fields}
+
+
+def published_tables(outcome: Outcome) -> Iterator[str]:
+    """Yield the results as Markdown tables."""
+    if outcome.rates:
+        rows = [
+            [label, "etcd's puts" if name == ETCD else name, *_compared(rates[OURS], theirs)]
+            for label, rates in outcome.rates.items()
+            for name, theirs in rates.items()
+            if name != OURS
+        ]
+        yield markdown(["load", "beside", "ours a second", "theirs", "median ratio", "lowest to highest"], rows)
+    for name, steps in outcome.growth.items():
+        rows = [
+            [
+                f"{step.entry_count:,}",
+                f"{step.per_second:,.0f}",
+                f"{step.per_second / steps[0].per_second:.2f}",
+                f"{step.written_bytes:,.0f}",
+                f"{step.disk_bytes:,.0f}",
+            ]
+            for step in steps
+        ]
+        yield markdown(
+            [f"random ids, {name}", "a second", "× the first", "leader's bytes written per entry", "on disk"], rows
+        )
+
+
+def _compared(ours: list[float], theirs: list[float]) -> list[str]:
+    ratios = [mine / other if other else math.inf for mine, other in zip(ours, theirs, strict=True)]
+    spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+    return [f"{median(ours):,.0f}", f"{median(theirs):,.0f}", f"{median(ratios):.2f}", spread]
