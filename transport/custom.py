@@ -6,7 +6,9 @@ and the promise that deliveries come one at a time and end with close().
 
 import inspect
 import logging
+import math
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -20,6 +22,8 @@ _log = logging.getLogger(__name__)
 # Has the deliveries that are due on each thread; see _delivering_afterwards().
 _thread = threading.local()
 
+# The least time between two logged errors. If a broker refuses only some channels, calls fail and succeed in turn.
+_LOG_PAUSE_SECONDS = 60.0
 _PARAMETERS = {"subscribe": ("channel", "deliver"), "publish": ("channel", "payload"), "close": ()}
 
 
@@ -115,7 +119,8 @@ class _Completed:
         self._calling = threading.RLock()
         self._delivering = threading.RLock()
         self._is_closed = False
-        self._is_failing = False  # Whether the last call raised, so that an outage is logged once.
+        self._is_outage_logged = False  # Whether an error was logged since the last call that succeeded.
+        self._logged_at = -math.inf
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         with self._call("subscribe"):
@@ -159,11 +164,12 @@ class _Completed:
                 yield
             except Exception as error:
                 reason = f"{type(self._transport).__name__}.{method} raised {type(error).__name__}: {error}"
-                if not self._is_failing:
+                if not self._is_outage_logged and time.monotonic() - self._logged_at >= _LOG_PAUSE_SECONDS:
                     _log.warning("%s", reason, exc_info=True)
-                self._is_failing = True
+                    self._is_outage_logged = True
+                    self._logged_at = time.monotonic()
                 raise TransportError(reason) from error
-            self._is_failing = False
+            self._is_outage_logged = False
 
     def _receive(self, name: str, deliver: Deliver, channel: str | bytes, payload: bytes) -> None:
         """Deliver what the PubSub has received for the subscription `name`, unless it belongs to another channel."""

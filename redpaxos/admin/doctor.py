@@ -16,7 +16,7 @@ import redis
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.paxos.effects import BROADCAST_TARGETS
-from redpaxos.paxos.json_channels import PROPOSE
+from redpaxos.paxos.json_channels import PROPOSE, reply_channel
 from redpaxos.transport.base import MAX_PAYLOAD_BYTES, TransportDownError
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX, glob_pattern
 from redpaxos.transport.redis.address import Address
@@ -216,9 +216,16 @@ def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> F
         if refusal := _refusal(server, command, channel, *payload):
             text = f"{command!s} {_text(channel)}: {refusal}; docs/security.md has an ACL that works"
             return Finding("channels", "failed", text)
-    if node:
-        return Finding("channels", "ok", f"those of node {node} and of a client")
-    return Finding("channels", "ok", "those of a client; give --name to try a node's")
+    if not node:
+        return Finding("channels", "ok", "those of a client; give --name to try a node's")
+    replies = Channels(cluster).json_channel(reply_channel(""))
+    if refusal := _refusal(server, "PUBLISH", replies + secrets.token_hex(8), ""):
+        text = (
+            f'node {node} works, but cannot publish on the channel that a request names with "reply" ({refusal}); '
+            f"add &{replies}* beside +publish in its user's ACL"
+        )
+        return Finding("channels", "warning", text)
+    return Finding("channels", "ok", f"those of node {node} and of a client")
 
 
 def _channel_commands(channels: Channels, node: str, has_patterns: bool) -> Iterator[tuple[str | bytes, ...]]:

@@ -62,7 +62,8 @@ def test_it_changes_nothing_and_a_cluster_hears_nothing(server, doctor):
         client.publish("end", "")
         heard = list(iter(lambda: listener.get_message(timeout=60)["channel"], b"end"))
     assert heard
-    assert [name for name in heard if not name.startswith((b"redpaxos:heartbeat:", b"redpaxos:{demo.0}:client-"))] == []
+    private = (b"redpaxos:heartbeat:", b"redpaxos:{demo.0}:client-", b"redpaxos:demo:reply:")
+    assert [name for name in heard if not name.startswith(private)] == []
     used = {name.removeprefix("cmdstat_") for name in server.cli("INFO", "commandstats")}
     own = {"config|resetstat", "client|setinfo", "client|maint_notifications", "punsubscribe"}
     assert used - own <= {"publish", "subscribe", "psubscribe", "client|reply", "info", "config|get", "hello"}
@@ -88,6 +89,14 @@ def test_the_users_of_the_manual_pass_for_their_own_channels_only(server, doctor
     assert doctor(app, "--cluster", "demo")["channels"].startswith("ok")
     assert ":from:n2: " in doctor(n1, "--cluster", "demo", "--name", "n2")["channels"]
     assert doctor(n1, "--cluster", "other")["channels"].startswith("failed: PUBLISH redpaxos:{other.0}")
+
+
+def test_an_acl_without_reply_channels_gets_a_warning_with_the_rule_to_add(server, doctor):
+    rule = "&redpaxos:demo:reply:*"
+    server.cli(*blocks("docs/security.md")[0].text.splitlines()[0].replace(rule, "").split())
+    found = doctor(server.url.replace("//", "//n1:SECRET-OF-N1@"), *NODE)["channels"]
+    assert found.startswith("warning")
+    assert f"add {rule} " in found
 
 
 def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):

@@ -35,6 +35,8 @@ def guarded_server() -> Iterator[RedisServer]:
         ("app", "redpaxos:{demo.0}:proposers:from:client-1", True),
         ("app", "redpaxos:{demo.0}:learners:from:n1", False),
         ("door", "redpaxos:demo:propose", True),
+        ("n1", "redpaxos:demo:reply:mine", True),
+        ("door", "redpaxos:demo:reply:mine", False),
         ("door", "redpaxos:demo:chosen", False),
         ("door", "redpaxos:{demo.0}:learners:from:n1", False),
     ],

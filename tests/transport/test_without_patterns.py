@@ -136,8 +136,10 @@ def test_an_acl_that_allows_only_certain_patterns_keeps_them(stack, server):
     assert inbox.wait_for(1) == [(CHANNELS.outgoing("n1", "n2"), b"plain")]
 
 
-def test_an_acl_that_refuses_both_ways_is_named(server, connect, caplog):
+@pytest.mark.parametrize("commands", ["+client", "-client", "-client -ping"])
+def test_an_acl_that_refuses_both_ways_is_named(server, connect, caplog, commands):
     url = forbidden(server, "resetchannels", "&redpaxos:heartbeat:*", "&redpaxos:*:from:n1", "(+subscribe allchannels)")
+    server.cli("ACL", "SETUSER", "plain", *commands.split())
     connect(url).subscribe(CHANNELS.incoming("n1"), Inbox().deliver)
     wait_until(lambda: "refuses PSUBSCRIBE, and also publishing on" in caplog.text, "the refusal is logged", 20.0)
 
