@@ -106,6 +106,7 @@ class TransportStats:
     gaps: int  # Subscriptions that were confirmed again: payloads may have been lost on their channels.
     oversize: int  # Payloads dropped because they were over the limit.
     loss: str = ""  # Why a connection was last lost, and what to do if that is known.
+    cuts: int = 0  # How often a server closed only the subscribing connection, as Redis does to a slow subscriber.
 
     @property
     def connected(self) -> bool:

@@ -66,3 +66,11 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} refuses messages: {{ $labels.reason }}."}
+      - alert: RedpaxosOverloaded
+        expr: increase(redpaxos_proposals_overloaded_total[5m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has no room for published proposals. Limit what publishers have in flight."}
+      - alert: RedpaxosSubscriptionCut
+        expr: increase(redpaxos_redis_subscriptions_cut_total[5m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Redis cut off {{ $labels.instance }}, which may have missed proposals. Raise client-output-buffer-limit for pubsub."}

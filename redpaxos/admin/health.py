@@ -353,6 +353,16 @@ class Health:
         lines |= {name: f"{name} is missing: {why}" for name, why in self.missing(waiting).items()}
         return [lines[name] for name in sorted(lines)]
 
+    def load_notes(self) -> Iterator[str]:
+        """Yield a line for each node's queue of published proposals, its overload, and its cut subscriptions."""
+        for report in self.reports:
+            if report.queued_proposals:
+                yield f"{report.node} has published proposals queued: {report.queued_proposals:,}"
+            if report.overloaded_proposals:
+                yield f"{report.node} refused proposals for overload since its start: {report.overloaded_proposals:,}"
+            if report.subscriptions_cut:
+                yield f"{report.node} had subscriptions cut by Redis since its start: {report.subscriptions_cut:,}"
+
     def troubles(self) -> list[Trouble]:
         """Return the early warnings: at most one of each kind for each node."""
         usual_time = median([report.time for report in self.reports if report.time is not None] or [0.0])

@@ -60,6 +60,7 @@ class Observer:
         facts = [health.release_line()] if health.reports else []
         if figures:
             facts.append(f"a linearizable read takes {figures['read_seconds'] * 1000:.1f} ms")
+        facts += health.load_notes()
         return {
             "cluster": self._cluster,
             "well": health.well,

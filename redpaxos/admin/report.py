@@ -78,6 +78,7 @@ class Report(Struct, frozen=True):
     dropped: int | None = None
     reconnects: int | None = None
     reconnected_lately: bool = False
+    subscriptions_cut: int = 0
     loss: str = ""  # Why it last lost a connection; empty before release 4.
     # Its acceptor.
     admitted: bool | None = None
@@ -104,6 +105,8 @@ class Report(Struct, frozen=True):
     leader: str | None = None  # Empty while the proposer knows no leader.
     round: int = 0
     waiting: int | None = None
+    queued_proposals: int | None = None
+    overloaded_proposals: int | None = None  # Published proposals that it refused for lack of room.
     priority: int | None = None
     # Its host.
     machine: str = ""
@@ -232,5 +235,5 @@ _COMBINED: dict[str, Callable[..., Any]] = {
     "other_clusters": lambda heard: {name: printable(other) for name, other in ChainMap(*heard).items()},
     "other_versions": lambda versions: dict(ChainMap(*versions)),
 }
-_COMBINED |= dict.fromkeys(("dropped", "reconnects", "store_bytes", "snapshot_bytes"), sum)
+_COMBINED |= dict.fromkeys(("dropped", "reconnects", "subscriptions_cut", "store_bytes", "snapshot_bytes"), sum)
 _COMBINED |= dict.fromkeys(("cluster_release", "cluster_id", "is_mute", "reconnected_lately"), max)

@@ -53,6 +53,8 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, st
         yield "is_leader", report.leads, "Whether this node leads."
     yield "leader_changes_total", report.leader_change_count, "Terms of leadership that this node has seen begin."
     yield "proposals_waiting", report.waiting, "Commands and operations that wait here for their outcome."
+    yield "proposals_queued", report.queued_proposals, "Published proposals in this node's queue."
+    yield "proposals_overloaded_total", report.overloaded_proposals, "Published proposals refused for lack of room."
     yield "slots_total", report.slots, "Slots of the log that this node has learned."
     yield "slots_behind", health.slots_behind(report), "Slots that are chosen, and not learned here."
     yield "sessions", report.sessions, "Open sessions of clients."
@@ -70,6 +72,7 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, st
     yield "snapshot_bytes", report.snapshot_bytes, "The size of its snapshot."
     yield "frames_lost_total", report.dropped, "Frames that found a mailbox full."
     yield "redis_reconnects_total", report.reconnects, "Connections to Redis that were made again."
+    yield "redis_subscriptions_cut_total", report.subscriptions_cut, "How often Redis cut this node's subscription."
 
 
 def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> Metric:

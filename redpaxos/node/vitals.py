@@ -57,6 +57,8 @@ class Vitals:
         }
         if stats is not None and is_recent:
             found["loss"] = stats.loss
+        if stats is not None and stats.cuts:
+            found["subscriptions_cut"] = stats.cuts
         with contextlib.suppress(OSError):
             resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
             found["memory_bytes"] = resident_pages * mmap.PAGESIZE

@@ -116,8 +116,10 @@ def test_prometheus_takes_the_alerts_and_the_queries_of_the_dashboard(tmp_path):
         ({"state_bytes": 80}, ["QuotaNear"]),
         ({"state_bytes": 99}, ["QuotaNear", "QuotaReached"]),
         ({"state_bytes": 99, "quota_bytes": 0}, []),
+        ({"proposals_overloaded_total": "0+1"}, ["Overloaded"]),
+        ({"redis_subscriptions_cut_total": "0+1"}, ["SubscriptionCut"]),
     ],
-    ids=["well", "not ready", "half restored", "near the quota", "at the quota", "no quota"],
+    ids=["well", "not ready", "half restored", "near the quota", "at the quota", "no quota", "overloaded", "cut"],
 )
 def test_the_alerts_fire_for_what_the_verdict_names(tmp_path, third, alerts):
     well = {"is_leader": 1, "members": 3, "admitted": 1, "ready": 1, "state_bytes": 79, "quota_bytes": 100}

@@ -50,7 +50,10 @@ _INFO = b"*1\r\n$4\r\nINFO\r\n"
 _CLIENT_COUNTS = re.compile(rb"\nconnected_clients:(\d+)\r.*\nmaxclients:(\d+)\r.*\nrole:(\w+)", re.DOTALL)
 _PLENTY_COUNT = 100
 """A server with so many free connections is not asked for its room again."""
-_CUT_OFF = "; if Redis was up, raise its client-output-buffer-limit for pubsub"
+_CUT_OFF = (
+    "; its subscription was cut, so it may have missed messages"
+    "; if Redis was up, raise its client-output-buffer-limit for pubsub"
+)
 _EXPIRED = "; the login has changed, so the old one may have expired: have each ready two minutes early"
 
 _log = logging.getLogger(__name__)
@@ -68,6 +71,7 @@ class ServerReport:
         # The error of the first attempt, if it does not concern the connection.
         self.mistake: BaseException | None = None
         self.ready_count = 0  # How many contacts became ready, without those that only changed to a new login.
+        self.cut_count = 0  # How many ready contacts lost only the connection that listens.
         self.is_renewing = False  # Whether the last contact ended only to change to a new login.
         # The login of the contact that was lost last, as long as an expiry may explain that loss.
         self.suspect: Credentials | None = None
@@ -87,7 +91,11 @@ class ServerReport:
 
     def note_loss(self, reason: str, link: Link) -> None:
         """Note why a contact that carried payloads over this link has ended."""
-        advice = _CUT_OFF if _is_cut_off(link) else ""
+        advice = ""
+        if _is_cut_off(link):
+            advice = _CUT_OFF
+            self.cut_count += 1
+            _log.warning("%s: this process was disconnected%s", self.name, advice, extra={"event": "subscription_cut"})
         self.loss = time.monotonic(), reason + advice
         self.suspect = None if reason == MOVED else link.credentials
 

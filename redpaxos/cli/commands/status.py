@@ -186,6 +186,8 @@ def _print_table(health: "Health", names: list[str]) -> None:
         if report.refused:
             counts = ", ".join(f"{kind} {count}" for kind, count in sorted(report.refused.items()))
             print_line(f"{report.node} refused: {counts}")
+    for note in health.load_notes():
+        print_line(note)
     _print_warnings(health.troubles())
     # The states of the Redis servers are shown only if a node has several, since a report proves that one works.
     if any(len(report.servers) > 1 for report in health.reports):

@@ -1,0 +1,44 @@
+"""Overload and a subscription that Redis cut show in the log, the metrics and `status`."""
+
+import pytest
+from click.testing import CliRunner
+
+from redpaxos.admin.health import Health
+from redpaxos.cli import cli
+from tests.integration.cluster import Cluster, eventually
+from tests.monitoring.nodes import ask, logged
+from tests.monitoring.reports import answers
+from tests.servers import RedisServer
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with RedisServer() as server, Cluster(server, tmp_path, ["n1"]) as nodes:
+        nodes.start(options=["--http", "127.0.0.1:0", "--log-format", "json"])
+        with nodes.client() as client:
+            client.propose("ready", timeout=60)
+        yield nodes
+
+
+def status(cluster):
+    return CliRunner().invoke(cli, ["status", "--cluster", cluster.name, "--redis", cluster.url]).output
+
+
+def test_only_a_node_that_reports_load_gets_a_note():
+    busy = answers("n1", queued_proposals=1200, overloaded_proposals=7)
+    idle = answers("n2", queued_proposals=0, overloaded_proposals=0)
+    assert list(Health([*busy, *idle, *answers("n3")]).load_notes()) == [
+        "n1 has published proposals queued: 1,200",
+        "n1 refused proposals for overload since its start: 7",
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_a_cut_subscription_is_in_the_log_the_metrics_and_status(cluster):
+    assert "redpaxos_redis_subscriptions_cut_total 0.0" in ask(cluster, "n1", "/metrics")[1]
+    cluster.server.overflow(f"redpaxos:{cluster.name}:propose")
+    eventually(lambda: "subscription_cut" in {line["event"] for line in logged(cluster, "n1")})
+    eventually(lambda: "n1 had subscriptions cut by Redis" in status(cluster))
+    assert "redpaxos_redis_subscriptions_cut_total 0.0" not in ask(cluster, "n1", "/metrics")[1]
