@@ -1,6 +1,9 @@
 """Overload and a subscription that Redis cut show in the log, the metrics and `status`."""
 
+import json
+
 import pytest
+import redis
 from click.testing import CliRunner
 
 from redpaxos.admin.health import Health
@@ -13,8 +16,10 @@ from tests.servers import RedisServer
 
 @pytest.fixture
 def cluster(tmp_path):
+    config = tmp_path / "small.toml"
+    config.write_text("[settings]\nvalue_bytes = 1024\nbatch_bytes = 1024\nwindow_bytes = 4096\nwaiting_bytes = 16384")
     with RedisServer() as server, Cluster(server, tmp_path, ["n1"]) as nodes:
-        nodes.start(options=["--http", "127.0.0.1:0", "--log-format", "json"])
+        nodes.start(options=["--http", "127.0.0.1:0", "--log-format", "json", "--config", str(config)])
         with nodes.client() as client:
             client.propose("ready", timeout=60)
         yield nodes
@@ -42,3 +47,18 @@ def test_a_cut_subscription_is_in_the_log_the_metrics_and_status(cluster):
     eventually(lambda: "subscription_cut" in {line["event"] for line in logged(cluster, "n1")})
     eventually(lambda: "n1 had subscriptions cut by Redis" in status(cluster))
     assert "redpaxos_redis_subscriptions_cut_total 0.0" not in ask(cluster, "n1", "/metrics")[1]
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_overload_is_in_the_log_the_metrics_and_status(cluster):
+    assert "redpaxos_proposals_overloaded_total 0.0" in ask(cluster, "n1", "/metrics")[1]
+    with redis.Redis.from_url(cluster.url) as publisher, publisher.pipeline() as burst:
+        for number in range(2000):
+            burst.publish(f"redpaxos:{cluster.name}:propose", json.dumps({"id": str(number), "value": "v" * 500}))
+        burst.execute()
+    eventually(lambda: "is overloaded" in cluster.log("n1").read_text())
+    eventually(lambda: "n1 refused proposals for overload" in status(cluster))
+    eventually(lambda: "redpaxos_proposals_queued 0.0" in ask(cluster, "n1", "/metrics")[1])
+    assert "redpaxos_proposals_overloaded_total 0.0" not in ask(cluster, "n1", "/metrics")[1]

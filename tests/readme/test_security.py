@@ -1,5 +1,6 @@
 """The ACL of docs/security.md lets each user do its work, and speak for no other."""
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,6 +11,7 @@ from redis.exceptions import NoPermissionError
 import redpaxos
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
+from tests.integration.cluster import Cluster, eventually
 from tests.readme.pages import blocks
 from tests.servers import RedisServer
 
@@ -64,6 +66,32 @@ def test_a_node_and_a_client_work_under_the_acl(guarded_server: RedisServer, tmp
                 assert client.propose("Hello, Paxos!").value == "Hello, Paxos!"
     finally:
         node.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_a_node_without_the_rule_for_replies_chooses_values_and_replies_once_it_is_added(tmp_path: Path) -> None:
+    rule = "&redpaxos:demo:reply:*"
+    of_node, _, of_door = blocks("docs/security.md")[0].text.splitlines()
+    with RedisServer() as server, Cluster(server, tmp_path, ["n1"], "demo", url=url_of(server, "n1")) as cluster:
+        server.cli(*of_node.replace(rule, "").split())
+        server.cli(*of_door.split())
+        cluster.start()
+        with cluster.client() as client:
+            client.kv.put("ready", b"", timeout=60)
+            eventually(lambda: {report["cluster_release"] >= 6 for report in client.status()} == {True})
+        with redis.Redis.from_url(url_of(server, "door")) as door, door.pubsub() as answers:
+            for channel in ("redpaxos:demo:chosen", "redpaxos:demo:reply:mine"):
+                answers.subscribe(channel)
+                assert answers.get_message(timeout=60)["type"] == "subscribe"
+            for proposal in ({"value": 1, "reply": "mine"}, {"value": 2}):
+                door.publish("redpaxos:demo:propose", json.dumps(proposal))
+                assert json.loads(answers.get_message(timeout=60)["data"])["value"] == proposal["value"]
+            server.cli("ACL", "SETUSER", "n1", f"(+publish {rule})")
+            door.publish("redpaxos:demo:propose", '{"read": 1, "reply": "mine"}')
+            page = json.loads(answers.get_message(timeout=60)["data"])
+            assert [entry["value"] for entry in page["entries"]] == [1, 2]
 
 
 def url_of(server: RedisServer, user: str) -> str:
