@@ -8,6 +8,7 @@ const { randomUUID } = require("node:crypto");
 const { createClient } = require("redis");
 
 const POLL_MILLISECONDS = 1000;
+const MAX_EARLY_ENTRIES = 10_000;
 
 function fail(error) {
   console.error(error.message || error.code);
@@ -27,6 +28,7 @@ async function main(cluster, revision, url = "redis://localhost:6379") {
   let end = next; // Every revision below is known to exist.
   let reading = null; // The revision of the read in flight.
   let timer;
+  const early = new Map(); // Entries beyond a gap, so that only the gap has to be read.
 
   // The timer retries a lost read, and finds entries whose announcement was lost.
   function read() {
@@ -38,9 +40,12 @@ async function main(cluster, revision, url = "redis://localhost:6379") {
 
   function consume(entries, endRevision) {
     for (const entry of entries) {
-      if (entry.revision !== next) continue; // A duplicate, or beyond a gap.
-      console.log(JSON.stringify(entry));
-      next += 1;
+      const isKept = entry.revision > next && early.size < MAX_EARLY_ENTRIES;
+      if (entry.revision === next || isKept) early.set(entry.revision, entry);
+      while (early.has(next)) {
+        console.log(JSON.stringify(early.get(next)));
+        early.delete(next++);
+      }
     }
     end = Math.max(end, endRevision);
     if (next < end && reading === null) read();

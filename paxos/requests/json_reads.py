@@ -8,7 +8,8 @@ Writes come first: reads are answered one at a time, and each page is followed b
 timer drives all of this, so the role observes no slots and adds nothing to the write path.
 """
 
-from collections import Counter, deque
+from collections import OrderedDict, deque
+from math import inf
 from typing import assert_never, get_args
 
 import msgspec
@@ -39,6 +40,9 @@ _READ_SECONDS = 0.002
 _SLOT_SECONDS = 50e-6
 _COMMAND_SECONDS = 15e-6
 _BYTE_SECONDS = 30e-9
+# While this many reads wait and the log grows, the pauses are longer.
+_FLOOD_COUNT = 32
+_FLOOD_PAUSE_FACTOR = 4
 
 # As for proposals, "unknown:" tells the client to retry.
 _NO_LEADER = "unknown: no leader is confirmed by a quorum, try later"
@@ -85,8 +89,11 @@ class JsonReadHandler:
         self._time = context.time
         self._store_reader = store_reader
         self._is_leader = False
-        self._waiting: deque[_WaitingRead] = deque()
-        self._count_by_name: Counter[str] = Counter()
+        # Reply names are served round-robin, so that one consumer's flood does not starve the others.
+        self._waiting: OrderedDict[str, deque[_WaitingRead]] = OrderedDict()
+        self._waiting_count = 0
+        # The log's end at the last answer, which shows whether anyone writes.
+        self._last_end_slot = 0
         # Reads are numbered as they arrive. A confirmation covers all reads up to its number.
         self._last_number = 0
         self._requested_number = 0
@@ -101,51 +108,55 @@ class JsonReadHandler:
                 return self._add(message)
             case EndConfirmed():
                 self._confirmed = message
-                return self._serve_oldest()
+                return self._serve_next()
             case Elected():
                 self._is_leader = True
                 return NOTHING
             case Deposed():
                 self._is_leader = False
-                return merge_effects([_refuse(self._take_oldest(), _NO_LEADER) for _ in range(len(self._waiting))])
+                return self._refuse_due(inf, _NO_LEADER)
             case Expired():
                 if message.timer != NEXT_READ:
                     return NOTHING
                 self._is_timer_running = False
-                return self._refuse_late() + self._serve_oldest()
+                reason = _NO_ROOM if self._confirmed.number == self._requested_number else _NO_LEADER
+                return self._refuse_due(self._time.milliseconds, reason) + self._serve_next()
             case _:
                 assert_never(message)
 
     def _add(self, read: JsonRead) -> Effects:
         if not self._is_leader:
             return _refuse(read, _NO_LEADER)
-        if len(self._waiting) >= _WAITING_COUNT or self._count_by_name[read.reply] >= _WAITING_COUNT_PER_NAME:
+        if self._waiting_count >= _WAITING_COUNT or len(self._waiting.get(read.reply, ())) >= _WAITING_COUNT_PER_NAME:
             return _refuse(read, _NO_ROOM)
         self._last_number += 1
         deadline = self._time.milliseconds + 1000 * self._settings.patience_seconds
-        self._waiting.append(_WaitingRead(read, self._last_number, deadline))
-        self._count_by_name[read.reply] += 1
-        return NOTHING if self._is_timer_running else self._serve_oldest()
+        self._waiting.setdefault(read.reply, deque()).append(_WaitingRead(read, self._last_number, deadline))
+        self._waiting_count += 1
+        return NOTHING if self._is_timer_running else self._serve_next()
 
-    def _take_oldest(self) -> JsonRead:
-        read = self._waiting.popleft().read
-        self._count_by_name[read.reply] -= 1
-        if not self._count_by_name[read.reply]:
-            del self._count_by_name[read.reply]
+    def _take(self, name: str) -> JsonRead:
+        """Remove the oldest read with this reply name."""
+        read = self._waiting[name].popleft().read
+        self._waiting_count -= 1
+        if not self._waiting[name]:
+            del self._waiting[name]
         return read
 
-    def _refuse_late(self) -> Effects:
+    def _refuse_due(self, milliseconds: float, reason: str) -> Effects:
+        """Refuse the reads whose deadline is not after this time."""
         refusals = []
-        reason = _NO_ROOM if self._confirmed.number == self._requested_number else _NO_LEADER
-        while self._waiting and self._waiting[0].deadline_milliseconds <= self._time.milliseconds:
-            refusals.append(_refuse(self._take_oldest(), reason))
+        for name, queue in list(self._waiting.items()):
+            while queue and queue[0].deadline_milliseconds <= milliseconds:
+                refusals.append(_refuse(self._take(name), reason))
         return merge_effects(refusals)
 
-    def _serve_oldest(self) -> Effects:
-        """Answer the oldest read, or wait for its confirmation or its slots."""
+    def _serve_next(self) -> Effects:
+        """Answer the next read, or wait for its confirmation or its slots."""
         if not self._waiting:
             return NOTHING
-        number = self._waiting[0].number
+        name = next(iter(self._waiting))
+        number = self._waiting[name][0].number
         if number > self._requested_number:
             self._requested_number = self._last_number
             return sending_local(ConfirmEnd(self._last_number)) + self._wait(self._settings.retry_seconds)
@@ -154,23 +165,28 @@ class JsonReadHandler:
         end_slot, end_revision = self._store_reader.learned_end(LOG)
         if end_slot < self._confirmed.end_slot:
             return self._wait(_READ_SECONDS)
-        return self._answer(self._take_oldest(), end_revision)
+        self._waiting.move_to_end(name)
+        answer, pause_seconds = self._answer(self._take(name), end_revision)
+        if self._waiting_count >= _FLOOD_COUNT and end_slot > self._last_end_slot:
+            pause_seconds *= _FLOOD_PAUSE_FACTOR
+        self._last_end_slot = end_slot
+        return answer + self._wait(pause_seconds)
 
     def _wait(self, seconds: float) -> Effects:
         self._is_timer_running = True
         return Effects(timers=(StartTimer(NEXT_READ, seconds),))
 
-    def _answer(self, read: JsonRead, end_revision: int) -> Effects:
-        """Send the page, or say where a trimmed log begins. Then pause."""
+    def _answer(self, read: JsonRead, end_revision: int) -> tuple[Effects, float]:
+        """Return the page, or a refusal that says where a trimmed log begins, and the seconds to pause."""
         start = max(read.first_revision, 1)
         first_revision = self._store_reader.horizon(LOG).first_revision
         if start < first_revision:
             reason = f"revision {start} is trimmed: the log begins at revision {first_revision}"
-            return _refuse(read, reason, first_revision) + self._wait(_READ_SECONDS)
+            return _refuse(read, reason, first_revision), _READ_SECONDS
         end_revision = max(end_revision, first_revision)
         entries, pause_seconds = self._read_entries(start, end_revision)
         page = _Page(read.first_revision, entries, first_revision, start + len(entries), end_revision, read.id)
-        return _reply(read, page) + self._wait(pause_seconds)
+        return _reply(read, page), pause_seconds
 
     def _read_entries(self, start: int, end_revision: int) -> tuple[list[Raw], float]:
         """Return a page of entries from `start` on, and the seconds to pause for that work."""

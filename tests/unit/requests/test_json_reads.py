@@ -45,7 +45,7 @@ class Leader:
         for send in self.effects.send:
             if isinstance(send.message, ConfirmLeader):
                 self.round = send.message.number
-        assert {reply.json_channel for reply in self.effects.announce} <= {"reply:me"}
+        assert {reply.json_channel for reply in self.effects.announce} <= {"reply:me", "reply:other"}
         return [json.loads(reply.payload) for reply in self.effects.announce]
 
     def confirm(self) -> list[Any]:
@@ -145,6 +145,19 @@ def test_a_flood_gets_one_page_after_each_pause_and_the_rest_is_refused() -> Non
     leader.time.milliseconds += 3000
     assert leader.cycle(TIMER) == [OVERLOADED] * 63
     assert leader.read(1)["entries"]
+
+
+def test_a_flood_yields_to_other_consumers_and_to_writes() -> None:
+    leader = Leader(batch(BLUE))
+    leader.read(1)
+    for message in (*[JsonRead(9, "me")] * 60, JsonRead(9, "other", "polite"), TIMER):
+        leader.cycle(message)
+    leader.confirm()
+    assert leader.cycle(TIMER)[0]["id"] == "polite"
+    idle_seconds = started(leader.effects)[NEXT_READ].after_seconds
+    leader.cycle(Chosen(1, FIRST, batch(RED)))
+    leader.cycle(TIMER)
+    assert started(leader.effects)[NEXT_READ].after_seconds == 4 * idle_seconds
 
 
 def test_the_reads_of_many_consumers_are_bounded_together() -> None:
