@@ -23,7 +23,7 @@ import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.groups import decree_name, is_decree
-from redpaxos.paxos.json_channels import parse_proposal
+from redpaxos.paxos.json_channels import Proposal, parse_request
 from redpaxos.paxos.values import Command
 from redpaxos.simulation.linearizability.history import read_history
 from redpaxos.transport.open import open_transport
@@ -255,7 +255,8 @@ class Reader:
                 + f"{_MARK}\n"
             )
         published = [shlex.split(command)[-1] for command, _ in commands if command.startswith("redis-cli PUBLISH")]
-        self._published += [parse_proposal(proposal.encode()) for proposal in published]
+        requests = [parse_request(text.encode()) for text in published]
+        self._published += [(request.group, request.command) for request in requests if isinstance(request, Proposal)]
         self._exports += [self._replaced(command) for command, _ in commands if command.startswith("export ")]
         return block, "".join(f"{output}{_MARK}\n" for _, output in commands), printed
 
