@@ -40,6 +40,7 @@ from redpaxos.client import Client
 # Celery's handler of SIGTERM makes a scheduler if there is none yet, and may interrupt a scheduler that is about to
 # connect. So connect() must have nothing left to import, or the handler would find half-imported modules.
 import_module("redpaxos.client.environment")
+import_module("redpaxos.client.explicit")
 import_module("redpaxos.transport.open")
 import_module("redpaxos.transport.redis.threaded")
 
