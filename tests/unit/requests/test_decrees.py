@@ -436,3 +436,32 @@ def test_a_forgotten_decree_is_left_to_its_roles():
     store_reader = empty_store()
     store_reader.write([Truncated(GROUP, 1)], sync=True)
     assert answered_at_once(GROUP, "c1", Submit((BLUE,), 1, 1), store_reader) is None
+
+
+def test_a_published_request_gets_the_decision_on_its_reply_channel_from_the_node_that_answers() -> None:
+    handler = new_handler()
+    handler.handle("p1", JsonRequest(RED, eager=True, reply="loser"))
+    handler.handle("p1", JsonRequest(None, eager=True, reply="question"))
+    handler.handle("p1", JsonRequest(RED, eager=False, answers=True, reply="leaderless"))
+    handler.handle("p1", JsonRequest(RED, eager=False, reply="left-to-the-leader"))
+    effects = handler.handle("p1", Executed(0, FIRST, (Entry(1, 0, FIRST, BLUE.id, BLUE.value),)))
+    effects += handler.handle("p1", JsonRequest(RED, eager=True, reply="late"))
+    assert [(each.json_channel, json.loads(each.payload)["value"]) for each in effects.announce] == [
+        (channel, "blue") for channel in ("reply:loser", "reply:question", "reply:leaderless", "chosen", "reply:late")
+    ]
+
+
+def test_a_question_about_an_undecided_decree_is_refused_with_its_id() -> None:
+    handler = new_handler()
+    handler.handle("p1", JsonRequest(None, eager=True, reply="me", id="x"))
+    refusals = handler.handle("p1", Undecided()).announce
+    assert {each.json_channel: json.loads(each.payload)["id"] for each in refusals} == {
+        "rejected": "x",
+        "reply:me": "x",
+    }
+
+
+def test_a_value_that_is_too_large_is_refused_even_without_a_leader() -> None:
+    handler = new_handler(settings=Settings(value_bytes=3))
+    (refusal,) = handler.handle("p1", JsonRequest(BLUE, eager=False, answers=True)).announce
+    assert json.loads(refusal.payload)["id"] == BLUE.id

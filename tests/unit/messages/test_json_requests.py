@@ -1,0 +1,70 @@
+"""Reply names, reads and null fields of published requests, and what a refusal can say of an invalid request."""
+
+import json
+
+import pytest
+
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.json_address import Address, address_of
+from redpaxos.paxos.json_channels import Proposal, malformed, parse_request
+from redpaxos.paxos.messages.local import JsonRead
+from redpaxos.paxos.values import Command
+
+PLAIN = Proposal(LOG, Command("", b"1"))
+
+
+@pytest.mark.parametrize(
+    ("payload", "parsed"),
+    [
+        *((b'{"value": 1, "%b": null}' % key, PLAIN) for key in (b"id", b"decree", b"reply", b"read")),
+        (b'{"value": 1, "id": "x", "reply": "A_z.0-9"}', Proposal(LOG, Command("x", b"1"), "x", "A_z.0-9")),
+        (b'{"decree": "d", "id": "x", "reply": "me"}', Proposal("decree:d", None, "x", "me")),
+        (b'{"read": 7, "reply": "me", "id": "x", "value": null}', JsonRead(7, "me", "x")),
+    ],
+)
+def test_a_form_that_older_nodes_refuse_is_taken_only_after_the_upgrade(payload, parsed):
+    assert parse_request(payload) == parsed
+    with pytest.raises(MalformedError, match="need release 6, and the cluster runs as release 5"):
+        parse_request(payload, release=5)
+
+
+@pytest.mark.parametrize("name", ["", "a:from:n1", "a*", "a b", "a\n", "é", "a" * 129, 7])
+def test_an_invalid_reply_name_is_refused_by_id_and_reaches_no_channel(name):
+    payload = json.dumps({"value": 1, "id": "x", "reply": name}).encode()
+    with pytest.raises(MalformedError, match="reply"):
+        parse_request(payload)
+    (refusal,) = malformed(payload, "reason")
+    assert (refusal.json_channel, json.loads(refusal.payload)["id"]) == ("rejected", "x")
+
+
+@pytest.mark.parametrize("fields", [{"reply": None}, {"read": 0}, {"read": 2**62}, {"value": 1}, {"decree": "d"}])
+def test_an_invalid_read_is_refused_with_its_revision(fields):
+    request = {"read": 1, "reply": "me"} | fields
+    payload = json.dumps(request).encode()
+    with pytest.raises(MalformedError, match=r"^read"):
+        parse_request(payload)
+    assert json.loads(malformed(payload, "reason")[-1].payload)["read"] == request["read"]
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        b"NaN",
+        b'"\\ud83d"',
+        b'"\xff"',
+        b'1, "\xff": 2',
+        b'1, "extra": 2',
+        b'{"id": "]\\"",}',
+        b"[" * 50_000 + b"]" * 50_000,
+    ],
+    ids=lambda value: ascii(value[:20]),
+)
+def test_the_id_and_the_reply_name_are_found_on_either_side_of_an_invalid_value(value):
+    assert address_of(b'{"id": "x", "value": %b, "reply": "me"}' % value) == Address("x", reply="me")
+    assert address_of(b'{"reply": "me", "value": %b, "id": "x"}' % value) == Address("x", reply="me")
+
+
+@pytest.mark.parametrize("payload", [b'{"value": {"id": "x"}', b'[{"id": "x"}]', b'{"id": "x', b'{"id": "\xff"}'])
+def test_no_id_is_invented(payload):
+    assert address_of(payload) == Address()
