@@ -168,8 +168,9 @@ def test_without_a_leader_the_outcome_of_a_json_proposal_is_unknown() -> None:
 def test_a_change_of_leader_does_not_affect_json_proposals() -> None:
     handler = new_handler()
     handler.handle("p1", json_request(BLUE))
+    handler.handle("p1", json_request(GREEN))
     assert handler.handle("p1", Following("p2")) == NOTHING
-    assert handler.handle("p1", Elected(FIRST, 0)) == sending_local(Propose((BLUE,)))
+    assert handler.handle("p1", Elected(FIRST, 0)) == sending_local(Propose((GREEN, BLUE)))
 
 
 def test_a_follower_refuses_by_its_id_a_proposal_that_the_leader_never_takes() -> None:
