@@ -30,7 +30,7 @@ class IdTable:
     """
 
     def __init__(self) -> None:
-        self._salt = os.urandom(16)
+        self._salted = blake2s(os.urandom(16), digest_size=_DIGEST_BYTES)
         self._buckets = [b""]
         # The low bits of a hash that name a bucket. If that bucket does not exist yet, one bit fewer does.
         self._mask = 0
@@ -65,12 +65,14 @@ class IdTable:
 
     def _find(self, command_id: str) -> tuple[bytes, int, int]:
         """Return the id's digest, the number of its bucket, and its offset there or -1."""
-        digest = blake2s(self._salt + command_id.encode()).digest()[:_DIGEST_BYTES]
+        hasher = self._salted.copy()
+        hasher.update(command_id.encode())
+        digest = hasher.digest()
         number = hash(digest) & self._mask
         if number >= len(self._buckets):
             number &= self._mask >> 1
         # A match across two items is no more likely than a collision.
-        return digest, number, self._buckets[number].find(digest)
+        return digest, number, self._buckets[number].rfind(digest)
 
     def _revision_at(self, number: int, offset: int) -> int:
         return int(_ITEM.unpack_from(self._buckets[number], offset)[1])
