@@ -133,8 +133,8 @@ class JsonIntake:
                     self._outbox.announcements += json_channels.malformed(payload, str(error))
                 continue
             if isinstance(request, JsonRead):
-                if answers:
-                    self._dispatch(LOG, self._node, request)
+                # If another node has taken the lead since the read was queued, the role refuses it.
+                self._dispatch(LOG, self._node, request)
             elif request.group != LOG or request.command is None:
                 self._queue_decree(request)
             elif request.id or index >= stale_count:

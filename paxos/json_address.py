@@ -57,6 +57,13 @@ def address_of(payload: bytes) -> Address:
     )
 
 
+def is_read(payload: bytes) -> bool:
+    """Return whether the payload is an object with the key "read". This is cheaper than address_of()."""
+    with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return _decoder.decode(payload).read != _ABSENT
+    return False
+
+
 def _decoded(field: Raw, kind: type[Field]) -> Field | None:
     if field is not _ABSENT and len(field) <= _FIELD_BYTES:
         with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):

@@ -96,9 +96,12 @@ def test_large_proposals_are_bounded_by_their_bytes_and_refused_by_id() -> None:
     assert queue.take_proposals(None, 0) == ([b"small again"], 0)
 
 
-def test_a_flood_of_reads_takes_no_room_from_proposals() -> None:
+def test_a_flood_of_reads_takes_no_room_from_proposals(monkeypatch) -> None:
+    monkeypatch.setattr("redpaxos.actors.incoming.json_queue._READ_QUEUE_BYTES", 100 * 226)
     proposal = b'{"value": {"read": 1}}'
-    queue = queue_of(*[b'{"read": 1, "reply": "me"}'] * 10_005, proposal, limit_bytes=1000)
+    queue = queue_of(*[b'{"read": 1, "reply": "me"}'] * 105, proposal, limit_bytes=1000)
     assert queue.take_proposals(TERM, 1) == ([proposal], 0)
     reads, dropped_count = queue.take_reads()
     assert (len(reads), dropped_count) == (32, 5)
+    queue.put(reads[0])
+    assert queue.take_reads()[1] == 0

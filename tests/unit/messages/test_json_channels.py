@@ -13,7 +13,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.json_address import Address, address_of
+from redpaxos.paxos.json_address import Address, address_of, is_read
 from redpaxos.paxos.json_channels import (
     CHOSEN,
     REJECTED,
@@ -256,3 +256,11 @@ def test_a_long_proposal_gets_its_reason_without_the_parser_that_builds_objects(
     monkeypatch.setattr(json_channels, "json", SimpleNamespace(detect_encoding=json.detect_encoding))
     with pytest.raises(MalformedError, match=reason):
         parse_proposal(payload)
+
+
+@pytest.mark.parametrize(
+    ("payload", "expected"),
+    [(b'{"read": 1}', True), (b'{"value": {"read": 1}}', False), (b'{"read": null}', False), (b'{"read"', False)],
+)
+def test_a_read_is_told_from_a_proposal_that_contains_the_word(payload, expected):
+    assert is_read(payload) == expected
