@@ -16,7 +16,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.joining.lineage import Lineage
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.local import Message
-from redpaxos.paxos.storage.releases import LINEAGE_RELEASE
+from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
 
 LINEAGE_GROUP = ""
 """Stands in place of a group's name in the timers of the lineage."""
@@ -48,7 +48,7 @@ class LineageDriver:
 
     def start_if_turned(self) -> None:
         """Start the lineage if the cluster has turned to its release. Call this only until the lineage has started."""
-        if self._wiring.context.releases.cluster >= LINEAGE_RELEASE:
+        if self._wiring.context.releases.cluster >= ROLLBACK_DETECTION_RELEASE:
             self.apply(self._lineage.turn())
 
     def apply(self, effects: Effects) -> None:

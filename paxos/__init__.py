@@ -26,6 +26,7 @@ Words that all folders use
     membership     which nodes vote, and how one of them is replaced
     effects        what a role wants written, sent and timed: its only output
     errors         the exceptions of this package
+    releases       the release that introduced each feature
     settings       times and sizes that a deployment may change
 
 How a node holds its roles

@@ -19,9 +19,7 @@ from msgspec import Struct
 from redpaxos.paxos.ballot import NodeName, Slot, StoreId
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.quorum import Quorum, majority
-
-SEATS_RELEASE = 3
-"""From this release on, a member can be removed, and a name can return."""
+from redpaxos.paxos.releases import SEATS_RELEASE
 
 # A campaign raises the highest round of its group by one at most, and waits for a disk.
 # No group has so many in one membership.

@@ -27,7 +27,6 @@ from msgspec import Struct
 from redpaxos.errors import HistoryLostError, RejectedError
 from redpaxos.iteration import never_ends_silently
 from redpaxos.paxos.machines.kv.messages import (
-    KEEP_RELEASE,
     KEY_VALUE,
     OPERATION_COUNT,
     PAGE_COUNT,
@@ -59,6 +58,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Written,
     appended_key,
 )
+from redpaxos.paxos.releases import KEEP_RELEASE
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, InterruptibleFuture, Reply, checked_seconds
 from redpaxos.rpc.handles import QueryClient, SessionHandle

@@ -22,9 +22,9 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from redpaxos.errors import CommandRaisedError, RedpaxosError, RejectedError
-from redpaxos.paxos.machines.changes import CHANGES_RELEASE
-from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised
+from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, asking_for_details, methods_of, read
+from redpaxos.paxos.releases import CHANGES_RELEASE, RAISED_RELEASE
 from redpaxos.raised import also, copy_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.handles import QueryClient, SessionHandle

@@ -174,3 +174,9 @@ def test_the_product_has_one_thought_on_a_line() -> None:
 )
 def test_a_line_with_two_thoughts_is_found(line: str) -> None:
     assert len(_dense_lines(line)) == 1
+
+
+def test_all_release_gates_are_in_one_module() -> None:
+    gate = re.compile(r"^\w+_RELEASE = |release[a-z_.]* (?:[<>]=?|==) [1-9]", re.MULTILINE)
+    files = [file for package in PACKAGES for file in package.glob("*.py") if gate.search(file.read_text())]
+    assert files == [ROOT / "paxos/releases.py"]

@@ -5,10 +5,9 @@ A cluster *turns* when all its nodes begin to run as a later release; paxos/repl
 """
 
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
-from redpaxos.paxos.storage.cluster_id import ID_RELEASE
-from redpaxos.paxos.storage.releases import LANE_RELEASE, Releases
+from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, QUOTA_RELEASE, THRIFTY_RELEASE
+from redpaxos.paxos.storage.releases import Releases
 from redpaxos.paxos.values import Action, Upgrade
 
 
@@ -37,10 +36,10 @@ def first_quota_bytes(releases: Releases) -> int:
     Only a cluster with an empty log turns ahead of its log. A replica that merely lags has an earlier `Upgrade` to
     execute, after which the one with this quota does nothing.
     """
-    is_new = releases.executed == 1 and releases.cluster >= QUOTA_RELEASE
+    is_new = releases.executed == FIRST_RELEASE and releases.cluster >= QUOTA_RELEASE
     return DEFAULT_QUOTA_BYTES if is_new else 0
 
 
 def partners_listen(context: NodeContext) -> bool:
     """Return whether every acceptor listens for proposals to partners, which those of older releases do not."""
-    return context.releases.cluster >= LANE_RELEASE
+    return context.releases.cluster >= THRIFTY_RELEASE

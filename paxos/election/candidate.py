@@ -43,7 +43,7 @@ from redpaxos.paxos.messages.local import (
     TakeLeadership,
 )
 from redpaxos.paxos.messages.wire import Accepted, Decided, Echo, Heartbeat, Probe, ProbeReply
-from redpaxos.paxos.storage.releases import REPEAT_RELEASE
+from redpaxos.paxos.releases import REPEAT_RELEASE
 
 CandidateMessage = (
     Begin

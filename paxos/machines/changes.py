@@ -14,9 +14,6 @@ from msgspec.msgpack import encode
 
 from redpaxos.paxos.machines.raised import Raised
 
-CHANGES_RELEASE = 5
-"""From this release on, the log carries what a call has changed. Before, every replica runs the call."""
-
 CHANGE_BYTES = 7 * 1024 * 1024
 """The largest change, with its result. A frame has room for it, its call and a page of other slots."""
 

@@ -12,9 +12,6 @@ from redpaxos.paxos.machines.port import Machine, SessionMachine
 LOADER = "/restore-machines"
 """The name under which operations reach the loader."""
 
-LOADING_RELEASE = 4
-"""From this release on, backups have users' machines."""
-
 
 class Image(Struct, frozen=True, array_like=True):
     """A machine's snapshot and digest.

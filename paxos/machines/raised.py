@@ -6,9 +6,6 @@ as the reason of a rejection, which clients of every release show to their calle
 
 from msgspec import Struct
 
-RAISED_RELEASE = 4
-"""From this release on, an exception is the result of its command. Before, it stops the node."""
-
 TEXT_LENGTH = 1000
 """A longer text is cut."""
 

@@ -21,7 +21,6 @@ from msgspec.msgpack import decode, encode
 
 from redpaxos.paxos.machines.changes import (
     CHANGE_BYTES,
-    CHANGES_RELEASE,
     FIRST_VERSION,
     CallOutcome,
     Edit,
@@ -34,6 +33,7 @@ from redpaxos.paxos.machines.changes import (
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import NoResult, ReplicatedClass
 from redpaxos.paxos.machines.runner import Blueprint, FieldError, Runner, RunnerJob
+from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.paxos.storage.snapshot import split_into_parts
 
 OLD_STATE_ADVICE = (

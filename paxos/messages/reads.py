@@ -4,9 +4,6 @@ from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot, NodeName, Slot
 
-ROOM_RELEASE = 5
-"""From this release on, nodes heed the `room_bytes` of a read."""
-
 
 class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
     """The client asks a node for a machine's answer to a question.

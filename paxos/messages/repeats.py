@@ -27,7 +27,7 @@ from redpaxos.paxos.messages.codec import (
     Repeat,
 )
 from redpaxos.paxos.messages.wire import AskReport, Echo, Heartbeat, WireMessage
-from redpaxos.paxos.storage.releases import REPEAT_RELEASE
+from redpaxos.paxos.releases import REPEAT_RELEASE
 
 PERIODIC = frozenset((Heartbeat, Echo, AskReport))
 """The messages whose frames may be repeated. An actor sends AskReport to itself, to test that it may publish."""

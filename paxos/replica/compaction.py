@@ -18,9 +18,10 @@ from redpaxos.paxos.effects import NOTHING, Effects, sending_local
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Expired, Propose
 from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.paxos.releases import COMPACT_RELEASE
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.snapshots import SNAPSHOT_LEFTOVER_COUNT
-from redpaxos.paxos.values import COMPACT_RELEASE, Compact
+from redpaxos.paxos.values import Compact
 
 CompactionMessage = Elected | Deposed | Expired | Heartbeat
 

@@ -27,11 +27,11 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
-from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Deposed, Elected, Expired, IdDrawn, Propose, Upgraded
 from redpaxos.paxos.messages.wire import AskReport, FindLeader
-from redpaxos.paxos.storage.cluster_id import FOUNDER, ID_RELEASE, draw_cluster_id
+from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, QUOTA_RELEASE
+from redpaxos.paxos.storage.cluster_id import FOUNDER, draw_cluster_id
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import PeerStore
 from redpaxos.paxos.values import Upgrade
@@ -249,7 +249,7 @@ class ClusterUpgrade:
         In an older cluster that has never turned, the stores of the first members are too old to found one.
         """
         is_first_member = self._quorum.number == 0 and self._node in self._members
-        return self._releases.cluster == 1 and is_first_member and self._may_found
+        return self._releases.cluster == FIRST_RELEASE and is_first_member and self._may_found
 
     def _members_offer_more(self) -> bool:
         """Return whether every member that stays offers a later release than the cluster runs as."""

@@ -26,12 +26,12 @@ from typing import assert_never, get_args
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending_local
-from redpaxos.paxos.machines.changes import CHANGES_RELEASE
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.runner import Runner, RunnerJob
 from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, RunJob
 from redpaxos.paxos.messages.reads import Answer, Read
+from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.requests.answers import QUERY_BYTES, Asker, answer_with, cannot_answer, fitted
 from redpaxos.paxos.values import ClassChange, Operations, merge_operations, operations_size

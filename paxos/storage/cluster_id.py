@@ -14,10 +14,8 @@ from collections.abc import Mapping
 from hashlib import blake2b
 
 from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.releases import ID_RELEASE
 from redpaxos.paxos.storage.records import PeerStore
-
-ID_RELEASE = 4
-"""From this release on, a cluster has an id. A cluster that has an id runs as this release or a later one."""
 
 FOUNDER = "/founder"
 """The name of a PeerStore record.

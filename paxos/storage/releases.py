@@ -18,28 +18,12 @@ from collections.abc import Iterable
 
 from redpaxos.paxos.ballot import FORGOTTEN
 from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.releases import FIRST_RELEASE, ROLLBACK_DETECTION_RELEASE, TRIM_RELEASE
 from redpaxos.paxos.storage.records import Horizon, Marked, PeerStore, Promised, Purged, Record, Removed
 
 RELEASE = 6
 """The release of this code."""
 
-LINEAGE_RELEASE = 4
-"""From this release on, stores have marks (paxos/joining/lineage.py)."""
-
-HAND_OVER_RELEASE = 4
-"""From this release on, a leader's own acceptor gets proposals and answers them in its process.
-
-See actors/outgoing/outbox.py.
-"""
-
-LANE_RELEASE = 5
-"""From this release on, a leader may send a lone proposal to a quorum alone, on the channel NAME/others."""
-
-REPEAT_RELEASE = 5
-"""From this release on, an idle cluster repeats frames (paxos/messages/repeats.py), and echoes fewer heartbeats."""
-
-SLOT_IDS_RELEASE = 6
-"""From this release on, a store appends the ids of a slot as one row (actors/storage/schema.py)."""
 
 KNOWN_RELEASES = range(1, RELEASE + 1)
 _NAME = "/release/"
@@ -84,11 +68,10 @@ def release_of_record(record: Record) -> int:
         # The record of a turn needs the release that it names. For any other name this gives 1.
         return recorded_release((record.store,))
     if isinstance(record, Marked):
-        return LINEAGE_RELEASE
-    # Release 2 brought trimming, and decrees that are forgotten.
+        return ROLLBACK_DETECTION_RELEASE
     trims = isinstance(record, Horizon | Purged | Removed)
     forgets = isinstance(record, Promised) and record.ballot == FORGOTTEN
-    return 2 if trims or forgets else 1
+    return TRIM_RELEASE if trims or forgets else FIRST_RELEASE
 
 
 class Releases:

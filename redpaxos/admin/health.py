@@ -16,7 +16,7 @@ from redpaxos.admin.quota import usage_in
 from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.errors import AFRESH_ADVICE
-from redpaxos.paxos.storage.cluster_id import ID_RELEASE
+from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE
 
 TROUBLE_KINDS = ("disk_low", "memory_low", "sync_slow", "clock_apart", "redis_lost", "class_impaired", "quota_near")
 HALF_RESTORED = (
@@ -185,8 +185,8 @@ class Health:
     def has_begun(self) -> bool:
         """Whether any node shows that the cluster has run. Until then, all report the cluster's release as 1."""
         has_promised = any(report.promised and report.promised[0] for report in self.reports)
-        has_first_release = any(report.release == 1 for report in self.reports)
-        return self.release > 1 or bool(self.end_slot or self.leader) or has_promised or has_first_release
+        has_first_release = any(report.release == FIRST_RELEASE for report in self.reports)
+        return self.release > FIRST_RELEASE or bool(self.end_slot or self.leader) or has_promised or has_first_release
 
     def release_line(self) -> str:
         """Say as which release the cluster runs, and why not as a later one that some node has."""

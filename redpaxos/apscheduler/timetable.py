@@ -41,14 +41,8 @@ from redpaxos.kv import (
     Transaction,
 )
 from redpaxos.paxos.machines.kv.claims import claimed_key
-from redpaxos.paxos.machines.kv.messages import (
-    CLAIM_RELEASE,
-    CLAIMABLE_LENGTH,
-    OPERATION_COUNT,
-    Claimed,
-    ClaimFree,
-    Free,
-)
+from redpaxos.paxos.machines.kv.messages import CLAIMABLE_LENGTH, OPERATION_COUNT, Claimed, ClaimFree, Free
+from redpaxos.paxos.releases import CLAIM_RELEASE
 from redpaxos.rpc.kv_messages import expect
 
 BATCH_COUNT = 30

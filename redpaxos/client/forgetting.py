@@ -19,7 +19,7 @@ from redpaxos.paxos.messages.decrees import (
 )
 from redpaxos.paxos.messages.log import LogStart, TrimLog
 from redpaxos.paxos.messages.wire import WireMessage
-from redpaxos.paxos.values import TRIM_RELEASE
+from redpaxos.paxos.releases import TRIM_RELEASE
 from redpaxos.rpc.connection import PAUSE_SECONDS, Connection
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply, TimeBudget

@@ -30,7 +30,8 @@ from redpaxos.paxos.errors import AFRESH_ADVICE, OldCopyError
 from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
 from redpaxos.paxos.joining.facts import StoreFacts
 from redpaxos.paxos.joining.peers import PeerStoreMismatchError, StoreBehindError, TwinRunsError
-from redpaxos.paxos.membership import SEATS_RELEASE, Membership
+from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.releases import SEATS_RELEASE
 from redpaxos.paxos.storage.records import PeerStore
 from redpaxos.transport.base import Transport
 

@@ -10,7 +10,8 @@ from random import SystemRandom
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.kv import Found, Get, Item, KeyValueStore, Put
 from redpaxos.locks.holding import ROUND_TRIP_SECONDS
-from redpaxos.paxos.machines.kv.messages import AMOUNT_LIMIT, CLAIM_RELEASE, Add
+from redpaxos.paxos.machines.kv.messages import AMOUNT_LIMIT, Add
+from redpaxos.paxos.releases import CLAIM_RELEASE, FIRST_RELEASE
 from redpaxos.recipes.keys import is_whole, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.kv_messages import expect
@@ -46,7 +47,7 @@ class Counter:
             raise RejectedError(f"amount must be a whole number, found {reprlib.repr(amount)}")
         seconds = self._store.seconds(timeout)
         deadline = time.monotonic() + seconds
-        if self._store.release == 1:
+        if self._store.release == FIRST_RELEASE:
             self._store.ls(self._key, limit=0, timeout=seconds)  # A client learns the release from its first answer.
         # The store has the command Add from CLAIM_RELEASE on, and only for amounts of a limited size.
         can_store_add = self._store.release >= CLAIM_RELEASE and abs(amount) < AMOUNT_LIMIT

@@ -25,7 +25,7 @@ from redpaxos.kv import Branch, Condition, Delete, Expiring, GetTtl, Item, Put, 
 from redpaxos.locks.callers import Flow
 from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue, Line, guard_for
 from redpaxos.locks.holding import Holding
-from redpaxos.paxos.machines.kv.messages import KEEP_RELEASE
+from redpaxos.paxos.releases import KEEP_RELEASE
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, can_wait
 from redpaxos.rpc.kv_messages import expect
 

@@ -38,7 +38,8 @@ from redpaxos.paxos.messages.wire import (
     TransferLeadership,
     WireMessage,
 )
-from redpaxos.paxos.storage.cluster_id import ID_RELEASE, is_cluster_id
+from redpaxos.paxos.releases import ID_RELEASE
+from redpaxos.paxos.storage.cluster_id import is_cluster_id
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Loop

@@ -11,10 +11,7 @@ from redpaxos.errors import RejectedError
 from redpaxos.invalid import why_invalid
 from redpaxos.paxos.json_channels import why_not_text
 from redpaxos.paxos.machines.kv.messages import (
-    CLAIM_RELEASE,
-    KEEP_RELEASE,
     LONGEST_TTL_SECONDS,
-    TTL_RELEASE,
     Add,
     Append,
     ClaimFree,
@@ -37,6 +34,7 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
     encode,
 )
+from redpaxos.paxos.releases import CLAIM_RELEASE, KEEP_RELEASE, TTL_RELEASE
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 
 KEY_LENGTH = 1024

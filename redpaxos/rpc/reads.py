@@ -19,8 +19,9 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Range, encode
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.log import LogStart, ReadSlots, SlotsPage
-from redpaxos.paxos.messages.reads import ROOM_RELEASE, Answer, Read
+from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
+from redpaxos.paxos.releases import ROOM_RELEASE
 from redpaxos.rpc.connection import Connection, Heard
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, answers, leads

@@ -24,7 +24,7 @@ from redpaxos.paxos.messages.codec import AskOriginal, Codec, Envelope, Letter, 
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise
-from redpaxos.paxos.storage.releases import HAND_OVER_RELEASE
+from redpaxos.paxos.releases import HAND_OVER_RELEASE
 from redpaxos.text import printable, shortened
 from redpaxos.tracing.events import EventKind, ProtocolEvent, ReportedVote
 from redpaxos.tracing.ladder import DescribeOperation, describe_value

@@ -12,7 +12,7 @@ import redpaxos.asyncio
 from redpaxos import CommandRaisedError, NodeFailedError, OutcomeUnknownError, RejectedError
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
-from redpaxos.paxos.machines.raised import RAISED_RELEASE
+from redpaxos.paxos.releases import RAISED_RELEASE
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually

@@ -5,19 +5,9 @@ import re
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.machines.kv.messages import (
-    CLAIM_RELEASE,
-    Add,
-    Append,
-    ClaimFree,
-    Delete,
-    Free,
-    Put,
-    Range,
-    appended_key,
-    encode,
-)
+from redpaxos.paxos.machines.kv.messages import Add, Append, ClaimFree, Delete, Free, Put, Range, appended_key, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.releases import CLAIM_RELEASE
 from tests.unit.kv.test_claims import TurnedStore
 
 # Some of these sort between a key and its claims.

@@ -16,7 +16,8 @@ from redpaxos.kv import Append, Condition, Get, Put, Range, Subject, appended_ke
 from redpaxos.once import WorkerDiedError, current_token, once
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.conditions import holds
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, TTL_RELEASE, decode_result, encode
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, decode_result, encode
+from redpaxos.paxos.releases import TTL_RELEASE
 from redpaxos.recipes import EmptyError
 from redpaxos.simulation.scenarios.plan import shortest_second_of
 

@@ -16,7 +16,7 @@ from redpaxos.client import Client
 from redpaxos.kv import Append, Put
 from redpaxos.locks.holding import Holding
 from redpaxos.locks.requests import ClaimRequests
-from redpaxos.paxos.machines.kv.messages import CLAIM_RELEASE
+from redpaxos.paxos.releases import CLAIM_RELEASE
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.recipes import EmptyError
 from redpaxos.transport.base import TransportDownError

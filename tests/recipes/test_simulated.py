@@ -5,7 +5,7 @@ The planted mistakes name these tests.
 
 import pytest
 
-from redpaxos.paxos.machines.kv.messages import CLAIM_RELEASE
+from redpaxos.paxos.releases import CLAIM_RELEASE
 from tests.recipes.invariants import RECIPES
 from tests.recipes.simulation import RecipeSimulation, plain_plan, run
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.paxos.machines.raised import RAISED_RELEASE
+from redpaxos.paxos.releases import RAISED_RELEASE
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.runs.trials import MACHINE, Simulate
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded

@@ -23,17 +23,6 @@ PAGE_BYTES = 256 * 1024
 """A page ends after this many items, or after about this many bytes."""
 OPERATION_COUNT = 128
 """A transaction has at most this many conditions, and this many operations in each of its two lists."""
-TTL_RELEASE = 2
-"""The release that brought Expiring and Restore.
-
-They have tags of their own, because release 1 would ignore a further field.
-"""
-CLAIM_RELEASE = 4
-"""The release that brought Add, ClaimFree and Free."""
-QUOTA_RELEASE = 5
-"""The release that brought SetQuota."""
-KEEP_RELEASE = 5
-"""The release that brought KeepTtl and GetTtl."""
 LOCK_MARK = "/#"
 """A claim to a lock is a key that ends with this text and a revision."""
 CLAIM_MARK = "/claim/"

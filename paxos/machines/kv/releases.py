@@ -3,10 +3,6 @@
 from collections.abc import Iterable
 
 from redpaxos.paxos.machines.kv.messages import (
-    CLAIM_RELEASE,
-    KEEP_RELEASE,
-    QUOTA_RELEASE,
-    TTL_RELEASE,
     Add,
     ClaimFree,
     Expiring,
@@ -17,6 +13,7 @@ from redpaxos.paxos.machines.kv.messages import (
     SetQuota,
     Transaction,
 )
+from redpaxos.paxos.releases import CLAIM_RELEASE, KEEP_RELEASE, QUOTA_RELEASE, TTL_RELEASE
 
 FIRST_RELEASES: dict[type, int] = {
     Expiring: TTL_RELEASE,

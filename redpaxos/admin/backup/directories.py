@@ -38,13 +38,14 @@ from redpaxos.paxos.batch import decode_batch, encode_batch
 from redpaxos.paxos.context import Machines, NodeContext
 from redpaxos.paxos.errors import PaxosError
 from redpaxos.paxos.groups import LOG, decree_group, decree_name
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, QUOTA_RELEASE
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LoadPiece
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup
 from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.quorum import Quorum
+from redpaxos.paxos.releases import QUOTA_RELEASE
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backups import BackupHandler

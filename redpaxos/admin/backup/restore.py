@@ -23,9 +23,10 @@ from redpaxos.client.forgetting import forget_decrees
 from redpaxos.errors import CommandRaisedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.batch import action_size, in_pages, trimmed_value
 from redpaxos.paxos.groups import decree_group
-from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE, TTL_RELEASE, Restoration, Restore, SavedKey, SetQuota
-from redpaxos.paxos.machines.loading import LOADER, LOADING_RELEASE, LoadPiece
+from redpaxos.paxos.machines.kv.messages import Restoration, Restore, SavedKey, SetQuota
+from redpaxos.paxos.machines.loading import LOADER, LoadPiece
 from redpaxos.paxos.messages.backups import LoadLog
+from redpaxos.paxos.releases import LOADING_RELEASE, QUOTA_RELEASE, TTL_RELEASE
 from redpaxos.paxos.values import Command
 from redpaxos.rpc.leaders import leads
 

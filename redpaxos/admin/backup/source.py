@@ -26,6 +26,7 @@ from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.messages.backups import BackupPage, LoadLog, ReadBackup, ReadDecrees
 from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
+from redpaxos.paxos.releases import BACKUP_RELEASE
 
 ATTEMPT_SECONDS = 1.0
 _STATUS_SECONDS = 2.0
@@ -82,7 +83,7 @@ class Source(State):
             reports = read_reports(self._client.status(timeout=min(self._timeout, _STATUS_SECONDS)))
             replicas = [report for report in reports if report.has_state]
             # Release 1 cannot answer a request for a backup.
-            if able := [report for report in replicas if report.release > 1]:
+            if able := [report for report in replicas if report.release >= BACKUP_RELEASE]:
                 return max(
                     able, key=lambda report: (report.cluster_id == self._client.cluster_id, report.slots, report.leads)
                 )

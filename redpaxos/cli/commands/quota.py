@@ -11,6 +11,7 @@ from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
 from redpaxos.cli.repeated import CheckedCommand
+from redpaxos.paxos.releases import QUOTA_RELEASE
 
 if TYPE_CHECKING:
     from redpaxos.admin.quota import Usage
@@ -88,7 +89,7 @@ def _change(cluster: Cluster, quota_bytes: int, timeout: float, *, as_json: bool
     from redpaxos.admin.quota import size_text
     from redpaxos.client import thread_of
     from redpaxos.errors import RedpaxosError
-    from redpaxos.paxos.machines.kv.messages import QUOTA_RELEASE, SetQuota
+    from redpaxos.paxos.machines.kv.messages import SetQuota
 
     with cluster.connect() as client:
         thread_of(client).require_release(QUOTA_RELEASE, "a quota", timeout)

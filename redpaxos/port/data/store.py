@@ -14,14 +14,8 @@ from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Branch, Found, GetTtl, Range, TimeLeft, Transaction
 from redpaxos.locks.claims import ClaimQueue, await_change
-from redpaxos.paxos.machines.kv.messages import (
-    KEEP_RELEASE,
-    KEY_VALUE,
-    Changed,
-    Changes,
-    KeyValueCommand,
-    KeyValueResult,
-)
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changed, Changes, KeyValueCommand, KeyValueResult
+from redpaxos.paxos.releases import KEEP_RELEASE
 from redpaxos.port.data.asker import Asker
 from redpaxos.rpc.futures import FOREVER_SECONDS, Reply
 from redpaxos.rpc.kv_messages import decode_answer, encode_query, expect

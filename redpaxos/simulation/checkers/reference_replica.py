@@ -16,9 +16,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.machines.changes import decode_outcome
 from redpaxos.paxos.machines.kv.messages import (
-    KEEP_RELEASE,
     KEY_VALUE,
-    TTL_RELEASE,
     CompareAndSet,
     Delete,
     Deleted,
@@ -35,8 +33,9 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
-from redpaxos.paxos.machines.raised import RAISED_RELEASE, Raised
+from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.stored import StoredClass
+from redpaxos.paxos.releases import KEEP_RELEASE, RAISED_RELEASE, TTL_RELEASE
 from redpaxos.paxos.replica.sessions import Session, Sessions
 from redpaxos.paxos.values import (
     Batch,

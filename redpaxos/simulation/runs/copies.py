@@ -16,7 +16,8 @@ from functools import partial
 from msgspec.structs import replace
 
 from redpaxos.paxos.membership import first_members
-from redpaxos.paxos.storage.releases import LINEAGE_RELEASE, RELEASE, recorded_release
+from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
+from redpaxos.paxos.storage.releases import RELEASE, recorded_release
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.scenarios.fault_kinds import (
     CLONED,
@@ -93,7 +94,7 @@ class Copies:
             return
         # A store records its release beside the ids of its peers' stores.
         stores = [store for node in self._nodes.values() if node.is_up for store in node.stores.values()]
-        if stores and all(recorded_release(store.peer_stores()) >= LINEAGE_RELEASE for store in stores):
+        if stores and all(recorded_release(store.peer_stores()) >= ROLLBACK_DETECTION_RELEASE for store in stores):
             self._world.fired[fault.kind] += 1
             self._world.note("nemesis", f"{fault.kind} {' '.join(fault.targets)}")
             act()

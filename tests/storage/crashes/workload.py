@@ -21,6 +21,7 @@ from redpaxos.actors.storage.base import Storage
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
+from redpaxos.paxos.releases import SLOT_IDS_RELEASE
 from redpaxos.paxos.storage.records import (
     Horizon,
     KnownChosen,
@@ -34,7 +35,7 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
-from redpaxos.paxos.storage.releases import SLOT_IDS_RELEASE, Releases
+from redpaxos.paxos.storage.releases import Releases
 from tests.storage.crashes import planted
 
 NAME = "acceptor.sqlite3"

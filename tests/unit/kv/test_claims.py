@@ -4,7 +4,6 @@ import pytest
 
 from redpaxos.paxos.machines.kv.claims import claimed_key
 from redpaxos.paxos.machines.kv.messages import (
-    CLAIM_RELEASE,
     CLAIMABLE_LENGTH,
     Add,
     Append,
@@ -28,6 +27,7 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
     encode,
 )
+from redpaxos.paxos.releases import CLAIM_RELEASE
 from tests.unit.kv.test_store import Store
 
 

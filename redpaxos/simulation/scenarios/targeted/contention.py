@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.machines.kv.messages import (
     CLAIM_MARK,
-    CLAIM_RELEASE,
     KEY_VALUE,
     Add,
     ClaimFree,
@@ -23,6 +22,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Free,
     encode,
 )
+from redpaxos.paxos.releases import CLAIM_RELEASE
 from redpaxos.simulation.scenarios.plan import ClientPlan, Plan, Request
 
 _JOBS = "job/"

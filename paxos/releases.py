@@ -1,0 +1,76 @@
+"""Release gates: the release that introduced each feature whose use an older node could not follow.
+
+A cluster runs as the release that its log names, and finalises an upgrade only when every member has the new code
+(replica/upgrade.py). Code compares that release with a gate, never with a number. storage/releases.py derives the
+format versions from the release.
+
+A gate in the first section decides how a stored log or store is read, so it stays for good. One in the second only
+protects older nodes and clients, and could go once a rolling upgrade from before it is no longer supported.
+"""
+
+FIRST_RELEASE = 1
+"""The release of a log that names none."""
+
+# ---- needed to replay a log or open a store --------------------------------------------------------------------------
+
+TRIM_RELEASE = 2
+"""Entries can be trimmed, and decrees forgotten."""
+
+TTL_RELEASE = 2
+"""The commands Expiring and Restore. They have tags of their own, because release 1 would ignore a further field."""
+
+CLAIM_RELEASE = 4
+"""The commands Add and ClaimFree, and the condition Free."""
+
+ID_RELEASE = 4
+"""A cluster has an id. Conversely, a cluster with an id runs as this release or a later one."""
+
+LOADING_RELEASE = 4
+"""Backups include users' state machines, and the log can load them."""
+
+RAISED_RELEASE = 4
+"""A state machine's exception is the result of its command. Before, it stops the node."""
+
+ROLLBACK_DETECTION_RELEASE = 4
+"""Stores count their synced writes, so that a stale or cloned one is detected."""
+
+CHANGES_RELEASE = 5
+"""The log carries what a call of a replicated class has changed. Before, every replica runs the call."""
+
+KEEP_RELEASE = 5
+"""The command KeepTtl and the query GetTtl."""
+
+QUOTA_RELEASE = 5
+"""The command SetQuota, and the default quota of a new cluster."""
+
+SLOT_IDS_RELEASE = 6
+"""A store appends the ids of a slot as one row (actors/storage/schema.py)."""
+
+# ---- needed only for rolling upgrades --------------------------------------------------------------------------------
+
+BACKUP_RELEASE = 2
+"""A node serves backups."""
+
+SEATS_RELEASE = 3
+"""A member can be removed, and its name can be used again."""
+
+HAND_OVER_RELEASE = 4
+"""A leader exchanges proposals and votes with its own acceptor inside the process (actors/outgoing/outbox.py)."""
+
+COMPACT_RELEASE = 5
+"""The leader proposes a `Compact` after a large removal."""
+
+DEPTH_RELEASE = 5
+"""The JSON channel counts arrays and objects together against the depth limit."""
+
+REPEAT_RELEASE = 5
+"""An idle cluster shortens repeated frames (messages/repeats.py), and echoes fewer heartbeats."""
+
+ROOM_RELEASE = 5
+"""Nodes respect the `room_bytes` of a read."""
+
+THRIFTY_RELEASE = 5
+"""A leader may send a lone proposal to just a quorum, on the channels NAME/others."""
+
+REPLY_RELEASE = 6
+"""A published request may have `reply`, `read`, and null for an absent field."""
