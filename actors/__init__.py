@@ -6,7 +6,7 @@ learner         the actor of a learner
 proposer        the actor of a proposer, which also learns and serves the JSON channels
 json_intake     passes the requests of the JSON channel to a proposer's roles
 frame_checks    decides whether the roles may have a frame
-lineage_driver  carries out the effects of the lineage, which detects old copies of stores
+rollback_driver  carries out the effects of the lineage, which detects old copies of stores
 wiring          what a node gives to an actor
 active_groups   the roles of each group, as long as they are needed
 membership      records the members in a node's stores before it starts

@@ -17,19 +17,19 @@ A sender whose frame has passed becomes a *known sender*, and its next frame may
 from redpaxos.actors.incoming.known_senders import KnownSenders
 from redpaxos.actors.incoming.loopback import LoopbackCheck
 from redpaxos.actors.incoming.rejections import Rejections
-from redpaxos.actors.lineage_driver import LineageDriver
 from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.actors.rollback_driver import RollbackDriver
 from redpaxos.actors.wiring import Wiring
 from redpaxos.channels.names import Channels
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.effects import Send
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.lineage import Lineage
-from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers
+from redpaxos.paxos.membership.peers import EnvelopeRejectedError, Peers
 from redpaxos.paxos.messages.codec import AskOriginal, Envelope, Letter
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import AskReport
+from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 from redpaxos.paxos.storage.cluster_id import UNREAD_ID
 
 # The index of the byte that names a frame's wire version.
@@ -47,8 +47,8 @@ class FrameChecks:
         *,
         peers: Peers,
         known_senders: KnownSenders,
-        lineage: Lineage,
-        lineage_driver: LineageDriver,
+        lineage: RollbackDetector,
+        rollback_driver: RollbackDriver,
     ) -> None:
         self._context = wiring.context
         self._node = wiring.context.node
@@ -57,7 +57,7 @@ class FrameChecks:
         self._peers = peers
         self._known_senders = known_senders
         self._lineage = lineage
-        self._lineage_driver = lineage_driver
+        self._rollback_driver = rollback_driver
         self.duplicate_filter = DuplicateFilter()
         self.loopback = LoopbackCheck(self._node, wiring.clock)
         self.reader = FrameReader(wiring.codec)
@@ -90,11 +90,11 @@ class FrameChecks:
             self._prove_id(envelope)
         # The check above may have learned of the cluster's turn, and then the lineage has to see this frame.
         if not self._lineage.has_turned:
-            self._lineage_driver.start_if_turned()
+            self._rollback_driver.start_if_turned()
         effects = self._lineage.receive(channel, envelope)
         if effects is not None:
             # The lineage holds the frame, or the frame was for the lineage itself.
-            self._lineage_driver.apply(effects)
+            self._rollback_driver.apply(effects)
             return False
         if not self.is_fresh(channel, envelope):
             return False
@@ -102,7 +102,7 @@ class FrameChecks:
         return True
 
     def _prove_id(self, envelope: Envelope) -> None:
-        """Answer the node's other actor, which lacks the cluster's id, if it asks for a proof (joining/id_proof.py).
+        """Answer the node's other actor, which lacks the cluster's id, if it asks for a proof (membership/id_proof.py).
 
         Any frame of this actor is such a proof. So it sends its short test message, and no report.
         """

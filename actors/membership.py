@@ -1,7 +1,7 @@
 """Record the members in a node's stores before it starts, and refuse stores that do not fit them.
 
 A *seat* is a member's place in the cluster. It belongs to one acceptor store, so a name that comes back on a new disk
-gets a new seat. paxos/joining/seats.py has the rules, and returns an *objection* as text if one is broken.
+gets a new seat. paxos/membership/seats.py has the rules, and returns an *objection* as text if one is broken.
 
 A *store* is one of a node's two databases, `acceptor` or `log`. An acceptor's store is *admitted* once it may vote. A
 cluster *turns* to a later release when its nodes agree to use that release's records and messages.
@@ -10,12 +10,12 @@ cluster *turns* to a later release when its nodes agree to use that release's re
 from collections.abc import Iterable, Mapping
 
 from redpaxos.actors.storage.base import OptionMismatchError, Storage, StoreMismatchError
-from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
-from redpaxos.paxos.joining.changes import learned_members
-from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.peers import StoreBehindError
-from redpaxos.paxos.joining.seats import objection_to_correction, objection_to_seat, objection_to_stores
-from redpaxos.paxos.membership import Membership, first_members
+from redpaxos.paxos.members import Membership, first_members
+from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
+from redpaxos.paxos.membership.changes import learned_members
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.peers import StoreBehindError
+from redpaxos.paxos.membership.seats import objection_to_correction, objection_to_seat, objection_to_stores
 from redpaxos.paxos.storage.cluster_id import ClusterId, recorded_cluster_id
 from redpaxos.paxos.storage.releases import Releases
 

@@ -13,7 +13,7 @@ from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.groups import FOUNDING, is_decree
-from redpaxos.paxos.joining.changes import learned_members
+from redpaxos.paxos.membership.changes import learned_members
 from redpaxos.paxos.messages import local
 from redpaxos.paxos.storage.cluster_id import founding_value
 from redpaxos.paxos.values import Command

@@ -12,7 +12,8 @@ Folders
     election/      which node leads the log, and how leadership is transferred
     replica/       executes the log: sessions, snapshots, truncation
     requests/      what clients ask a node
-    joining/       how a new store or a new member gets the right to vote
+    membership/    how a new store or a new member gets the right to vote
+    rollback_detection/  keeps stale and cloned stores from voting
     messages/      the messages between nodes, and between the roles of one actor
     storage/       the records that roles persist, and how roles read them back
     machines/      replicated state machines: the port, and the key-value store
@@ -23,7 +24,7 @@ Words that all folders use
     groups         the log, and one group for each decree
     values         commands and operations, the batch in a slot, the entries of the log
     batch          encodes many commands as the value of one slot
-    membership     which nodes vote, and how one of them is replaced
+    members        which nodes vote, and how one of them is replaced
     effects        what a role wants written, sent and timed: its only output
     errors         the exceptions of this package
     releases       the release that introduced each feature
@@ -32,7 +33,7 @@ Words that all folders use
 How a node holds its roles
     context        what all roles of a node share
     role_group     the roles of one actor for one group
-    lane           the leader's short path for one operation at a time
+    fast_path      the leader's short path for one operation at a time
     assembly       which roles make an acceptor, a learner and a proposer
     json_address   finds the id and reply name of a published request, even an invalid one
     json_channels  proposals and announcements as JSON, for redis-cli and any language

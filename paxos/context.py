@@ -11,7 +11,7 @@ from msgspec import Struct, field
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.cluster_id import ClusterId

@@ -18,7 +18,7 @@ class Quorum(Struct, frozen=True):
     members: frozenset[str]
     prepare_count: int
     accept_count: int
-    # The number of the membership (paxos/membership.py).
+    # The number of the membership (paxos/members.py).
     number: int = 0
 
     @property

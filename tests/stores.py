@@ -7,7 +7,7 @@ from typing import TypeVar
 from redpaxos.actors.storage.base import Storage
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.node import STORAGES
-from redpaxos.paxos.joining.facts import ADMITTED
+from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.storage.records import PeerStore
 
 Kept = TypeVar("Kept", bound=Storage)

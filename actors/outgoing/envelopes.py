@@ -8,15 +8,15 @@ to which the sender would go. The *addressee* is the id of the store for which a
 
 from redpaxos.actors.outgoing.routes import Route
 from redpaxos.actors.wiring import Wiring
-from redpaxos.paxos.joining.lineage import Lineage
-from redpaxos.paxos.joining.peers import Peers
+from redpaxos.paxos.membership.peers import Peers
 from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 
 
 class Envelopes:
     """Makes the envelopes of one actor."""
 
-    def __init__(self, wiring: Wiring, store: str, peers: Peers, lineage: Lineage) -> None:
+    def __init__(self, wiring: Wiring, store: str, peers: Peers, lineage: RollbackDetector) -> None:
         identity = wiring.storage.identity
         self._cluster = identity.cluster
         self._node = wiring.context.node

@@ -16,9 +16,9 @@ from docs.drawing.ladder_labels import label
 from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS, Effects
-from redpaxos.paxos.joining.admission import Admission
-from redpaxos.paxos.joining.state_transfer import StateTransfer
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.admission import Admission
+from redpaxos.paxos.membership.state_transfer import StateTransfer
 from redpaxos.paxos.messages.local import Begin, Expired, Message
 from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.role_group import RoleGroup

@@ -19,8 +19,8 @@ from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, PROPOSERS
 from redpaxos.paxos.election.candidate import ELECTION
 from redpaxos.paxos.election.leader_timeout import LEADER_HEARD
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.joining.state_transfer import NEXT_STATE
 from redpaxos.paxos.machines.kv import messages as kv
+from redpaxos.paxos.membership.state_transfer import NEXT_STATE
 from redpaxos.paxos.messages.leadership import Resigned, TakeOver
 from redpaxos.paxos.messages.local import HEARTBEAT
 from redpaxos.paxos.messages.reads import Read

@@ -1,7 +1,7 @@
 ------------------------------ MODULE Lineage ------------------------------
 (***************************************************************************)
 (* One decision among three members, of which one has a copy of its disk   *)
-(* (paxos/joining/lineage.py). That member may be reverted to the copy,    *)
+(* (paxos/rollback_detection/detector.py). That member may be reverted to the copy,    *)
 (* with a restart or with its memory. Its answers carry the mark of its    *)
 (* last synced write. The answers of the others carry the mark of it that  *)
 (* they have recorded. A quorum counts only if the member's life contains  *)

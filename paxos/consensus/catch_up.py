@@ -107,7 +107,7 @@ class CatchingUpLearner(Learner):
         return not self._tallies and max(self.known_end, self._numbered_end) <= self.next_slot
 
     def settle(self, slot: int) -> None:
-        """Go on behind this slot, whose votes the leader's short path has counted instead (paxos/lane.py)."""
+        """Go on behind this slot, whose votes the leader's short path has counted instead (paxos/fast_path.py)."""
         self.next_slot = slot + 1
         self.known_end = slot + 1
 

@@ -7,7 +7,7 @@ The *log's clock* counts the milliseconds for which any node has led. A *term* i
 *partners* are the quorum that gets a proposal while no other is in flight (partners.py).
 
 A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
-The *lane* is the leader's short path for one operation while nothing else is in flight (paxos/lane.py).
+The *lane* is the leader's short path for one operation while nothing else is in flight (paxos/fast_path.py).
 """
 
 from typing import cast, get_args
@@ -214,7 +214,8 @@ class LogProposer(Proposer):
         phase.is_paused = is_paused
         return sending_local(NothingInFlight()) if is_paused and not phase.in_flight else NOTHING
 
-    # ---- for the leader's lane (paxos/lane.py), which proposes one operation without this role -----------------------
+    # ---- for the leader's lane (paxos/fast_path.py), which proposes one operation without this role
+    # -----------------------
 
     def would_propose_alone(self) -> bool:
         """Return whether flush() would propose a new action at once, with nothing else in flight and no new timer."""

@@ -1,8 +1,8 @@
 """What a proposer does about an old copy of a store, which the paper rules out.
 
 Paxos needs a proposer to use each ballot for one value in a slot, and an acceptor to keep its promises. A node that
-runs on an old copy of its store has forgotten both. paxos/joining/lineage.py finds most such copies. The checks here
-cover what the proposer sees itself:
+runs on an old copy of its store has forgotten both. paxos/rollback_detection/detector.py finds most such copies. The
+checks here cover what the proposer sees itself:
 
 - A ballot of this node that its store does not remember shows that this store is the old copy. The node stops.
 - Votes for two values at another node's ballot show that the other node was one. Only promises that agree count.

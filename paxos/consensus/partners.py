@@ -130,7 +130,8 @@ class Partners:
         if not partners_listen(context) or context.node not in self._quorum.members:
             return ()
         # The own acceptor gets every proposal: if the leader's machine is reverted to a snapshot, only the loss of that
-        # synced vote shows it (paxos/joining/lineage.py). It comes last, so that the others sync while it does.
+        # synced vote shows it (paxos/rollback_detection/detector.py). It comes last, so that the others sync while it
+        # does.
         partners = [*(voter for voter in voters if voter != context.node), context.node]
         # With every member a partner, no acceptor would be spared a sync.
         if len(partners) == len(self._quorum.members):

@@ -82,7 +82,7 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
     # The id of the sender's cluster (paxos/storage/cluster_id.py); empty if the sender knows none.
     cluster_id: Annotated[str, Meta(max_length=16)] = ""
     # Between nodes: the sender's mark, which names its last synced write, and how often it has recorded the marks of
-    # others (paxos/joining/lineage.py).
+    # others (paxos/rollback_detection/detector.py).
     mark: Mark | None = None
     record_count: Slot = 0
 

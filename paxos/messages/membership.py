@@ -6,7 +6,7 @@ from msgspec import Meta, Struct
 
 from redpaxos.paxos.ballot import Ballot, NodeName, Slot, StoreId
 from redpaxos.paxos.groups import GroupName
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
 
 
 class StoreMismatch(Struct, frozen=True, array_like=True, tag=23, gc=False):

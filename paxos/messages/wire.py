@@ -22,11 +22,11 @@ from redpaxos.paxos.ballot import Ballot, Digest, NodeName, Priority, Revision, 
 from redpaxos.paxos.messages.backups import BackupMessage, LoadLog, ReadBackup, ReadDecrees
 from redpaxos.paxos.messages.decrees import DecreesMessage, ForgetDecrees, ListDecrees
 from redpaxos.paxos.messages.leadership import LeadershipMessage
-from redpaxos.paxos.messages.lineage import LineageMessage
 from redpaxos.paxos.messages.log import LogStart, Numbering, ReadSlots, SlotsPage, TrimLog
 from redpaxos.paxos.messages.membership import StoreMessage
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.replicas import CheckMessage, SnapshotMessage
+from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import CloseSession, Command, Entry, OpenSession, Operations
 
@@ -393,7 +393,7 @@ _Sessions = Call | Results | CallDeclined
 _Reads = Read | Answer | ConfirmLeader | LeaderConfirmed | ReadIndex | ReadIndexReply
 _Requests = _Proposals | _Log | DecreesMessage | BackupMessage | _Sessions | _Reads
 _Transfers = TransferLeadership | LeadershipTransferred | LeadershipMessage
-_Stores = StoreMessage | LineageMessage
+_Stores = StoreMessage | RollbackMessage
 
 WireMessage = (
     _Phases

@@ -1,7 +1,8 @@
 """The cluster's id, which tells it apart from any other cluster that has or had the same name.
 
 A leader draws the id, and a quorum decides it like a decree (paxos/replica/upgrade.py). Every store keeps it for good,
-and every frame carries it. paxos/joining/peers.py and redpaxos/rpc/connection.py refuse the frames of other clusters.
+and every frame carries it. paxos/membership/peers.py and redpaxos/rpc/connection.py refuse the frames of other
+clusters.
 
 A cluster is *founded* once it has decided its id. A *rival* is a founded cluster of this name, but maybe another one.
 
@@ -85,7 +86,7 @@ class ClusterId:
         self.given = given
         # A node has one store for its acceptor and one for its log, each with an id of its own. This is the id of the
         # acceptor's store; empty if the node has none. The log's actor takes the cluster's id from that store's frames
-        # without a proof (paxos/joining/id_proof.py).
+        # without a proof (paxos/membership/id_proof.py).
         self.acceptor_store_id = acceptor_store_id
         # Whether this node leads a new cluster, and proposes nothing to the log until the id is decided.
         self.is_awaited = False

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
 from redpaxos.text import printable
 
 RawReport = dict[str, Any]

@@ -11,7 +11,7 @@ from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.channels.names import check_name
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.cluster_id import checked_cluster_id

@@ -37,7 +37,7 @@ from redpaxos.node.seat import SeatFinder
 from redpaxos.node.stores import DiskStores, MakeStorage
 from redpaxos.paxos.context import Machines
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.rpc.futures import SLICE_SECONDS, TIMEOUT_SECONDS
 from redpaxos.transport.custom import OwnTransport, completed, open_own

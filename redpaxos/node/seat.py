@@ -6,7 +6,7 @@ on a copy of the node's store, and a *namesake* is any other process under the n
 
 A node that waits does no harm. It writes down two things before it acts on them, so both rules outlast its restarts:
 
-1. A node that has heard a founded cluster founds no other (paxos/joining/admission.py holds that for every node).
+1. A node that has heard a founded cluster founds no other (paxos/membership/admission.py holds that for every node).
 2. A node that has heard a namesake takes the seat only when an operator asks, with `member replace` or `--replaces`.
    The one exception is a namesake that falls silent within a moment: that was the node's own former process.
 """
@@ -27,10 +27,10 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.node.config import NodeConfig
 from redpaxos.node.stores import MakeStorage
 from redpaxos.paxos.errors import AFRESH_ADVICE, OldCopyError
-from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
-from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.peers import PeerStoreMismatchError, StoreBehindError, TwinRunsError
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
+from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.peers import PeerStoreMismatchError, StoreBehindError, TwinRunsError
 from redpaxos.paxos.releases import SEATS_RELEASE
 from redpaxos.paxos.storage.records import PeerStore
 from redpaxos.transport.base import Transport

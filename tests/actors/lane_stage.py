@@ -11,10 +11,10 @@ from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.effects import PARTNER_SUFFIX
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.codec import Envelope, Letter
-from redpaxos.paxos.messages.lineage import CheckMarks, MarksChecked
 from redpaxos.paxos.messages.local import StartCampaign
+from redpaxos.paxos.messages.rollback_detection import CheckMarks, MarksChecked
 from redpaxos.paxos.messages.wire import Accept, Accepted, Call, Promise
 from redpaxos.paxos.storage.records import Mark
 from redpaxos.paxos.storage.releases import RELEASE

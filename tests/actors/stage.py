@@ -13,8 +13,8 @@ from redpaxos.actors.wiring import WAKE, Host, Wiring
 from redpaxos.channels.names import Channels
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines, NodeContext
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.membership import Membership, first_members
+from redpaxos.paxos.members import Membership, first_members
+from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import WireMessage

@@ -11,9 +11,9 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import OldCopyError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.joining.peers import LOST_STORE_ADVICE, StoreBehindError
-from redpaxos.paxos.membership import encode_members, first_members
+from redpaxos.paxos.members import encode_members, first_members
+from redpaxos.paxos.membership.facts import ADMITTED
+from redpaxos.paxos.membership.peers import LOST_STORE_ADVICE, StoreBehindError
 from redpaxos.paxos.storage.records import Learned, PeerStore, Promised, Record, RoundUsed, Voted
 
 TYPO = ("n1", "n2", "n4")

@@ -9,9 +9,9 @@ from redpaxos.actors.incoming.known_senders import KnownSenders
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.witness import Witness
 from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.wire import Accepted, AskReport
+from redpaxos.paxos.rollback_detection.witness import Witness
 from redpaxos.paxos.storage.records import Mark
 
 CHANNEL = "n1/desk:from:n2"

@@ -11,9 +11,16 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.joining.peers import StoreBehindError
+from redpaxos.paxos.membership.peers import StoreBehindError
 from redpaxos.paxos.messages.codec import Envelope, Letter
-from redpaxos.paxos.messages.lineage import CheckMarks, FramesHeard, LookForTwin, Marks, MarksChecked, StoreBehind
+from redpaxos.paxos.messages.rollback_detection import (
+    CheckMarks,
+    FramesHeard,
+    LookForTwin,
+    Marks,
+    MarksChecked,
+    StoreBehind,
+)
 from redpaxos.paxos.messages.wire import Accept, Prepare, Promise, Submit
 from redpaxos.paxos.storage.records import Mark, Marked, PeerStore, Promised
 from redpaxos.paxos.values import Command

@@ -13,8 +13,8 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, members_group
-from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.membership import Membership, encode_members, first_members
+from redpaxos.paxos.members import Membership, encode_members, first_members
+from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage, StoreMismatch
 from redpaxos.paxos.messages.wire import Accept, Decided, Heartbeat, Nack, Prepare, Promise, Query, Vote, WireMessage

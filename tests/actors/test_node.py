@@ -18,8 +18,8 @@ from redpaxos.errors import NodeFailedError
 from redpaxos.node import MakeStorage, Node, NodeConfig
 from redpaxos.node.incarnation import Incarnation
 from redpaxos.paxos.context import STANDARD_MACHINES
-from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import PeerStore, Record, RoundUsed
 from redpaxos.textbook import memory_network

@@ -13,8 +13,8 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.peers import PeerStoreMismatchError, StoreBehindError
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.peers import PeerStoreMismatchError, StoreBehindError
 from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.membership import Members, RegisterStore, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.wire import (
@@ -211,7 +211,7 @@ def test_two_nodes_that_reject_each_other_do_not_answer_and_one_that_most_reject
 def test_a_node_whose_peers_are_known_is_not_stopped_by_unknown_stores(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("redpaxos.paxos.joining.peers._KNOWN_COUNT", 2)
+    monkeypatch.setattr("redpaxos.paxos.membership.peers._KNOWN_COUNT", 2)
     for source in ("n2", "n3"):
         for _ in range(3):
             stage.play(source, Prepare(BALLOT, 0))

@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.peers import PeerStoreMismatchError
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.peers import PeerStoreMismatchError
 from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import AskReport

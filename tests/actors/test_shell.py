@@ -10,7 +10,7 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.joining.facts import ADMITTED
+from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION, Codec, Envelope, Letter
 from redpaxos.paxos.messages.membership import RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.wire import (

@@ -14,8 +14,8 @@ from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.messages.rollback_detection import Marks
 from redpaxos.paxos.messages.wire import (
     Accept,
     Accepted,

@@ -17,9 +17,9 @@ from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.ballot import FORGOTTEN
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.facts import StoreFacts
 from redpaxos.paxos.machines.kv.messages import Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import Learned, Promised, Truncated, Voted
 from redpaxos.transport.open import open_transport

@@ -11,7 +11,7 @@ from redpaxos.admin.members.changes import require_replicas
 from redpaxos.admin.report import Report
 from redpaxos.cli import cli
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
 from tests.integration.cluster import Cluster, eventually
 from tests.integration.load import Load, working
 from tests.readme.pages import blocks

@@ -17,7 +17,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.json_channels import PROPOSE
 from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, Letter
-from redpaxos.paxos.messages.lineage import LineageMessage
+from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
 from tests.fuzz.values import message
 
@@ -104,7 +104,7 @@ class Shot(Struct, frozen=True):
 
 def _is_numbered(envelope: Envelope) -> bool:
     """Whether the frame's number counts. Messages about the lineage may be repeated."""
-    return not isinstance(envelope.letters[0].message, LineageMessage)
+    return not isinstance(envelope.letters[0].message, RollbackMessage)
 
 
 class Gunner:

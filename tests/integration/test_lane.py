@@ -18,8 +18,8 @@ from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
 from redpaxos.paxos.consensus import partners
 from redpaxos.paxos.effects import PARTNER_SUFFIX, StartTimer
-from redpaxos.paxos.joining import admission
-from redpaxos.paxos.lane import LeaderLane
+from redpaxos.paxos.fast_path import LeaderFastPath
+from redpaxos.paxos.membership import admission
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.wire import Accept
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
@@ -79,7 +79,7 @@ class Nodes:
         self._directory = directory
         self.name = directory.name
         self.lane_counts = Counter()
-        self._count_calls(monkeypatch, LeaderLane, "settle", "leader")
+        self._count_calls(monkeypatch, LeaderFastPath, "settle", "leader")
         self._count_calls(monkeypatch, Outbox, "answer_now", "acceptor")
         # On a busy machine a node would take its disk for slow, and its partner for silent.
         monkeypatch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))

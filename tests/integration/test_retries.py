@@ -26,7 +26,7 @@ from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.node import Node, NodeConfig, disk_stores, incarnation, retries, stores
 from redpaxos.paxos.errors import InvariantViolation, MachineError, StateDiffersError
-from redpaxos.paxos.joining.peers import TwinRunsError
+from redpaxos.paxos.membership.peers import TwinRunsError
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import DEADLINE_SECONDS, eventually

@@ -10,9 +10,9 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
 from redpaxos.admin.members.waiting import waiting_troubles
 from redpaxos.node import NodeConfig, seat
-from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.peers import StoreBehindError, TwinRunsError
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.peers import StoreBehindError, TwinRunsError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
 MEMBERS = first_members(("n1", "n2", "n3"))

@@ -7,7 +7,7 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.joining.witness import Witness
+from redpaxos.paxos.rollback_detection.witness import Witness
 from redpaxos.paxos.storage.records import Mark
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import CLONED, EMPTIED, FOUNDER, REVERTED

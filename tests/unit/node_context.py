@@ -8,7 +8,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import CycleTime, NodeContext
 from redpaxos.paxos.effects import Effects, StartTimer
-from redpaxos.paxos.membership import Membership, first_members
+from redpaxos.paxos.members import Membership, first_members
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command
 

@@ -15,8 +15,8 @@ from redpaxos.paxos.effects import Effects, Send
 from redpaxos.paxos.election.responder import ElectionResponder
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.joining.state_transfer import StateSource
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
+from redpaxos.paxos.membership.state_transfer import StateSource
 from redpaxos.paxos.messages.leadership import AskReady, Ready
 from redpaxos.paxos.messages.local import (
     Begin,

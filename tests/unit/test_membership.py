@@ -7,7 +7,7 @@ import pytest
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group, decree_name, is_decree, members_group
-from redpaxos.paxos.membership import Membership, decode_members, encode_members, first_members, successor
+from redpaxos.paxos.members import Membership, decode_members, encode_members, first_members, successor
 from redpaxos.paxos.quorum import majority
 from tests.unit.node_context import context
 

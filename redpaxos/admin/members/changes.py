@@ -1,7 +1,7 @@
 """Have the members decide one change: a node joins, replaces a member, or is removed.
 
-Each change is a decree of its own (paxos/membership.py). The checks here keep the cluster able to go on, also after the
-loss of a disk. That no two values are chosen does not depend on them (paxos/joining/).
+Each change is a decree of its own (paxos/members.py). The checks here keep the cluster able to go on, also after the
+loss of a disk. That no two values are chosen does not depend on them (paxos/membership/).
 
 A *decree* is one decision apart from the log. Each membership has a *number*: 0 for the first members, and one more
 with each decree. A member's acceptor is *admitted* once it may vote.
@@ -21,7 +21,7 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError, RejectedError, 
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.errors import NEW_CLUSTER_ADVICE, ConfigurationError
 from redpaxos.paxos.groups import members_group
-from redpaxos.paxos.membership import Membership, encode_members, successor
+from redpaxos.paxos.members import Membership, encode_members, successor
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Query
 from redpaxos.paxos.values import Command
 

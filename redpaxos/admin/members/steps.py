@@ -16,7 +16,7 @@ from redpaxos.admin.report import read_reports
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
 
 Found = TypeVar("Found")
 

@@ -15,7 +15,7 @@ from redpaxos.channels.names import Channels
 from redpaxos.client import Client, thread_of
 from redpaxos.paxos.errors import AFRESH_ADVICE, MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
+from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter, Secret
 from redpaxos.paxos.messages.membership import RegisterStore
 from redpaxos.paxos.messages.wire import AskReport

@@ -13,7 +13,7 @@ from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
     from redpaxos.admin.members.steps import MemberCommand
-    from redpaxos.paxos.membership import Membership
+    from redpaxos.paxos.members import Membership
 
     Change = Callable[[MemberCommand], Membership]
 

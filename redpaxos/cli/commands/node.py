@@ -252,7 +252,7 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
     """
     from redpaxos.actors.storage.base import StorageError
     from redpaxos.paxos.errors import ConflictingStoresError, OldCopyError, StateDiffersError
-    from redpaxos.paxos.joining.peers import PeerStoreMismatchError
+    from redpaxos.paxos.membership.peers import PeerStoreMismatchError
     from redpaxos.transport.base import TransportError
 
     explained = (

@@ -49,7 +49,7 @@ from msgspec import Struct
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.groups import FOUNDING, LOG, is_decree
-from redpaxos.paxos.membership import decode_members
+from redpaxos.paxos.members import decode_members
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.storage.cluster_id import founded_release
 from redpaxos.paxos.storage.records import Learned, Marked, PeerStore, Promised, Record, RoundUsed, Truncated, Voted

@@ -15,8 +15,8 @@ from collections.abc import Collection, Hashable, Mapping
 from msgspec import Struct
 
 from redpaxos.actors.storage.base import Storage
-from redpaxos.paxos.joining.marks import OWN
 from redpaxos.paxos.quorum import Quorum
+from redpaxos.paxos.rollback_detection.write_counters import OWN
 from redpaxos.paxos.storage.records import Mark
 from redpaxos.simulation.world.disks import Disk
 

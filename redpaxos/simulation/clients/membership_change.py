@@ -5,8 +5,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
-from redpaxos.paxos.membership import Membership, decode_members, encode_members
+from redpaxos.paxos.members import Membership, decode_members, encode_members
+from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.wire import FindLeader, OutcomeKind
 from redpaxos.simulation.checkers.invariants import Invariants

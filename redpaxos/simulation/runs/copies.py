@@ -15,7 +15,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
 from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
 from redpaxos.paxos.storage.releases import RELEASE, recorded_release
 from redpaxos.simulation.clients.client import SimulatedClient

@@ -14,7 +14,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
 from redpaxos.simulation.runs.seat_changes import SEAT_CHANGES
 from redpaxos.simulation.scenarios.fault_kinds import (
     AFTER,

@@ -6,7 +6,7 @@ A *seat* is a node's place among the members. The *calm* is the last part of a r
 from collections.abc import Callable
 from functools import partial
 
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
 from redpaxos.simulation.clients.membership_change import MembershipChanger
 from redpaxos.simulation.scenarios.fault_kinds import REMOVED, RETURNED
 from redpaxos.simulation.scenarios.plan import Fault, Plan

@@ -2,7 +2,7 @@
 
 from tests.planted.planting import Mistake
 
-_ADMISSION = "tests/unit/joining/test_admission.py::"
+_ADMISSION = "tests/unit/membership/test_admission.py::"
 _FORGOTTEN = "PMS 2.5: a forgotten promise breaks Paxos"
 
 MISTAKES = (

@@ -2,7 +2,7 @@
 
 from tests.planted.planting import Mistake
 
-_TESTS = "tests/unit/joining/test_cluster_id.py::"
+_TESTS = "tests/unit/membership/test_cluster_id.py::"
 
 MISTAKES = (
     Mistake(

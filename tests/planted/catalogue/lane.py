@@ -7,7 +7,7 @@ _SEQUENTIAL = "tests/simulation/test_sequential_caller.py::test_one_caller_takes
 MISTAKES = (
     Mistake(
         "one vote is a quorum in the lane",
-        "LeaderLane.count",
+        "LeaderFastPath.count",
         "self._quorum.accepted(self._voters)",
         "self._voters",
         "PMS 2.2: chosen is what a majority accepted at one number",
@@ -16,7 +16,7 @@ MISTAKES = (
     ),
     Mistake(
         "the lane tells the roles nothing of its proposal",
-        "LeaderLane.leave",
+        "LeaderFastPath.leave",
         "awaited is not None",
         "False",
         "PMS 2.2: a ballot has one value in a slot",

@@ -2,8 +2,8 @@
 
 from tests.planted.planting import Mistake
 
-_UNIT = "tests/unit/joining/test_lineage.py::"
-_DOUBTS = "tests/unit/joining/test_doubts.py::"
+_UNIT = "tests/unit/rollback_detection/test_detector.py::"
+_DOUBTS = "tests/unit/rollback_detection/test_doubts.py::"
 _ACTOR = "tests/actors/test_lineage.py::"
 _COUNTS = "no member that has recorded a later life counts an old copy's vote"
 _HEALTHY = "no healthy node is ever stopped"
@@ -13,7 +13,7 @@ _QUORUM = "no member that has recorded a later life forms a quorum with an old c
 MISTAKES = (
     Mistake(
         "a store knows no nonces, only counts",
-        "OwnLineage.lacks",
+        "WriteCounter.lacks",
         "life is None or",
         "life is not None and",
         _COUNTS,
@@ -21,7 +21,7 @@ MISTAKES = (
     ),
     Mistake(
         "a store compares its lives, but not their writes",
-        "OwnLineage.lacks",
+        "WriteCounter.lacks",
         "contains(life.long_mark, mark) is False",
         "False",
         _COUNTS,
@@ -29,7 +29,7 @@ MISTAKES = (
     ),
     Mistake(
         "writes have no stamps",
-        "OwnLineage.next_record",
+        "WriteCounter.next_record",
         "(milliseconds % _STAMP_END).to_bytes",
         "0 .to_bytes",
         _COUNTS,
@@ -37,7 +37,7 @@ MISTAKES = (
     ),
     Mistake(
         "a store forgets its former lives",
-        "OwnLineage.__init__",
+        "WriteCounter.__init__",
         "(*facts.former_lives, *self._stored)",
         "self._stored",
         _HEALTHY,
@@ -45,7 +45,7 @@ MISTAKES = (
     ),
     Mistake(
         "a store that has forgotten its stamps takes itself for an old copy",
-        "OwnLineage.lacks",
+        "WriteCounter.lacks",
         "is False",
         "is not True",
         _HEALTHY,
@@ -93,7 +93,7 @@ MISTAKES = (
     ),
     Mistake(
         "a copy from before the turn needs no mark",
-        "Lineage.receive",
+        "RollbackDetector.receive",
         "not has_known_marks",
         "True",
         _COUNTS,
@@ -109,7 +109,7 @@ MISTAKES = (
     ),
     Mistake(
         "members keep marks only in memory",
-        "Lineage._record",
+        "RollbackDetector._record",
         "Effects(persist=changed)",
         "NOTHING",
         _COUNTS,
@@ -133,7 +133,7 @@ MISTAKES = (
     ),
     Mistake(
         "a reverted machine goes on with its ballot",
-        "LineageDriver._restart_if_reverted",
+        "RollbackDriver._restart_if_reverted",
         "heard.sequence > self._outbox.sequence_counter.last(heard.channel)",
         "False",
         "a ballot has one value in each slot",
@@ -141,7 +141,7 @@ MISTAKES = (
     ),
     Mistake(
         "open decrees hear of no doubt",
-        "LineageDriver.apply",
+        "RollbackDriver.apply",
         "{LOG, *self._timers.groups()}",
         "{LOG}",
         _QUORUM,
@@ -189,7 +189,7 @@ MISTAKES = (
     ),
     Mistake(
         "a start looks for no twin",
-        "Lineage.turn",
+        "RollbackDetector.turn",
         "not self._may_have_twin",
         "True",
         _ALONE,
@@ -197,7 +197,7 @@ MISTAKES = (
     ),
     Mistake(
         "an original does not outrun its clone",
-        "Lineage._receive_own",
+        "RollbackDetector._receive_own",
         "self._own_store.note_twin(sender)",
         "False",
         _ALONE,
@@ -205,7 +205,7 @@ MISTAKES = (
     ),
     Mistake(
         "twins that start together both go on",
-        "TwinSearch.hear",
+        "CloneSearch.hear",
         "incarnation > self._incarnation",
         "False",
         _ALONE,

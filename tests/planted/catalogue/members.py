@@ -2,9 +2,9 @@
 
 from tests.planted.planting import Mistake
 
-_TRANSFER = "tests/unit/joining/test_state_transfer.py::"
+_TRANSFER = "tests/unit/membership/test_state_transfer.py::"
 _MEMBERS = "tests/actors/test_members.py::"
-_CHANGES = "tests/unit/joining/test_changes.py::"
+_CHANGES = "tests/unit/membership/test_changes.py::"
 _KNOWN = "design.md#members: every quorum has somebody who knows what was chosen"
 
 MISTAKES = (

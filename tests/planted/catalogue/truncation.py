@@ -78,7 +78,7 @@ MISTAKES = (
         "Truncated(group, state.truncated_end)",
         "KnownChosen(group, 0)",
         _KNOWN,
-        "tests/unit/joining/test_state_transfer.py::test_slots_that_a_member_truncates_during_the_transfer_are_known_as_truncated",
+        "tests/unit/membership/test_state_transfer.py::test_slots_that_a_member_truncates_during_the_transfer_are_known_as_truncated",
     ),
     Mistake(
         "a replica executes without the state that it executes on",
@@ -118,7 +118,7 @@ MISTAKES = (
         "self._has_replica and self._saved_slot < self._truncated_slot",
         "False",
         _KNOWN,
-        "tests/unit/joining/test_state_transfer.py::test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots",
+        "tests/unit/membership/test_state_transfer.py::test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots",
     ),
     Mistake(
         "a newcomer is not told that a member abstains",
@@ -126,7 +126,7 @@ MISTAKES = (
         "state.abstains",
         "False",
         "PMS 2.2, P2c: a quorum knows what may be chosen",
-        "tests/unit/joining/test_state_transfer.py::test_it_abstains_if_a_member_that_it_asks_abstains",
+        "tests/unit/membership/test_state_transfer.py::test_it_abstains_if_a_member_that_it_asks_abstains",
     ),
     Mistake(
         "a state that was copied is a voice of its own",

@@ -2,7 +2,7 @@
 
 from tests.planted.planting import Mistake
 
-_IDS = "tests/unit/joining/test_cluster_id.py::"
+_IDS = "tests/unit/membership/test_cluster_id.py::"
 _RIVALS = "tests/actors/test_rivals.py::"
 _SEAT = "tests/integration/test_seat.py::"
 _FOUNDS_NONE = "a node that has heard a founded cluster never founds another"

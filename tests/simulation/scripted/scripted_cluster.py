@@ -24,8 +24,8 @@ from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS, Effects, Send
 from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.joining.admission import LISTEN, Admission
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Found, Get, KeyValueCommand, decode_result, encode
+from redpaxos.paxos.membership.admission import LISTEN, Admission
 from redpaxos.paxos.messages.local import Begin, Executed, Expired, Message, Propose, StartCampaign
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, Submit, WireMessage

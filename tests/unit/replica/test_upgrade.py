@@ -9,7 +9,7 @@ from redpaxos.paxos.effects import EVERYONE, NOTHING, merge_effects, sending, se
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Elected, Expired, Propose, Upgraded
 from redpaxos.paxos.messages.wire import AskReport, Decided, FindLeader
 from redpaxos.paxos.replica.executor import Executor

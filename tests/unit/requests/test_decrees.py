@@ -11,7 +11,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import decree_group, members_group
 from redpaxos.paxos.json_channels import repetition
-from redpaxos.paxos.membership import encode_members, first_members
+from redpaxos.paxos.members import encode_members, first_members
 from redpaxos.paxos.messages.local import (
     Chosen,
     Executed,

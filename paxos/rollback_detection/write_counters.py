@@ -13,7 +13,7 @@ number of one opening of the store.
 
 from collections.abc import Mapping
 
-from redpaxos.paxos.joining.facts import StoreFacts
+from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.storage.records import Mark, Marked, PeerStore
 
 OWN = ""
@@ -80,7 +80,7 @@ class Trail:
         return Mark(self.last.incarnation, self.last.write_count, bytes(self._stamps))
 
 
-class OwnLineage:
+class WriteCounter:
     """The lives of the actor's own store, and how far the synced writes of each got."""
 
     def __init__(self, facts: StoreFacts, stored: Mapping[str, tuple[Mark, ...]], incarnation: int) -> None:

@@ -36,7 +36,8 @@ class Membership(Struct, frozen=True, gc=False):
     # The name of each member that was replaced or removed, in that order.
     # A name that returned may be here several times.
     former: tuple[NodeName, ...] = ()
-    # Whether the last change removed a member. Then the others refresh their votes (paxos/joining/state_transfer.py).
+    # Whether the last change removed a member. Then the others refresh their votes
+    # (paxos/membership/state_transfer.py).
     has_shrunk: bool = False
 
     @property

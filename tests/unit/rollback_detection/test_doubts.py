@@ -10,8 +10,8 @@ from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer_phases import Leading
 from redpaxos.paxos.effects import NOTHING, Send
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.joining.state_transfer import NEXT_STATE, StateTransfer
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.state_transfer import NEXT_STATE, StateTransfer
 from redpaxos.paxos.messages.local import Begin, Doubted, Expired, Propose, Proposed, StartCampaign
 from redpaxos.paxos.messages.membership import AskState, StatePage
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed, ReadIndex, ReadIndexReply

@@ -9,18 +9,18 @@ from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import Send
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.joining.peers import (
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.facts import ADMITTED
+from redpaxos.paxos.membership.peers import (
     EnvelopeRejectedError,
     MembershipChangedError,
     Peers,
     PeerStoreMismatchError,
     StoreBehindError,
 )
-from redpaxos.paxos.membership import first_members
 from redpaxos.paxos.messages.codec import Envelope, Letter
-from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.membership import Members, StoreMismatch, StoreRegistered
+from redpaxos.paxos.messages.rollback_detection import Marks
 from redpaxos.paxos.messages.wire import Accepted, AskReport, Prepare
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import PeerStore
@@ -69,7 +69,7 @@ def test_forged_and_misdirected_envelopes_are_malformed(source, message, fields)
 
 
 def test_the_releases_of_recent_clients_are_remembered(monkeypatch):
-    monkeypatch.setattr("redpaxos.paxos.joining.peers._CLIENT_COUNT", 2)
+    monkeypatch.setattr("redpaxos.paxos.membership.peers._CLIENT_COUNT", 2)
     peers = peers_of_a1()
     assert [check(peers, f"client-{release}", AskReport(), release=release) for release in (1, 2, 3)] == [(), (), ()]
     assert peers.client_releases == {"client-3": 3}

@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, merge_effects, sending, sending_local
-from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
-from redpaxos.paxos.joining.marks import OWN, OwnLineage
-from redpaxos.paxos.joining.witness import Witness
-from redpaxos.paxos.messages.lineage import CheckMarks, MarksChecked
+from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
 from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.messages.rollback_detection import CheckMarks, MarksChecked
+from redpaxos.paxos.rollback_detection.witness import Witness
+from redpaxos.paxos.rollback_detection.write_counters import OWN, WriteCounter
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Mark, Marked
 
@@ -119,7 +119,7 @@ class CheckAnswers:
     has synced its vote.
     """
 
-    def __init__(self, node: str, own: OwnLineage, others: OtherStores, *, has_acceptor: bool) -> None:
+    def __init__(self, node: str, own: WriteCounter, others: OtherStores, *, has_acceptor: bool) -> None:
         self._node = node
         self._own = own
         self._others = others

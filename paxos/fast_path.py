@@ -37,7 +37,7 @@ Request = Call | Submit | JsonCommands
 """What the lane may propose."""
 
 
-class LeaderLane:
+class LeaderFastPath:
     """The lane beside the log's role group. The actor uses it only between two cycles."""
 
     def __init__(self, context: NodeContext, roles: RoleGroup) -> None:

@@ -25,7 +25,7 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import ConflictingStoresError, InvariantViolation
 from redpaxos.paxos.groups import LOG, is_decree
-from redpaxos.paxos.joining.facts import StoreFacts
+from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.messages.local import Begin, Doubted, Expired, Refreshed, StateTransferred
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage

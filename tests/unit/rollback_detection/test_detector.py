@@ -12,12 +12,11 @@ from msgspec.structs import replace
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.effects import EVERYONE, Send
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.lineage import RECORD, Lineage
-from redpaxos.paxos.joining.marks import OWN, contains, extended
-from redpaxos.paxos.joining.peers import StoreBehindError, TwinRunsError
-from redpaxos.paxos.joining.twins import LOOK
+from redpaxos.paxos.membership.peers import StoreBehindError, TwinRunsError
 from redpaxos.paxos.messages.codec import Envelope, Letter
-from redpaxos.paxos.messages.lineage import (
+from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.messages.membership import StoreMismatch
+from redpaxos.paxos.messages.rollback_detection import (
     CheckMarks,
     FramesHeard,
     LookForTwin,
@@ -26,9 +25,10 @@ from redpaxos.paxos.messages.lineage import (
     StoreBehind,
     TwinFound,
 )
-from redpaxos.paxos.messages.local import Doubted
-from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import Accepted, AskReport
+from redpaxos.paxos.rollback_detection.clones import LOOK
+from redpaxos.paxos.rollback_detection.detector import RECORD, RollbackDetector
+from redpaxos.paxos.rollback_detection.write_counters import OWN, contains, extended
 from redpaxos.paxos.storage.records import Mark, Marked
 from redpaxos.paxos.storage.releases import release_of_record
 from tests.unit.node_context import FIRST, MEMBERS, context
@@ -42,7 +42,9 @@ class Actor:
         self.network, self.node, self.store, self.disk = network, node, store, disk
         self.context = context(node, network.members, time=network.time)
         known = {f"{name}/{kind}": f"{name}-{kind}" for name in network.members for kind in ("acceptor", "log")}
-        self.lineage = Lineage(self.context, disk, store, known, has_looked=has_looked, has_acceptor=has_acceptor)
+        self.lineage = RollbackDetector(
+            self.context, disk, store, known, has_looked=has_looked, has_acceptor=has_acceptor
+        )
         self.got, self.doubted, self.sent, self.error = [], [], [], None
 
     def envelope(self, message):

@@ -43,33 +43,33 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE, NOTHING, Effects, StartTimer, sending
-from redpaxos.paxos.joining.admission import ACCEPTOR_STORE
-from redpaxos.paxos.joining.other_stores import CheckAnswers, OtherStores
-from redpaxos.paxos.joining.own_store import OwnStore
-from redpaxos.paxos.joining.peers import TwinRunsError
-from redpaxos.paxos.joining.twins import LOOK, TwinSearch
-from redpaxos.paxos.joining.witness import Frame, Witness
+from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
+from redpaxos.paxos.membership.peers import TwinRunsError
 from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.lineage import (
+from redpaxos.paxos.messages.membership import StoreMismatch
+from redpaxos.paxos.messages.rollback_detection import (
     CheckMarks,
     FramesHeard,
-    LineageMessage,
     LookForTwin,
     Marks,
     MarksChecked,
+    RollbackMessage,
     StoreBehind,
     TwinFound,
 )
-from redpaxos.paxos.messages.membership import StoreMismatch
+from redpaxos.paxos.rollback_detection.clones import LOOK, CloneSearch
+from redpaxos.paxos.rollback_detection.other_stores import CheckAnswers, OtherStores
+from redpaxos.paxos.rollback_detection.own_store import OwnStore
+from redpaxos.paxos.rollback_detection.witness import Frame, Witness
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Mark, Marked
 
-LINEAGE_MESSAGES = frozenset(get_args(LineageMessage))
+ROLLBACK_MESSAGES = frozenset(get_args(RollbackMessage))
 RECORD = "record"
 _EARLY_COUNT = 4096
 
 
-class Lineage:
+class RollbackDetector:
     """Decides for each envelope that Peers has accepted whether the roles get it now, later or never.
 
     OwnStore judges the actor's own store, and OtherStores remembers the stores of all other actors.
@@ -108,7 +108,7 @@ class Lineage:
         # Whether this life has begun.
         self.is_alive = False
         # The search for a twin, while it runs between the turn and the beginning of this life.
-        self.search: TwinSearch | None = None
+        self.search: CloneSearch | None = None
         # A new store has met no other store, and needs no search. Names with a leading slash are no stores (facts.py).
         self._may_have_twin = not has_looked and any(not name.startswith("/") for name in known)
         # Before the turn, twins that hear each other both stop (peers.py). So an actor that still runs at this time has
@@ -137,7 +137,7 @@ class Lineage:
         self.has_turned = True
         if not self._may_have_twin or self._context.time.milliseconds > self._searches_until:
             return self._begin_life()
-        self.search = TwinSearch(self._context, self._own_store.incarnation)
+        self.search = CloneSearch(self._context, self._own_store.incarnation)
         return self.search.ask()
 
     def expired(self, timer: str) -> Effects:
@@ -165,7 +165,7 @@ class Lineage:
         if name == self._own_store.name:
             return self._receive_own(envelope, message)
         # The set is faster than isinstance(), but does not narrow the type.
-        if type(message) in LINEAGE_MESSAGES:
+        if type(message) in ROLLBACK_MESSAGES:
             return self._handle(self._others.witness(name), channel, envelope, message)  # type: ignore[arg-type]
         if self.search is not None:
             return self._keep_for_later(channel, envelope)
@@ -238,7 +238,7 @@ class Lineage:
             self._own_store.stop_if_twin_is_ahead(sender, envelope.mark)
         # The frame is the actor's own, or no life has begun to compare it with. The roles get all but lineage messages.
         if sender == self._own_store.incarnation or not self.is_alive:
-            return NOTHING if type(message) in LINEAGE_MESSAGES else None
+            return NOTHING if type(message) in ROLLBACK_MESSAGES else None
         if self._own_store.note_twin(sender):
             # One more synced write leaves the twin behind for good.
             self.needs_sync = True
@@ -258,7 +258,7 @@ class Lineage:
 
     # ---- the other stores --------------------------------------------------------------------------------------------
 
-    def _handle(self, sender: Witness, channel: str, envelope: Envelope, message: LineageMessage) -> Effects:
+    def _handle(self, sender: Witness, channel: str, envelope: Envelope, message: RollbackMessage) -> Effects:
         """Handle another store's message about marks or twins. The roles never get such a message."""
         match message:
             case LookForTwin():

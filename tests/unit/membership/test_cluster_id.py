@@ -1,6 +1,7 @@
 """The cluster's id: how it is drawn and decided, how actors get it, and what it keeps apart."""
 
 import pytest
+from tests.unit.membership.test_peers import LATER, REJECTS_A1, VOTE, answer, check
 
 from redpaxos.actors.incoming.known_senders import KnownSenders
 from redpaxos.actors.storage.memory import MemoryStorage
@@ -11,16 +12,16 @@ from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Send, sending_local
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import FOUNDING, LOG
-from redpaxos.paxos.joining.admission import LISTEN, REGISTER_STORE, Admission
-from redpaxos.paxos.joining.changes import objection
-from redpaxos.paxos.joining.facts import ADMITTED, StoreFacts
-from redpaxos.paxos.joining.peers import EnvelopeRejectedError, Peers
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.admission import LISTEN, REGISTER_STORE, Admission
+from redpaxos.paxos.membership.changes import objection
+from redpaxos.paxos.membership.facts import ADMITTED, StoreFacts
+from redpaxos.paxos.membership.peers import EnvelopeRejectedError, Peers
 from redpaxos.paxos.messages.codec import Letter
-from redpaxos.paxos.messages.lineage import Marks
 from redpaxos.paxos.messages.local import Deposed, Expired, IdDrawn, Propose, StartCampaign, Upgraded
 from redpaxos.paxos.messages.membership import Members, OtherCluster, RegisterStore, StoreRegistered
+from redpaxos.paxos.messages.rollback_detection import Marks
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, FindLeader, Heartbeat, Promise
 from redpaxos.paxos.replica.upgrade import FOUND
 from redpaxos.paxos.storage.cluster_id import (
@@ -33,7 +34,6 @@ from redpaxos.paxos.storage.cluster_id import (
 from redpaxos.paxos.storage.records import PeerStore, Voted
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
-from tests.unit.joining.test_peers import LATER, REJECTS_A1, VOTE, answer, check
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
 from tests.unit.replica.test_upgrade import ASKS, Leader
 

@@ -2,8 +2,8 @@
 
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.groups import members_group, members_number
-from redpaxos.paxos.joining.changes import learned_members, objection
-from redpaxos.paxos.membership import encode_members, first_members
+from redpaxos.paxos.members import encode_members, first_members
+from redpaxos.paxos.membership.changes import learned_members, objection
 from redpaxos.paxos.messages.local import MembersDecided
 from redpaxos.paxos.messages.wire import Decided, OutcomeKind, Submit
 from redpaxos.paxos.storage.records import Learned

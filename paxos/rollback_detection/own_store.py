@@ -8,10 +8,10 @@ A *twin* is another process that runs on a copy of the same store (twins.py). An
 from collections.abc import Iterable
 
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.marks import OwnLineage
-from redpaxos.paxos.joining.peers import StoreBehindError
-from redpaxos.paxos.joining.witness import Witness
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.peers import StoreBehindError
+from redpaxos.paxos.rollback_detection.witness import Witness
+from redpaxos.paxos.rollback_detection.write_counters import WriteCounter
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Mark, Marked
 
@@ -28,7 +28,7 @@ class OwnStore:
         self.incarnation = store_reader.identity.incarnation
         # The name under which other nodes record this store's marks.
         self.name = f"{context.node}/{store}/{self.store_id}"
-        self.lineage = OwnLineage(StoreFacts(store_reader), store_reader.marks(), self.incarnation)
+        self.lineage = WriteCounter(StoreFacts(store_reader), store_reader.marks(), self.incarnation)
         # Who knows a mark that this store has not reached, in words for the error; empty if nobody does.
         self._accuser = ""
         # The incarnation of the twin that was heard last.

@@ -13,8 +13,8 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from redpaxos.paxos.joining.marks import STAMP_BYTES, Trail, contains, extended, shortened
 from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.rollback_detection.write_counters import STAMP_BYTES, Trail, contains, extended, shortened
 from redpaxos.paxos.storage.records import Mark
 
 Frame = tuple[str, Envelope]

@@ -12,7 +12,7 @@ from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, sending_local
 from redpaxos.paxos.groups import FOUNDING, members_group, members_number
-from redpaxos.paxos.membership import Membership, decode_members, successor
+from redpaxos.paxos.members import Membership, decode_members, successor
 from redpaxos.paxos.messages.local import Executed, MembersDecided
 from redpaxos.paxos.storage.cluster_id import founded_release
 from redpaxos.paxos.storage.reader import StoreReader

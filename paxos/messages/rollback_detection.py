@@ -1,4 +1,4 @@
-"""Messages by which stores find old copies and twins (paxos/joining/lineage.py). Release 4 added them.
+"""Messages by which stores find old copies and twins (paxos/rollback_detection/detector.py). Release 4 added them.
 
 They travel in frames of their own, which have no sequence number. Each may be repeated.
 
@@ -65,5 +65,5 @@ class FramesHeard(Struct, frozen=True, array_like=True, tag=106, gc=False):
     sequence: Slot
 
 
-LineageMessage = LookForTwin | TwinFound | Marks | CheckMarks | MarksChecked | StoreBehind | FramesHeard
+RollbackMessage = LookForTwin | TwinFound | Marks | CheckMarks | MarksChecked | StoreBehind | FramesHeard
 """Every message about the lineage of stores."""

@@ -5,10 +5,10 @@ their effects.
 from redpaxos.paxos.assembly import assemble_acceptor
 from redpaxos.paxos.ballot import FORGOTTEN, Ballot
 from redpaxos.paxos.groups import LOG, members_group
-from redpaxos.paxos.joining.admission import admission_of
-from redpaxos.paxos.joining.facts import ADMITTED
-from redpaxos.paxos.joining.state_transfer import NEXT_STATE
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.admission import admission_of
+from redpaxos.paxos.membership.facts import ADMITTED
+from redpaxos.paxos.membership.state_transfer import NEXT_STATE
 from redpaxos.paxos.messages.local import Begin, Expired, Refreshed
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage

@@ -22,7 +22,7 @@ name                  value    meaning
 /release/NUMBER       empty    the cluster has turned to this release (paxos/storage/releases.py)
 """
 
-from redpaxos.paxos.membership import Membership, decode_members, encode_members
+from redpaxos.paxos.members import Membership, decode_members, encode_members
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Mark, PeerStore
 

@@ -38,12 +38,12 @@ from redpaxos.paxos.effects import (
     sending_local,
 )
 from redpaxos.paxos.groups import members_number
-from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.state_transfer import Refresh, StateTransfer
-from redpaxos.paxos.messages.lineage import LineageMessage
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.state_transfer import Refresh, StateTransfer
 from redpaxos.paxos.messages.local import Admitted, Begin, Expired, Message
 from redpaxos.paxos.messages.membership import AskState, Members, RegisterStore, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.replicas import AskSnapshot
+from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, Heartbeat, Prepare, Probe, Report
 from redpaxos.paxos.role_group import Role, RoleGroup
 from redpaxos.paxos.storage.reader import StoreReader
@@ -67,7 +67,7 @@ _UNADMITTED = (
     Members,
     AskState,
     AskSnapshot,
-    *get_args(LineageMessage),
+    *get_args(RollbackMessage),
 )
 # What a proposer's store sends only after a quorum has promised it a ballot.
 _LEADING = (Decided, Heartbeat)
@@ -229,7 +229,7 @@ class Admission:
             # With this store's answer, members that have not heard the rival could found a cluster.
             return NOTHING
         self._known[f"{source}/introduced"] = known
-        # The record is kept by seat, because a name that returns on a new disk gets a new seat (paxos/membership.py).
+        # The record is kept by seat, because a name that returns on a new disk gets a new seat (paxos/members.py).
         name = f"{self._membership.seat_of(source)}/introduced"
         is_founded = self.is_admitted and bool(self._context.cluster_id.known)
         effects = Effects(persist=(PeerStore(name, known),), send=(Send(source, StoreRegistered(known, is_founded)),))

@@ -1,8 +1,8 @@
 """Carry out what an actor's lineage wants.
 
-The *lineage* (paxos/joining/lineage.py) detects old copies of stores, and *twins*: two processes that run copies of one
-store. It holds back the frames of a store until that store has shown that it is no old copy. Like a role, the lineage
-is pure and returns effects. It begins its work when the cluster turns to release 4.
+The *lineage* (paxos/rollback_detection/detector.py) detects old copies of stores, and *twins*: two processes that run
+copies of one store. It holds back the frames of a store until that store has shown that it is no old copy. Like a role,
+the lineage is pure and returns effects. It begins its work when the cluster turns to release 4.
 """
 
 from collections.abc import Callable
@@ -13,22 +13,22 @@ from redpaxos.actors.timers import Timers
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.lineage import Lineage
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.local import Message
 from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
+from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 
-LINEAGE_GROUP = ""
+ROLLBACK_GROUP = ""
 """Stands in place of a group's name in the timers of the lineage."""
 
 
-class LineageDriver:
+class RollbackDriver:
     """Connects the lineage of one actor to its outbox, its timers and its roles."""
 
     def __init__(
         self,
         wiring: Wiring,
-        lineage: Lineage,
+        lineage: RollbackDetector,
         outbox: Outbox,
         timers: Timers,
         rejections: Rejections,
@@ -55,12 +55,12 @@ class LineageDriver:
         """Carry out effects of the lineage, and then resume the frames that it holds no longer."""
         self._outbox.records += effects.persist
         self._outbox.lineage_sends += effects.send
-        self._timers.change(LINEAGE_GROUP, effects.timers)
+        self._timers.change(ROLLBACK_GROUP, effects.timers)
         # Each local message of the lineage names a member whose store may be an old copy. The roles first stop counting
         # that member's answers, so that no resumed frame completes a quorum with them.
         for doubted in effects.send_local:
             # Only the log and the decrees with a running timer count answers. A decree decides one named value.
-            for group in sorted({LOG, *self._timers.groups()} - {LINEAGE_GROUP}):
+            for group in sorted({LOG, *self._timers.groups()} - {ROLLBACK_GROUP}):
                 self._dispatch(group, self._node, doubted)
         # The lineage is alive only once no twin has answered its search.
         if self._lineage.is_alive:

@@ -4,12 +4,6 @@ facts           what a store keeps about itself: that it is admitted, its member
 peers           which stores and members an actor accepts messages from
 id_proof        from which frames an actor may take the cluster's id
 seats           whether the stores of a node belong together, and to the members
-lineage         holds back the frames of a store that may be an old copy
-own_store       whether the actor's own store is an old copy
-other_stores    how far the stores of other actors got, and the checks that ask them
-marks           names for the points in a store's history of synced writes
-witness         what one actor knows of one other store
-twins           the search for another process on a copy of the store
 admission       a store may vote once enough members have registered it
 state_transfer  how a new member, or each member after a removal, copies the votes of the others
 changes         which change of the members may be proposed, and which were decided

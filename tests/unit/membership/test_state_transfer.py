@@ -10,10 +10,10 @@ from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.effects import EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer
 from redpaxos.paxos.errors import ConflictingStoresError, InvariantViolation
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.admission import Admission, admission_of
-from redpaxos.paxos.joining.facts import ABSTAINS, ADMITTED
-from redpaxos.paxos.joining.state_transfer import NEXT_STATE, REPLICA, STATE_LOST, StateSource, StateTransfer
-from redpaxos.paxos.membership import first_members
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.admission import Admission, admission_of
+from redpaxos.paxos.membership.facts import ABSTAINS, ADMITTED
+from redpaxos.paxos.membership.state_transfer import NEXT_STATE, REPLICA, STATE_LOST, StateSource, StateTransfer
 from redpaxos.paxos.messages.local import Begin, Expired, StateTransferred
 from redpaxos.paxos.messages.membership import AskState, GroupState, Members, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
@@ -129,7 +129,7 @@ def test_a_large_state_comes_in_pages_and_nothing_is_left_out() -> None:
 
 
 def test_the_pauses_get_shorter_in_a_long_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.joining.state_transfer._PAGES_PER_SPEEDUP", 2)
+    monkeypatch.setattr("redpaxos.paxos.membership.state_transfer._PAGES_PER_SPEEDUP", 2)
     newcomer = transfer(empty_store("a4"))
     effects, pauses = newcomer.handle("a4", Begin()), []
     for slot in range(5):

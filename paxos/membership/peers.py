@@ -25,13 +25,13 @@ from typing import Protocol
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE, Send
 from redpaxos.paxos.errors import REPLACE_ADVICE, MalformedError, PaxosError
-from redpaxos.paxos.joining.admission import ACCEPTOR_STORE, should_remember_store
-from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.id_proof import IdProof
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
+from redpaxos.paxos.membership.admission import ACCEPTOR_STORE, should_remember_store
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.id_proof import IdProof
 from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.lineage import LineageMessage
 from redpaxos.paxos.messages.membership import Members, OtherCluster, StoreMismatch
+from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.messages.wire import CLIENT_MESSAGES, AskReport, Heartbeat
 from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
 from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
@@ -293,7 +293,7 @@ class Peers(RefusalNotes):
         brings_id = bool(envelope.cluster_id) and not self._cluster_id.known
         if brings_id and not self._id_proof.is_proven(envelope, is_remembered=known is not None):
             # Even without a proof these messages pass: they reach no role, and may tell this store that it must stop.
-            if all(isinstance(letter.message, LineageMessage | StoreMismatch) for letter in envelope.letters):
+            if all(isinstance(letter.message, RollbackMessage | StoreMismatch) for letter in envelope.letters):
                 return ()
             raise self._other_cluster(envelope, self._id_proof.ask())
         self.refused_members.pop(envelope.source, None)

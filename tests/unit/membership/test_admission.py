@@ -10,8 +10,14 @@ from redpaxos.paxos.assembly import assemble_acceptor
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.admission import LISTEN, REGISTER_STORE, Admission, GuardedRoleGroup, should_remember_store
-from redpaxos.paxos.joining.facts import ADMITTED, CORRECTED
+from redpaxos.paxos.membership.admission import (
+    LISTEN,
+    REGISTER_STORE,
+    Admission,
+    GuardedRoleGroup,
+    should_remember_store,
+)
+from redpaxos.paxos.membership.facts import ADMITTED, CORRECTED
 from redpaxos.paxos.messages.local import Admitted, Begin, Expired
 from redpaxos.paxos.messages.membership import RegisterStore, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.wire import (

@@ -15,12 +15,12 @@ import math
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, Effects, Send, StartTimer
-from redpaxos.paxos.messages.lineage import LookForTwin
+from redpaxos.paxos.messages.rollback_detection import LookForTwin
 
 LOOK = "look"
 
 
-class TwinSearch:
+class CloneSearch:
     """One actor's search, which takes about an election time-out."""
 
     def __init__(self, context: NodeContext, incarnation: int) -> None:

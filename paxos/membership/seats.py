@@ -10,9 +10,9 @@ Each function returns why the node must not start, or an empty string.
 from collections.abc import Mapping
 
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.joining.facts import StoreFacts
-from redpaxos.paxos.joining.peers import LOST_STORE_ADVICE
-from redpaxos.paxos.membership import Membership
+from redpaxos.paxos.members import Membership
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.peers import LOST_STORE_ADVICE
 from redpaxos.paxos.storage.reader import StoreReader
 
 

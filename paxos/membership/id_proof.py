@@ -21,8 +21,8 @@ from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, Send
 from redpaxos.paxos.groups import FOUNDING
-from redpaxos.paxos.joining.admission import ACCEPTOR_STORE, should_remember_store
-from redpaxos.paxos.joining.facts import StoreFacts
+from redpaxos.paxos.membership.admission import ACCEPTOR_STORE, should_remember_store
+from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.wire import AskReport, Decided
