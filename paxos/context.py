@@ -1,8 +1,4 @@
-"""What all roles of one node share.
-
-An *incarnation* is one run of a node, from the opening of its stores to its end. A *cycle* is one round of the actor:
-it handles the waiting messages, writes once, and then sends.
-"""
+"""What all roles of one node share."""
 
 from collections.abc import Callable
 

@@ -5,10 +5,8 @@ one. A node can also join as one more member, and a member can be removed. The m
 which names the new node and its store. A node that hears of the change restarts with the new members.
 docs/design.md#members shows why no chosen value is lost.
 
-A name that returns gets a new *seat*, and shares nothing with its former seats: nodes remember its stores apart, and
-its rounds are higher.
-
-A *decree* is a named value that is decided once, apart from the log.
+A name that returns gets a new seat, and shares nothing with its former seats: nodes remember its stores apart, and its
+rounds are higher.
 """
 
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,4 @@
-"""Define the result of a proposal.
-
-A *decree* is a named value that is decided once, apart from the log.
-"""
+"""Define the result of a proposal."""
 
 from typing import Any
 

@@ -1,6 +1,7 @@
 """Carry bytes between nodes and clients: one small port, and its implementations.
 
 A transport knows nothing of Paxos. It may lose, duplicate, delay and reorder payloads. It never alters or invents one.
+"The port" is the protocol `Transport` in base.py, which states what each method promises.
 
     base           the port, its errors and its counters
     open           from URLs and clients of redis-py to a transport

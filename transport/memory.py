@@ -3,8 +3,6 @@
 There is no delivery thread. The first thread to publish while the hub is idle delivers payloads until the queue is
 empty. Meanwhile other threads, and deliver functions themselves, only add to the queue. So no deliver call runs inside
 another or holds a lock.
-
-"The port" is the protocol `Transport` in transport/base.py, which states what each method promises.
 """
 
 import logging

@@ -1,7 +1,4 @@
-"""Let several users, each of which closes its own endpoint, share one transport.
-
-"The port" is the protocol `Transport` in transport/base.py, which states what each method promises.
-"""
+"""Let several users, each of which closes its own endpoint, share one transport."""
 
 import os
 import threading

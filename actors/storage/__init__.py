@@ -18,4 +18,6 @@ What they are made of
     snapshot_file   the snapshot of a replica
     files           files and directories that survive a power failure, and keep their names
     error_messages  storage errors, in one line
+
+A database's *filter* is an in-memory Bloom filter of its groups.
 """

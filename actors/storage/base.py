@@ -7,8 +7,6 @@ StorageError
  +- StoreDamagedError    the store does not contain what was written
 
 Every storage error stops the node. A failed write must not be retried, because a failed sync may have dropped the data.
-
-An *incarnation* is one start of a node, from the opening of its store to the closing.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -17,8 +17,6 @@ An old frame is never believed:
 
 The disk has to write each sector of 512 bytes completely or not at all. No two frames share a sector, so a torn write
 harms no other frame.
-
-An *incarnation* is one opening of the store. The *guard* (guard.py) is a file that counts the store's synced writes.
 """
 
 import os

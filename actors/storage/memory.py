@@ -2,10 +2,6 @@
 
 Nothing outlives the object. The simulator's disks (redpaxos/simulation/world/disks.py) keep the batches, and replay
 them into a new one.
-
-A *group* is the log, or one decree, which decides a single value. A *revision* numbers the commands of a log. A
-*truncation* drops the votes below a slot, and the learned slots there without commands. A *trim* removes old commands,
-and the *horizon* says how far it has got.
 """
 
 import copy

@@ -1,7 +1,5 @@
 """Open a store: create it if it never existed, check it before it is used, and count the opening.
 
-The *guard* is a file beside the database, which locks the store and counts its synced writes.
-
 Creation is atomic. The database is built under another name, synced and renamed. The guard gets its first record last.
 So a database that was never opened may lack the guard record, because its creation was interrupted. A guard record
 without a database means that the store was lost.

@@ -5,8 +5,6 @@ Parts are numbered from 0, and only the last one has a digest.
 Parts are appended to a draft. After the last one, a separate thread tests and syncs the draft, because that may take
 long. Then the draft replaces the snapshot in one step. So there is always a snapshot that survives a power failure, and
 the log below it may be truncated.
-
-An *incarnation* is one run of a node, from the opening of its stores to its end.
 """
 
 import contextlib

@@ -22,4 +22,6 @@ A decree: one slot, and no leader
 
 Beyond the paper
     old_copies            what a proposer does about a store that has forgotten its ballots or its promises
+
+A *tally* holds the votes and values that a learner has seen for one slot.
 """

@@ -7,7 +7,6 @@ docs/protocol.md.
 Other nodes may have truncated the missing slots, so that only a snapshot has their effect. The learner then stops
 there, and reports the gap. They may also have trimmed the log, which removes the ids of old commands. Then a page says
 which revision each command got, its *numbering*, because a node without those ids could not tell the repeated commands.
-A page's *horizon* says how far its sender's log is trimmed. A *tally* has one slot's votes and values (learner.py).
 """
 
 from typing import assert_never, get_args

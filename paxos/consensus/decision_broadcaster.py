@@ -10,9 +10,6 @@ the next heartbeat.
 
 Three kinds of decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos
 Made Simple", section 2.3; part 2 of docs/protocol.md.
-
-A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
-A *decree* is a named value that is decided once, in a single slot apart from the log.
 """
 
 from functools import partial

@@ -4,8 +4,7 @@ A decree has no leader. So its proposer campaigns whenever a client asks, and wa
 refused, until one of the duelling proposers wins. Lamport, "Paxos Made Simple", section 2.4; ladder 5 in
 docs/protocol.md.
 
-The *first ballot* is the lowest of all, so its owner may skip phase 1 (first_ballots.py). A *forgotten* decree has lost
-its value on purpose: its acceptors promise the ballot FORGOTTEN, and so refuse every proposer.
+The acceptors of a forgotten decree promise the ballot FORGOTTEN, and so refuse every proposer.
 """
 
 from typing import get_args

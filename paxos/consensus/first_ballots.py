@@ -17,9 +17,6 @@ promises counts only if no two of its votes contradict each other. A decree with
 One member owns the ballots of all names. With an owner for each name, each node has less to batch, which costs 1.7
 times the CPU. While the owner is down or cut off, each client waits half a second once, then asks the leader. Sooner,
 two nodes could hinder each other's decrees.
-
-A *decree* is a named value that is decided once, in a single slot apart from the log. An *old copy* is a store that has
-forgotten its latest writes, such as one restored from a backup.
 """
 
 from collections.abc import Collection

@@ -2,12 +2,6 @@
 
 It campaigns when the candidate tells it to (paxos/election/). It reads the promises of a long log page by page, keeps
 a window of slots in flight, and stamps each batch with the log's clock. Lamport, "Paxos Made Simple", section 3.
-
-The *log's clock* counts the milliseconds for which any node has led. A *term* is one node's time as leader. The
-*partners* are the quorum that gets a proposal while no other is in flight (partners.py).
-
-A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
-The *lane* is the leader's short path for one operation while nothing else is in flight (paxos/fast_path.py).
 """
 
 from typing import cast, get_args
@@ -214,8 +208,7 @@ class LogProposer(Proposer):
         phase.is_paused = is_paused
         return sending_local(NothingInFlight()) if is_paused and not phase.in_flight else NOTHING
 
-    # ---- for the leader's lane (paxos/fast_path.py), which proposes one operation without this role
-    # -----------------------
+    # ---- for the leader's fast path (paxos/fast_path.py), which proposes one operation without this role ---------
 
     def would_propose_alone(self) -> bool:
         """Return whether flush() would propose a new action at once, with nothing else in flight and no new timer."""
@@ -224,17 +217,17 @@ class LogProposer(Proposer):
             return False
         if self.queue.actions or self.queue.piggybacked:
             return False
-        # Nothing is in flight if the next slot to propose is the next to learn. The lane starts no retry timer, so one
-        # has to run already.
+        # Nothing is in flight if the next slot to propose is the next to learn. The fast path starts no retry timer, so
+        # one has to run already.
         return phase.next_slot == self.next_slot and self._is_retrying
 
     def put_in_flight(self, value: bytes) -> Proposed:
-        """Take over the value that the lane has proposed in the next slot."""
+        """Take over the value that the fast path has proposed in the next slot."""
         return cast(Leading, self.phase).propose_next(value)
 
     def settle(self, slot: int, clock: int) -> None:
-        """Go on behind the next slot, which the lane has got chosen. `clock` is the log's clock after that slot."""
+        """Continue after the next slot, which the fast path got chosen. `clock` is the log's clock after that slot."""
         self.next_slot = slot + 1
-        self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a lane.
+        self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
         self._executed_clock = clock
         self.clock = max(self.clock, clock)

@@ -6,12 +6,7 @@ checks here cover what the proposer sees itself:
 
 - A ballot of this node that its store does not remember shows that this store is the old copy. The node stops.
 - Votes for two values at another node's ballot show that the other node was one. Only promises that agree count.
-- An acceptor that may be an old copy is *doubted*, and is asked again.
-
-A *first ballot* is the lowest of a decree, in round 0, and needs no phase 1 (first_ballots.py).
-
-A *decree* is a named value that is decided once, in a single slot apart from the log. An *old copy* is a store that has
-forgotten its latest writes, such as one restored from a backup.
+- An acceptor that may be an old copy is doubted, and is asked again.
 """
 
 from collections.abc import Iterable, Sequence

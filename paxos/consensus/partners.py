@@ -5,8 +5,6 @@ To Paxos this is a lost message.
 
 Now and then a proposal goes to all acceptors, and the first quorum that votes for it becomes the partners. If a partner
 is silent, the proposal goes to all after a moment, and so do the next 32.
-
-An *old copy* is a store that has forgotten its latest writes, such as one restored from a backup.
 """
 
 from itertools import repeat

@@ -1,7 +1,4 @@
-"""The actions that a proposer has yet to propose, in order of arrival.
-
-A *decree* is a named value that is decided once, in a single slot apart from the log.
-"""
+"""The actions that a proposer has yet to propose, in order of arrival."""
 
 from collections import deque
 from collections.abc import Collection, Iterable

@@ -1,8 +1,6 @@
 """The phases of a proposer (proposer.py): idle, phase 1 and phase 2. Each has the state that exists only then.
 
-A value is *in flight* from its proposal until it is learned. The *window* limits how much is in flight.
-
-A *decree* is a named value that is decided once, in a single slot apart from the log.
+The *window* limits how much is in flight.
 """
 
 from collections.abc import Iterable

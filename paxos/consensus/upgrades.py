@@ -1,8 +1,4 @@
-"""What the cluster's release and id mean for a leader.
-
-A cluster *turns* when all its nodes begin to run as a later release; paxos/replica/upgrade.py decides when. A leader's
-*partners* are the quorum that gets a proposal while no other is in flight (partners.py).
-"""
+"""What the cluster's release and id mean for a leader."""
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES

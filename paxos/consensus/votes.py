@@ -1,9 +1,6 @@
 """An acceptor's votes. Those of slots that are known to be chosen are rarely needed, so they are only in the store.
 
-A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
-So a vote can be read from the store only from the next cycle on.
-
-A *decree* is a named value that is decided once, apart from the log. A client may have it forgotten for good.
+An actor writes at the end of a cycle, so a vote can be read from the store only from the next cycle on.
 """
 
 from redpaxos.paxos.ballot import END_SLOT

@@ -7,4 +7,6 @@ responder            answers pre-votes for an acceptor
 leader_timeout       whether a leader is alive, and which one, on a node without a candidate
 leadership_transfer  the leader's side of a transfer
 transferee           the other side: the node that is to lead next
+
+A leader *checks* every few heartbeats whether a quorum has echoed.
 """

@@ -12,9 +12,7 @@ exception: a node may forget which ballots it led with. The acceptors that it as
 "Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the Presence of Partial Synchrony" (1988);
 ladder 3 in docs/protocol.md.
 
-An *incarnation* is one run of a node, from the opening of its stores to its end. A `Probe` is the message of a
-pre-vote. A *transferee* is the node that is to lead next. A leader *checks* every few heartbeats whether a quorum has
-echoed.
+A `Probe` is the message of a pre-vote.
 """
 
 from typing import assert_never, get_args

@@ -1,6 +1,6 @@
 """Decide which of a leader's heartbeats want an echo.
 
-A leader *checks* every few heartbeats whether a quorum has echoed, so one echo between two checks is enough. The first
+A leader checks every few heartbeats whether a quorum has echoed, so one echo between two checks is enough. The first
 heartbeat after a check wants one. If every member has answered it before the second, the leader wants no more until the
 next check. In any other case all heartbeats want one, so lost echoes and slow networks depose no leader.
 

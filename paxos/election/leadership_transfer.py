@@ -1,6 +1,6 @@
 """Leadership transfer, the leader's side: makes another node lead.
 
-A client asks for it, or the leader begins it before it stops. The *transferee* is the node that is to lead next.
+A client asks for it, or the leader begins it before it stops.
 1. The leader asks whether the transferee is ready: it has learned what is chosen, and a quorum answers it. The leader
    still proposes.
 2. The leader pauses proposing until all that is in flight is chosen. Then it tells the transferee to campaign.

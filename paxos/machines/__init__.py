@@ -15,4 +15,8 @@ noting      notes which fields and keys a method uses, and which objects it chan
 exact       encodes values so that they come back the same
 loading     saves users' machines for a backup, and loads them into a new cluster
 kv/         the key-value store
+
+The state of a replicated class has a *table* for each field: its value as encoded keys and values, in order. An *edit*
+changes one table, and a *version* names one state. An *alias* is a reference to a mutable part of the state from
+outside it, such as a cache.
 """

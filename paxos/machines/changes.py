@@ -1,8 +1,7 @@
 """The state of a replicated class as bytes, and the changes to it that the log carries.
 
-Each field is a *table*: encoded keys and values, in order. A replica edits tables without knowing what they mean.
-
-A *version* names one state. A change holds the version on which its call ran, and does nothing on any other.
+A replica edits tables without knowing what they mean. A change holds the version on which its call ran, and does
+nothing on any other.
 """
 
 import zlib

@@ -7,8 +7,8 @@ Of a dict, only the entries that the method has used are compared. Any other fie
 it, and then whole, because functions such as `heappop` reach into a list unnoticed. Only a value that no longer matches
 its fingerprint is encoded.
 
-An *alias* is a reference to a mutable part of the state from outside of it, such as a cache. A method may change the
-part through it, so an entry or a field is compared after every call while it has an alias.
+A method may change a part of the state through an alias, so an entry or a field is compared after every call while it
+has one.
 
 *Unknown* attributes are those that another version of the class has stored in a record, such as a dataclass, and that
 this version does not declare. The codecs keep them in `_unknown` by the record's id, and store them with the record

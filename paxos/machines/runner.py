@@ -2,9 +2,6 @@
 
 The runner shares nothing with the replica. It gets a *job* with the replica's state and the waiting reads and calls,
 and returns bytes. So a node can run it on another thread, where a slow method delays only its own class.
-
-The state has a *table* for each field: its value as encoded keys and values. An *edit* changes one table, and a
-*version* names one state (changes.py). An *alias* is a reference to a part of the state from outside of it (live.py).
 """
 
 from collections.abc import Callable

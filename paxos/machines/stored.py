@@ -2,7 +2,7 @@
 
 It runs no code of the class. The leader's runner does that (paxos/machines/runner.py).
 
-Before the *turn*, from which the cluster runs as release 5, the log carries calls, and every replica runs them
+Before the cluster turns to release 5, the log carries calls, and every replica runs them
 (paxos/machines/replicated.py). What they have made is the *old state*. The leader ends it by the *conversion*: a change
 that carries all fields. An old state that cannot be stored stays, and its calls go on as before.
 

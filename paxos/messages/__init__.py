@@ -6,7 +6,7 @@ log         pages of the log
 decrees     lists of decrees, and forgetting them
 backups     pages of a backup
 membership  stores and members
-rollback_detection  old copies and twins of stores
+rollback_detection  old copies and clones of stores
 reads       queries of state machines
 replicas    snapshots and state digests
 local       messages between the roles of one actor; never sent

@@ -7,8 +7,6 @@
   is higher by 2 or by 4, and its fields follow each other without MessagePack.
 
 Everything is typed and bounded. A frame that does not decode is refused as a whole.
-
-An *incarnation* is one run of a sender. A *release* numbers the formats that it speaks (storage/releases.py).
 """
 
 import hashlib

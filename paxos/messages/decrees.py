@@ -1,7 +1,4 @@
-"""Messages that list decrees and forget them. Clients send them only to a cluster that runs as release 2 or later.
-
-A *decree* is a named value that is decided once, apart from the log.
-"""
+"""Messages that list decrees and forget them. Clients send them only to a cluster that runs as release 2 or later."""
 
 from typing import Annotated
 

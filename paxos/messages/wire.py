@@ -6,12 +6,7 @@ Messages between the roles of one actor are in paxos/messages/local.py.
 `gc=False` is safe here and on every other frozen struct that holds only plain values: these never form reference
 cycles.
 
-An *incarnation* is one run of a node, from the opening of its stores to its end. A client names the one that it asks,
-so that a restarted node does not carry out a request again.
-
-A *decree* is a named value that is decided once, apart from the log. Its *first ballot* needs no phase 1. An *old copy*
-is a store that has forgotten its latest writes, such as one restored from a backup. A cluster *turns* to a later
-release when it begins to run as that release.
+A client names the incarnation of the node that it asks, so that a restarted node does not carry out a request again.
 """
 
 from enum import IntEnum

@@ -1,8 +1,4 @@
-"""Makes the answers to queries and watches, and limits how many bytes of them one cycle of the actor sends.
-
-A *cycle* is one round of the actor: it handles the waiting messages, writes once, and then sends. A *frame* is what it
-publishes at a time.
-"""
+"""Makes the answers to queries and watches, and limits how many bytes of them one cycle of the actor sends."""
 
 from collections.abc import Callable
 

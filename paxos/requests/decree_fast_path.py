@@ -5,10 +5,8 @@ seven roles. This class returns the same effects as they would. If any other mes
 replays to them what has happened. It ignores their effects, which were carried out before.
 tests/properties/test_decree_fast_path.py compares both paths.
 
-A *decree* is a named value that is decided once. It has only slot 0, and its entry has revision 1. Its *first ballot*
-needs no phase 1. The *budget* limits the bytes of all requests that wait for decrees on this node.
-
-A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
+A decree has only slot 0, and its entry has revision 1. The *budget* limits the bytes of all requests that wait for
+decrees on this node.
 """
 
 from typing import Protocol

@@ -5,8 +5,8 @@ slot 0 is used. It has no leader: any node may propose.
 
 Acceptors list the decrees: any quorum of them has a vote for every decided decree, which no single learner need know.
 
-The decision is the group's only entry, with revision 1. A *forgotten* decree has lost that entry on purpose, and is
-never decided again. The *patience* is the time after which waiting requests fail.
+The decision is the group's only entry, with revision 1. A forgotten decree has lost that entry on purpose, and is never
+decided again. The *patience* is the time after which waiting requests fail.
 
 Every node hears a request on the JSON channel. The leader of the log is *eager*, and proposes at once. The other nodes
 *defer* the proposal for a while, so that they do not compete. A *query* only asks for the decision.

@@ -4,7 +4,7 @@ A key's time starts at the first tick that a leader proposed after it had execut
 later one, adds to the log's clock only time that has elapsed since the write was sent. So no key ends early, even if a
 deposed leader's write is chosen late.
 
-The *log's clock* counts the milliseconds for which any node has led. Replicas see it move only with a slot.
+Replicas see the log's clock move only with a slot.
 """
 
 from typing import get_args

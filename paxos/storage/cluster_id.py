@@ -4,10 +4,7 @@ A leader draws the id, and a quorum decides it like a decree (paxos/replica/upgr
 and every frame carries it. paxos/membership/peers.py and redpaxos/rpc/connection.py refuse the frames of other
 clusters.
 
-A cluster is *founded* once it has decided its id. A *rival* is a founded cluster of this name, but maybe another one.
-
-To *draw* an id is to make a random one. An *incarnation* is the number of one opening of a store. A *decree* is a named
-value that is decided once, apart from the log.
+To *draw* an id is to make a random one.
 """
 
 import re

@@ -10,8 +10,6 @@ The numbers of all formats follow from the release, so a node can name the relea
     4         13             17, 18                           8
     5         14             19, 20                           9
     6         15             21, 22                           10
-
-To *turn* is to begin to run as a later release.
 """
 
 from collections.abc import Iterable

@@ -2,9 +2,8 @@
 
 The commands, `/ready`, the metrics and the page all show this verdict.
 
-A new acceptor is *admitted*, and may vote, once enough other members have recorded its store: its *acquaintances*. At
-the cluster's *first start* all acceptors wait for that, and then *found* the cluster. The first members have the
-membership number 0, and each change raises it. A cluster *turns* to a later release once all its nodes *offer* it.
+A new acceptor's *acquaintances* are the members that have recorded its store. At bootstrap all acceptors wait for
+admission, and then found the cluster. The first members have the membership number 0, and each change raises it.
 """
 
 from collections import Counter

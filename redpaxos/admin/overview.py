@@ -2,8 +2,7 @@
 
 Every cell of a table is text, which the page and `status` show as it is.
 
-A *claim* is one client's place in the line for a lock. The first claim holds the lock, and its *token* is the fencing
-token. The *page* is the web page that a node serves with `--http`.
+The *page* is the web page that a node serves with `--http`.
 """
 
 import time

@@ -2,8 +2,6 @@
 
 A run that a scheduler has reserved must not come back, because it would start twice. A run that waits for a scheduler
 must not be dropped, although each host adds the same jobs again whenever it starts.
-
-A scheduler *reserves* a run before it starts the run, and no other scheduler can then have that run.
 """
 
 from copy import copy

@@ -1,7 +1,7 @@
 """Find out which jobs a scheduler can start, and handle a fork and the end of its process.
 
 APScheduler tells a job store none of this, so this module alone reads the private parts of schedulers and executors. A
-run that a scheduler has *reserved* is gone from the store, and no other scheduler will start it. So a scheduler must
+run that a scheduler has reserved is gone from the store, and no other scheduler will start it. So a scheduler must
 reserve only runs that it can start, and must give back the others before its process ends.
 
 Each private part that this module uses has to be named in versions.py, which checks that it exists.

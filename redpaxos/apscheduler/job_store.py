@@ -1,6 +1,6 @@
 """The job store that APScheduler calls. It hands each run of a job to one of several schedulers.
 
-A scheduler *reserves* a due run before it starts the run (reservations.py), and only one reservation succeeds. Every
+A scheduler reserves a due run before it starts the run (reservations.py), and only one reservation succeeds. Every
 other write fails if the job has changed since it was read, and the store then reads the job again.
 """
 

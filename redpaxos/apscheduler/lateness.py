@@ -5,8 +5,7 @@ than that until a scheduler reaches them. So a scheduler notes since when it has
 and adds the time that a run has waited since then to the run's grace time. The time in which no scheduler looked still
 makes a run late, as it does with any store.
 
-A *reserved* job has the due runs that this scheduler alone may start. Its `set_at` is when a program set the first of
-them.
+A reserved job's `set_at` is when a program set the first of its due runs.
 """
 
 import time

@@ -1,8 +1,7 @@
 """Reserve the due runs for one scheduler, and give back the runs that the scheduler could not start.
 
-A scheduler *reserves* the due runs of a job by moving the job on to its next run, in a transaction that fails if the
-job has changed. So only one scheduler gets each run. Before that, the scheduler *picks* the job (backlog.py), which
-only tells other schedulers to try other jobs.
+A scheduler reserves the due runs of a job by moving the job on to its next run, in a transaction that fails if the
+job has changed. So only one scheduler gets each run.
 
 A *look* is one call of get_due_jobs(). A look reserves one batch of jobs, and only for executors that have a free
 worker. That limits how many runs are lost if the host dies.

@@ -1,8 +1,6 @@
 """Keep APScheduler's jobs in the key-value store.
 
-Each change is one transaction, which fails if one of its jobs has changed since it was read. A scheduler *picks* due
-jobs, which only tells other schedulers to try other jobs. It then *reserves* their runs by moving the jobs on to their
-next runs, and only one scheduler can succeed in that.
+Each change is one transaction, which fails if one of its jobs has changed since it was read.
 
 apscheduler/NAME/job/ID               the job
 apscheduler/NAME/due/TIME/ID          empty: these keys sort the jobs by their next run
@@ -12,8 +10,7 @@ apscheduler/NAME/receipt/HOST         the last reservation of a scheduler, for a
 
 Release 3 uses the first three keys in the same way and skips the others, so its schedulers can share the jobs.
 
-A *release* is a version of redpaxos. An *offer* is a list of due jobs, from which the cluster picks some for a
-scheduler.
+An *offer* is a list of due jobs, from which the cluster picks some for a scheduler.
 """
 
 import pickle

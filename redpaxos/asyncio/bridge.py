@@ -4,8 +4,7 @@ The call runs in a greenlet, which has a stack of its own. Where the call would 
 reply (redpaxos/rpc/futures.py), it switches back to the task. The task awaits the reply, so the event loop goes on, and
 then switches to the call again.
 
-A *reply* is the future of redpaxos: a result or an error that comes later. To *settle* a future is to give it that
-outcome.
+To *settle* a future is to give it its result or error.
 """
 
 import asyncio

@@ -1,7 +1,6 @@
 """Let one of many processes run a coroutine, and another one when that process fails.
 
-This wraps the leader for threads, whose campaign runs in a greenlet (bridge.py). To *campaign* is to wait for the lock
-that makes a process the leader.
+This wraps the leader for threads, whose campaign runs in a greenlet (bridge.py).
 """
 
 import asyncio

@@ -1,9 +1,7 @@
 """Let tasks use a lock, or anything else that is built on one.
 
-A lock knows its caller by the task and by its *flows* (locks/callers.py): the task's `contextvars` context, and the
-contexts from which that was copied.
-
-A *block* is one `async with` statement, with what that statement has acquired.
+A lock knows its caller by the task and by its flows (locks/callers.py), including those of the contexts from which the
+task's was copied.
 """
 
 import asyncio

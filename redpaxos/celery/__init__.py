@@ -9,6 +9,10 @@ notes               keeps beat's notes in the cluster, such as when the tasks of
 row_notes           remembers when the rows of the tables were sent
 tables              reads and updates the tables; the only module that imports Django
 timetables          compares and evaluates timetables
+
+*Beat* is Celery's scheduler process, and a *tick* is one iteration of its loop. An *entry* is one task of the schedule,
+and its *timetable* (`schedule`) says when it runs, such as a crontab or an interval. A scheduler's *note* is a key in
+the cluster that says when a task was last sent. A *one-off* row is sent once, and then disabled.
 """
 
 from redpaxos.celery.database_scheduler import DatabaseScheduler

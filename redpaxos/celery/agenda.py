@@ -2,9 +2,6 @@
 
 Celery's own `tick()` does not: in version 5.5 it ends beat if a timetable raises an error, and waits for ever behind an
 expired task.
-
-*Beat* is the scheduler process of Celery, and a *tick* is one turn of its loop. An *entry* is one task of the schedule,
-and its *timetable* is the rule for when it runs, such as a crontab.
 """
 
 import heapq

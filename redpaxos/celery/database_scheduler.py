@@ -6,9 +6,7 @@ Beat sends as with `Scheduler`: it notes the run in the cluster while it holds t
 broker. The row gets its `last_run_at` after that. Before each task, beat checks whether the tables were edited, unless
 it has just read them.
 
-A *note* is a key in the cluster that says when a row was last sent. A *one-off* row is sent once, and is then *spent*.
-
-A *tick* is one turn of beat's loop. The *agenda* (agenda.py) says when beat next asks each task whether it is due.
+A one-off row is *spent* once it has been sent.
 """
 
 import time

@@ -1,7 +1,4 @@
-"""Keep the error of one task from stopping the others, and log it once.
-
-*Beat* is the scheduler process of Celery, and a *tick* is one turn of its loop.
-"""
+"""Keep the error of one task from stopping the others, and log it once."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

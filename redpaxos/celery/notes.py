@@ -1,9 +1,9 @@
 """Keep beat's notes in the key-value store, so that beat goes on from there on the next host.
 
-Beat writes the notes only while it holds its lock. A *timetable* is the rule for when a task runs, such as a crontab.
-
     beat/LOCK/TASK       when the task was last sent; for a task that was never sent, since when its time counts
     beat/LOCK/##DIGEST   the timetables that the task has had lately
+
+Beat writes the notes only while it holds its lock.
 
 A daily task that moves to 16:00 is not due for yesterday's 16:00, nor is a task that comes back after weeks. But in a
 rolling deployment, hosts with the old and the new schedule alternate. So a timetable is only new if no host has had it

@@ -1,7 +1,6 @@
 """Carry out a Celery task once, however often the broker delivers it.
 
-A *delivery* is one time that the broker hands a message to a worker. A *job* (once/job.py) is the work under one key,
-and its *note* is what the cluster stores of it.
+A *delivery* is one time that the broker hands a message to a worker. Jobs and their notes are those of redpaxos/once/.
 """
 
 import inspect

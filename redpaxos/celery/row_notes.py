@@ -4,11 +4,6 @@
     beat/LOCK/#tables   how far the tables had got when a beat last read them, as JSON
 
 The notes decide, not the tables: no database can refuse the write of a host that has lost the lock.
-
-A *timetable* is the rule for when a task runs, such as a crontab or an interval.
-
-*Beat* is the scheduler process of Celery, and an *entry* is its object for one task. A *note* is a key in the cluster.
-A *release* is a version of redpaxos.
 """
 
 from datetime import datetime, timedelta, tzinfo

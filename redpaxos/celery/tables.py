@@ -2,8 +2,6 @@
 
 Every update is one statement that sets only beat's own columns. So a host that was frozen cannot undo an edit, or bring
 a row back.
-
-*Beat* is the scheduler process of Celery. A *one-off* row is sent once, and then disabled.
 """
 
 from collections.abc import Iterator

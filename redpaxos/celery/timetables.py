@@ -1,7 +1,4 @@
-"""Compare and evaluate the timetables of Celery's entries alike on all hosts.
-
-A *timetable* is the rule for when a task runs, such as a crontab or an interval: the `schedule` of an entry.
-"""
+"""Compare and evaluate the timetables of Celery's entries alike on all hosts."""
 
 import re
 from contextlib import suppress

@@ -2,8 +2,8 @@
 
 As text, operations of the key-value store look like arguments of `redpaxos kv`; as JSON, like operations of `kv txn`.
 
-A client's operations belong to its *session*. The log does not name a session's number where it is opened: the nth
-session that is opened has the number n. The *machine* of an operation is the state machine that executes it.
+The log does not name a session's number where it is opened: the nth session that is opened has the number n. The
+*machine* of an operation is the state machine that executes it.
 """
 
 import base64

@@ -1,7 +1,4 @@
-"""Print the events of `redpaxos trace` as they come, and say on standard error what the trace misses.
-
-A *ladder* is a diagram with a column for each node, and an arrow for each message.
-"""
+"""Print the events of `redpaxos trace` as they come, and say on standard error what the trace misses."""
 
 import select
 import sys

@@ -1,7 +1,4 @@
-"""A client's requests that let data go: trim the log, and list and forget decrees.
-
-A *decree* is a name that gets one value, once. A forgotten decree has lost its value, and is never decided again.
-"""
+"""A client's requests that let data go: trim the log, and list and forget decrees."""
 
 import secrets
 from collections.abc import Callable, Iterator, Sequence

@@ -12,6 +12,10 @@ event      the event that tells a holder of a loss
 losses     chooses the event that `lost` returns, also before a lock is acquired
 callers    tells callers apart, and knows which `with` ends
 lookalike  lets an object that stands for a method pass for a function
+
+A *line* says where a kind of claim queues up, and by which rule. A *flow* identifies a caller by its `contextvars`
+context; a caller also knows the flows that it comes from. A *block* is one `with` or `async with` statement, with what
+it has acquired.
 """
 
 from redpaxos.locks.claims import LOCKS, Claim, guard_of, locks_of

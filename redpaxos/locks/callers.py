@@ -1,7 +1,7 @@
 """Tell the callers of one object apart, and know which `with` ends.
 
 The current thread identifies no caller, because tasks share a thread, and pools and generators move work between
-threads. So a caller is known by its *flow*, which stands for its `contextvars` context.
+threads. So a caller is known by its flow, which stands for its `contextvars` context.
 
 A caller also knows the flows that its context was copied from. There may be any number of those: asgiref's
 `sync_to_async` copies the context for each call and carries the copy's values back, and each task may start the next

@@ -1,9 +1,9 @@
 """Read the queue of claims to a lock, and decide which claim is first. holding.py makes and removes the claims.
 
-A *claim* is an ephemeral key: a prefix such as `lock/NAME/#`, and the revision at which the key was written. That
-revision is the claim's fencing token. A claim *is first*, and may hold, when no earlier claim is in its way. A rule
-says what is in the way, so that locks, semaphores and read-write locks share this code. A claim that waits watches only
-its obstacle, so an unlock wakes few callers. Hunt and others, "ZooKeeper" (2010), section 2.4.
+A claim is an ephemeral key: a prefix such as `lock/NAME/#`, and the revision at which the key was written. That
+revision is the claim's fencing token. A rule says which earlier claims are in a claim's way, so that locks, semaphores
+and read-write locks share this code. A claim that waits watches only its obstacle, so an unlock wakes few callers. Hunt
+and others, "ZooKeeper" (2010), section 2.4.
 """
 
 import os

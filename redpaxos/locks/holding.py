@@ -1,17 +1,16 @@
 """Hold a claim: each acquisition is one object with one token. Locks, permits, places, queue items and leaders use it.
 
-A *claim* is the key that holds or waits for such a thing. It *is first* when no earlier claim is in its way. The
-client's thread makes the claim, hands it over to the caller once it is first, watches it, and removes it. A caller only
-posts to that thread. So an exception may interrupt the caller at any line, the caller may give up from anywhere, and
-every time limit holds whether or not the caller runs.
+The client's thread makes the claim, hands it over to the caller once it is first, watches it, and removes it. A caller
+only posts to that thread. So an exception may interrupt the caller at any line, the caller may give up from anywhere,
+and every time limit holds whether or not the caller runs.
 
 The cluster ends a session no earlier than `ttl` after it has last heard of the session, and the client knows that time
 from the session's answers. So a holder needs only its clock: it counts the claim as lost when two thirds of the `ttl`
 have passed, and has a third left to stop its work.
 
-A *line* (claims.py) says where a kind of claim queues up, and by which rule. Its *opening* is a transaction to carry
-out once the claim is first, and its *search* lets the store choose a free key to claim. A *try* is one claim that
-acquire() makes. The *handover* is the reply that brings the try's claim to the caller.
+A line's *opening* is a transaction to carry out once the claim is first, and its *search* lets the store choose a free
+key to claim. A *try* is one claim that acquire() makes. The *handover* is the reply that brings the try's claim to the
+caller.
 """
 
 import logging

@@ -4,8 +4,7 @@ The leader is the holder of the lock with the same name, and a candidate *campai
 leader releases the lock only when its function has ended. So two functions overlap only if one does not stop in time
 after a loss.
 
-A *holding* (holding.py) is one acquisition of the lock, from the wait to the release. It is also the event of its loss,
-and so serves as a term's `stop`.
+The lock's holding is also the event of its loss, and so serves as a term's `stop`.
 """
 
 import inspect

@@ -3,12 +3,9 @@
 A paused holder may believe that it still has the lock, which no lock can prevent. So the system that the holder writes
 to should compare tokens, as `guard` does. Burrows, "The Chubby lock service" (2006), section 2.4.
 
-Many callers may share one Lock, so the object has to know which acquisition is whose:
-
-- A *holding* (holding.py) is one acquisition, with its own token. It has an *entry* for each acquire() of its holder;
-  only a reentrant lock has several.
-- A *flow* (callers.py) stands for a caller's `contextvars` context. A caller also knows the flows that it comes from.
-- A *block* (callers.py) is one `with` statement.
+Many callers may share one Lock, so the object has to know which acquisition is whose. It identifies callers by their
+flows and blocks (callers.py). Each holding has its own token. It has an *entry* for each acquire() of its holder; only
+a reentrant lock has several.
 
 An exception from a signal handler may come between any two lines. So each step that acquires is inside a `try` that
 undoes it, and each step that gives up may be repeated.

@@ -1,7 +1,7 @@
 """Choose the event that the property `lost` of a lock or a party returns.
 
-Each acquisition has a *holding* (holding.py), which is the event of its own loss. But a program may ask for `lost`
-before it acquires, to hand the event to another thread. It then gets an *early event*, which follows the next holding.
+Each acquisition has a holding (holding.py), which is the event of its own loss. But a program may ask for `lost` before
+it acquires, to hand the event to another thread. It then gets an *early event*, which follows the next holding.
 """
 
 from redpaxos.locks.event import Event

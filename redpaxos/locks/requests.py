@@ -1,10 +1,8 @@
 """Send the requests that make one claim, wait until the claim is first, and remove the claim.
 
-A *claim* is the key that holds or waits for a lock, a permit, a place or a queue item. It *is first* when no earlier
-claim is in its way (claims.py). All of this runs on the client's thread, and holding.py decides when.
+All of this runs on the client's thread, and holding.py decides when.
 
-A *line* says where claims queue up, and by which rule. Its `lookahead` is how many of the claims ahead are read at
-once; with 0 a claim never waits.
+A line's `lookahead` is how many of the claims ahead are read at once; with 0 a claim never waits.
 """
 
 import math

@@ -6,6 +6,8 @@ job        one call of a job: get the stored result, or do the work and store it
 note       what the cluster knows of a job, written under the job's lock
 results    which results can be stored, and their form in the note
 exact      the form of a result that plain JSON would change
+
+A *job* is the work under one key. Its *note* is the key in the cluster that says whether it is started or done.
 """
 
 from redpaxos.once.decorator import once

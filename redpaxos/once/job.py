@@ -7,8 +7,7 @@
 - With `keep=0` a result counts only for callers that came before it. A later caller replaces it by the note of its own
   start.
 
-The *note* (note.py) is the key in the cluster that says whether the job is started or done. `known` is the note as this
-caller has last read or written it.
+`known` is the note as this caller has last read or written it.
 """
 
 import inspect

@@ -7,8 +7,7 @@ beginning and its digest.
 Some calls had another KEY in release 3 (keys.py). Such a call takes the locks of both keys and writes its note under
 both, in one transaction. So a host of release 3 waits for it and finds its result, and the other way round.
 
-A *release* is a version of redpaxos. A *holding* (locks/holding.py) is one acquisition of a lock, and has a `token`
-only from then until it is given up.
+A holding has a `token` only from acquiring the lock until it is given up.
 """
 
 import re

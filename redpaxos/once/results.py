@@ -2,8 +2,6 @@
 
 A note has the result as plain JSON, which the return annotation turns into its types again. Where that would change the
 result, the note also has its exact form (exact.py). Release 3 reads only the plain one.
-
-The *note* (note.py) is what the cluster stores of a job. A *release* is a version of redpaxos.
 """
 
 import inspect

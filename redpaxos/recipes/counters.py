@@ -1,6 +1,6 @@
 """Count in the key-value store: a number that callers add to, and ids that are given only once.
 
-A *release* is a version of redpaxos. A client takes its cluster for release 1 until the first answer.
+A client takes its cluster for release 1 until the first answer.
 """
 
 import reprlib

@@ -1,6 +1,6 @@
 """Know which members of a party are alive.
 
-A member has a *place*: a claim that never has to wait, and that ends with the member's session. A *holding*
+A member has a *place*: a claim that never has to wait, and that ends with the member's session. A holding
 (locks/holding.py) keeps that claim, and has a `token` only from joining until it is given up.
 """
 

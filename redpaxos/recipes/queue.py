@@ -7,9 +7,6 @@ time to live instead of a session.
 
 The store finds and claims the first free item in one command. Before release 4 workers race for that item, with the
 same keys.
-
-A *holding* (locks/holding.py) keeps one claim, and a *line* tells it which claim to make. A *release* is a version of
-redpaxos.
 """
 
 import logging

@@ -3,8 +3,6 @@
 Readers and writers share one queue of claims. A writer waits for all claims ahead, and a reader for the writers ahead.
 So a reader that comes later does not pass a waiting writer, and neither kind starves. Hunt and others, "ZooKeeper"
 (2010), section 2.4.
-
-A *claim* is the key by which one caller holds the lock or waits for it.
 """
 
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 A semaphore is a queue of claims, as a lock is. Each claim has the number of permits that its caller believes in. A
 claim gets a permit when fewer claims are ahead of it than the smallest of these numbers. So no holder ever sees more
 holders than it allows.
-
-A *claim* is the key by which one caller holds a permit or waits for one.
 """
 
 import math

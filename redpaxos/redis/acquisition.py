@@ -3,9 +3,6 @@
 The token is the value of the lock's claim, so any process that knows the token can release the lock. A caller waits
 with a claim that ends with its session. Once that claim is first, a time limit takes the place of the session: the lock
 then outlives its process, as a key in Redis does.
-
-A *claim* is the key that holds or waits for the lock, and the first claim holds it. A *holding* (locks/holding.py)
-keeps a claim in this process. A *flow* (locks/callers.py) stands for the thread or task that calls.
 """
 
 import hashlib

@@ -1,7 +1,6 @@
 """Implement both replacements of redis-py's lock, in blocking calls. The lock for asyncio runs them in a greenlet.
 
-The `local` of a lock (local.py) knows which acquisition is the caller's. A *claim* is the key that holds the lock in
-the cluster, and a *holding* keeps that key in this process.
+The `local` of a lock (local.py) knows which acquisition is the caller's.
 """
 
 import logging

@@ -1,8 +1,7 @@
 """Give each caller of a lock object its own acquisition, in place of redis-py's `lock.local`, which has one token.
 
-An *acquisition* is one time of holding the lock, or of trying to. It is *open* until its caller releases the lock. A
-caller is a *flow*: a thread or task with its own context (locks/callers.py). A task that a caller starts works for that
-caller.
+An acquisition is *open* until its caller releases the lock. A caller is known by its flow (locks/callers.py). A task
+that a caller starts works for that caller.
 
 redis-py also lets one caller acquire the lock, and a *stranger*, which has never acquired it, go on with the same
 object. The stranger gets the latest acquisition, unless it may be working for an earlier one.

@@ -1,8 +1,4 @@
-"""Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`; see docs/migration.md.
-
-An *acquisition* is one time of holding the lock, and the lock's `local` knows which one is the caller's. A *block* is
-one `with` statement on the lock.
-"""
+"""Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`; see docs/migration.md."""
 
 from types import TracebackType
 from typing import Literal, Self

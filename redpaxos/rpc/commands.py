@@ -1,15 +1,12 @@
 """Have a value chosen, for the log or for a decree: find a proposer, and send it the command until there is an answer.
 
-- Each sending is an *attempt*. It has a number and is meant for one incarnation of one proposer, so the client never
+- Each sending is an attempt. It has a number and is meant for one incarnation of one proposer, so the client never
   takes an answer for that of another attempt.
-- An attempt is *open* until it has a definite answer. While one is open the command may yet be chosen, so the call does
+- An attempt is open until it has a definite answer. While one is open the command may yet be chosen, so the call does
   not end as not done.
-- A decree goes first to the *owner* of first ballots, the one proposer that may skip phase 1. Clients that want the
+- A decree goes first to the owner of first ballots, the one proposer that may skip phase 1. Clients that want the
   same name decided meet there, so their proposers do not compete.
 - A proposer may hear clients and no quorum. The leader has one, so a decree goes there if another proposer fails it.
-- A *group* is one instance of the protocol: the log, or one decree. A *decree* is a name that gets one value, once.
-
-An *incarnation* is one run of a node, from its start to its end.
 """
 
 import json

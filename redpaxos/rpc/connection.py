@@ -1,11 +1,6 @@
 """Send a client's messages, and pass each answer to the task that waits for it.
 
 A *topic* is what a question has in common with its answers, such as a number. A task listens to its question's topic.
-
-A *release* is a version of redpaxos. A cluster runs as one release, and each frame says as which its sender speaks.
-
-A *frame* is one published payload: an *envelope* that names its sender, with *letters* in it. A letter is a message
-with its *group*, which is the log or one decree. An *incarnation* is one run of a sender.
 """
 
 import math

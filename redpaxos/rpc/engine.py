@@ -1,7 +1,4 @@
-"""Put the parts of a client's engine together.
-
-The *engine* has all state of a client. A *pass* is one turn of its loop, which runs all tasks and timers that are due.
-"""
+"""Put the parts of a client's engine together. The engine has all state of the client."""
 
 from random import Random
 

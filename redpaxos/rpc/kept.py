@@ -1,7 +1,6 @@
 """Keep track of a client's locks, so that the end of the client or its process can give them up.
 
-A *claim* is the key in the cluster that holds or waits for a lock, a permit, a place or a queue item; see
-redpaxos/locks/. A *removal* is the task that deletes a claim after its caller has given it up.
+A *removal* is the task that deletes a claim after its caller has given it up.
 """
 
 from collections.abc import Callable

@@ -2,11 +2,6 @@
 
 A client may have thousands of calls under way. If the leader is slow, all those calls time out at once. So the calls
 search together: one call asks the proposers, and all calls that search at about that time share the answers.
-
-A *release* is a version of redpaxos. A cluster runs as an older release until its leader *turns* it to a newer one.
-
-An *incarnation* is one run of a node, from its start to its end. The *transferee* is the node that is to become the
-leader. A *decree* is a named value that is decided once, apart from the log.
 """
 
 import math

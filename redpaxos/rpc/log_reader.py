@@ -4,9 +4,7 @@ Any node gives the pages, and it may be behind. So a reader that has reached tha
 end*: where the log ends at a node that has just answered a linearizable read. The reader goes on until it is there. If
 no quorum confirms an end, the reader logs a warning and stops at the node's end, so that a lone survivor can be read.
 
-A *slot* is one place in the log as Paxos fills it, and may hold several actions. An *entry* is one value that a user
-has proposed, and *revisions* number the entries. `told_revision` is the highest revision that this client has seen. A
-*decree* is a named value that is decided once, apart from the log.
+`told_revision` is the highest revision that this client has seen.
 """
 
 import logging

@@ -3,7 +3,7 @@
 The loop's owner calls run_pass() whenever something has happened or is due, and passes the time. So the same code runs
 in real and in simulated time. A *task* is a coroutine that the loop runs, known by the reply that gets its result.
 
-A *pass* is one call of run_pass(). A reply calls its *wakers* when it gets its result.
+A reply calls its *wakers* when it gets its result.
 """
 
 import heapq

@@ -4,8 +4,6 @@ A caller only appends to the inbox and wakes that thread. So a caller takes no l
 nothing half changed. That makes post() safe in a signal handler, in the collector and in an exit handler, wherever
 these interrupt the program. The client's thread works in passes: it empties the inbox, runs the engine, and sleeps.
 A transport may take the place of that thread, and may hand the passes on to an event loop (transport/redis/on_loop.py).
-
-The *engine* (engine.py) has all state of the client. A *release* is a version of redpaxos.
 """
 
 import atexit

@@ -11,6 +11,10 @@ machine. Start reading with runs/simulation, world/node and checkers/invariants.
     runs/             one run, many runs, and the search for the smallest failing run
     linearizability/  checks the answers that clients got
     pytest_plugin     the fixtures `redpaxos_cluster`, `redpaxos_nodes` and `simulate`
+
+A run has two parts: the *chaos*, in which the *nemesis* injects faults, and then the *calm*, without faults. The *core*
+is the nodes that run in the calm, and must make progress there. A *delivery* is one message on one link. In a *duel*,
+several proposers compete. A *founder* bootstraps a cluster of its own under the same name.
 """
 
 from redpaxos.simulation.checkers.invariants import Violation

@@ -4,9 +4,6 @@ From release 4 on, a node hands its proposals to its own acceptor and gets the a
 decoder infers them from the node's next step: a promise when the node leads with the ballot, and a vote when it says
 that the value is chosen. Once that acceptor has promised a higher ballot, only the votes that it reports with the
 promise are inferred.
-
-A frame decodes to an *envelope* of *letters*, each a message with its *group*: the log, or one decree. A leader's
-*partners* are the acceptors to which it sends a lone proposal first.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,4 @@
-"""One step of the protocol, and its three forms: a line, a JSON object, and a row of a ladder.
-
-A *decree* is a named value that is decided once, apart from the log.
-"""
+"""One step of the protocol, and its three forms: a line, a JSON object, and a row of a ladder."""
 
 import time
 from collections.abc import Collection, Mapping, Sequence

@@ -1,6 +1,6 @@
 """Hear the frames of a cluster on a transport. The listener changes nothing in the cluster.
 
-An idle cluster sends *repeats* of earlier heartbeats and echoes. A listener that needs those asks for their originals.
+An idle cluster sends repeats of earlier heartbeats and echoes. A listener that needs those asks for their originals.
 Any other only subscribes, so no node knows of it. If an ACL forbids the question, heartbeats may show only after half a
 minute, and echoes after a minute and a half.
 

@@ -19,4 +19,7 @@ Finding a server
     address        the settings of a connection, also from a user's client
     finders        ask Sentinels for the primary, and a Redis Cluster for its nodes
     login          how redis-py connects and logs in, and why a server cannot be used
+
+A *dialer* is the thread that connects to one server, and a *link* is the two sockets that it opens. A *folded* channel
+names the sender in each payload instead of in its own name (transport/folding.py).
 """

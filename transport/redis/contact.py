@@ -4,9 +4,7 @@ A contact requests every subscription and the transport's private heartbeat chan
 opens. From then on heartbeats go through the server and back, and a missing echo ends the contact.
 
 The first request is a pattern. If the server has no such command for this user, the contact requests folded channels
-instead of patterns. A *folded* channel has no sender in its name, but in each payload (transport/folding.py).
-
-A *dialer* (dialer.py) is the thread that connects to the server, and a *link* is the two sockets that it opens.
+instead of patterns.
 """
 
 import logging

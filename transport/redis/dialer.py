@@ -1,7 +1,5 @@
 """Do everything for one server that may block, on a thread of its own: connect, reconnect, and notice a fail-over.
 
-A contact (contact.py) is one period in which the server is used, over one link of two connections (link.py).
-
 After a planned fail-over the address leads to another server, but the former primary may keep its connections. The
 heartbeats of such a connection still come back, but no new client receives what it publishes. So from time to time the
 dialer asks a Sentinel, or else listens for the heartbeats on a new connection. The first transport to notice the change

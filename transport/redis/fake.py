@@ -1,7 +1,4 @@
-"""Publish and subscribe over fakeredis, which has no sockets, and executes each command while it is sent.
-
-"The port" is the protocol `Transport` in transport/base.py, which states what each method promises.
-"""
+"""Publish and subscribe over fakeredis, which has no sockets, and executes each command while it is sent."""
 
 import threading
 import time

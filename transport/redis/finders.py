@@ -2,8 +2,7 @@
 
 A finder belongs to one dialer's thread, and may block.
 
-A *dialer* (dialer.py) is the thread that connects to one server. A *share* is the part of a Redis Cluster's nodes that
-one address may stand for.
+A *share* is the part of a Redis Cluster's nodes that one address may stand for.
 """
 
 from collections import deque

@@ -3,8 +3,6 @@
 A frozen server and a half-open connection look like silence. So a transport publishes a heartbeat to itself through the
 server. Its echo proves that both directions work. A frozen server is noticed within BEAT_SECONDS + SILENCE_SECONDS and
 two round trips. The echo also tells how far away the server is.
-
-A *contact* is one period in which a server is used, from connecting to the first error.
 """
 
 import math

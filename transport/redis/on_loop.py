@@ -1,7 +1,7 @@
 """Let an event loop of asyncio poll a transport, in place of the transport's own thread.
 
-A client that is the transport's *guest* then runs on the loop too, so a call and its answer wake no other thread. No
-code on that loop may wait for the client by blocking, or call it from a signal handler.
+A client that is the transport's guest then runs on the loop too, so a call and its answer wake no other thread. No code
+on that loop may wait for the client by blocking, or call it from a signal handler.
 """
 
 import asyncio

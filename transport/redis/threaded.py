@@ -1,9 +1,7 @@
 """Run a transport with a thread of its own, which polls it.
 
-A client may run on that thread too, as its *guest*, which saves waking a second thread for each payload. In one *pass*
+A client may run on that thread too, as its *guest*, which saves waking a second thread for each payload. In each pass
 the guest does all its work that is due, without blocking.
-
-"The port" is the protocol `Transport` in transport/base.py, which states what each method promises.
 """
 
 import threading

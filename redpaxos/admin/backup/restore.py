@@ -4,7 +4,7 @@ The key-value store records which backup is being restored and how many steps ar
 progress. So a restore keeps nothing outside the cluster, and goes on from any host that has the file.
 
 A *step* is one command that loads a portion of the keys. A *piece* is a part of a large value, or of the saved state of
-a user's machine. A *decree* is a single named value that is decided apart from the log.
+a user's machine.
 """
 
 import time

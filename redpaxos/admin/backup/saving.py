@@ -1,7 +1,4 @@
-"""Save what a cluster or its directories have, never over a file that has more, and say what the backup lacks.
-
-A *decree* is a named value that is decided once, apart from the log.
-"""
+"""Save what a cluster or its directories have, never over a file that has more, and say what the backup lacks."""
 
 import secrets
 from abc import ABC, abstractmethod

@@ -1,8 +1,4 @@
-"""Take a backup of a running cluster, or of one node without a quorum. A restore verifies itself in the same way.
-
-A *decree* is a single named value that is decided apart from the log. A user may have it *forgotten*: then its value is
-gone, and its name stays used.
-"""
+"""Take a backup of a running cluster, or of one node without a quorum. A restore verifies itself in the same way."""
 
 import heapq
 import secrets

@@ -3,8 +3,7 @@
 Each change is a decree of its own (paxos/members.py). The checks here keep the cluster able to go on, also after the
 loss of a disk. That no two values are chosen does not depend on them (paxos/membership/).
 
-A *decree* is one decision apart from the log. Each membership has a *number*: 0 for the first members, and one more
-with each decree. A member's acceptor is *admitted* once it may vote.
+Each membership has a *number*: 0 for the first members, and one more with each decree.
 """
 
 import secrets

@@ -3,8 +3,7 @@
 The demo prints each line only after the event has happened, and raises DemoError if anything contradicts what Paxos
 guarantees. Every wait is for a condition, with a deadline.
 
-The *stage* is the cluster that the demo runs on, and the *narrator* prints. A *decree* is a name whose value is decided
-once.
+The *stage* is the cluster that the demo runs on, and the *narrator* prints.
 """
 
 import json

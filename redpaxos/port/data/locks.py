@@ -1,8 +1,7 @@
 """LOCK, RENEW and UNLOCK: the fair lock that Python's cluster.lock() takes too.
 
-A *claim* is the key that holds or waits for a lock, and the first claim holds it (redpaxos/locks/claims.py). As with
-the drop-in lock, a claim's value is its owner, and the holder's claim has a time to live. So it outlasts its port, and
-the owner can go on at any other. A waiting claim has a short time, which its port renews.
+As with the drop-in lock, a claim's value is its owner, and the holder's claim has a time to live. So it outlasts its
+port, and the owner can go on at any other. A waiting claim has a short time, which its port renews.
 
 An owner that sends LOCK again takes its claim over, while its former command may still run at another port, or be
 executed late. So each command writes or removes a claim only at the revision that it has read, and LOCK never shortens

@@ -1,8 +1,6 @@
 """Use `from redpaxos.redis.asyncio.lock import Lock` in place of `from redis.asyncio.lock import Lock`.
 
 The mixin `OnCluster` does the work in blocking calls, which run in a greenlet here so that the event loop goes on.
-An *acquisition* is one time of holding the lock, and the lock's `local` knows which one is the caller's. A *block* is
-one `async with` statement on the lock.
 """
 
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,7 @@
 """Hold the operations of a session until they end, and say which ones may be sent.
 
 An operation *waits* until the client's window has room. Then it gets its number and is sent, and is *unanswered* until
-it ends. A *keep-alive* is an empty operation that renews the session. It needs no room, and passes those that wait.
+it ends. A keep-alive needs no room, and passes the operations that wait.
 
 The cluster keeps a limited size of results for a session. If the results are larger than the client has guessed, the
 cluster refuses further operations. These are *put off*: they wait again, and get new numbers.

@@ -1,6 +1,6 @@
 """Open a session at the leader, send its operations, and decide how each one has ended.
 
-Operations travel in Calls, and each Call has a number of its own: its *attempt*. An attempt is *open* until the client
+Operations travel in Calls, and each Call has a number of its own: its attempt. An attempt is open until the client
 knows that no node will execute it. An operation ends in one of three ways:
 
 - done: the leader has sent its result;
@@ -9,9 +9,8 @@ knows that no node will execute it. An operation ends in one of three ways:
 
 Operations that are under way together may be executed in any order.
 
-The *backlog* has the operations that have not ended. A *flush* sends the waiting ones that fit the client's window. A
-*pass* is one turn of the client's loop. A *keep-alive* is an empty operation that renews the session. A *nonce* is the
-number by which the client recognises the answer to its request for a session.
+A *flush* sends the waiting operations that fit the client's window. A *nonce* is the number by which the client
+recognises the answer to its request for a session.
 """
 
 from collections.abc import Hashable

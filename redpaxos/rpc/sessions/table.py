@@ -2,8 +2,7 @@
 
 A session has one time to live (`ttl`), so a client has one session for each `ttl` that its callers use.
 
-A session is *idle* while it has no operations, and the cluster keeps nothing for it. A *Call* is a message with
-operations, and its number is its *attempt*.
+A session is *idle* while it has no operations, and the cluster keeps nothing for it.
 """
 
 from operator import attrgetter

@@ -12,4 +12,7 @@ reference_replica  the sessions, ephemeral keys and state machines that every re
 recorded_request   one request of a client, and its result
 histories          makes histories for the linearizability checker
 machine_histories  compares the answers of state machines with the log
+
+The *facts* are what invariants.py has seen written to the disks. The *reference replica* is the checkers' own execution
+of the chosen log. A disk's *key* is its store's id, with a suffix for each copy.
 """

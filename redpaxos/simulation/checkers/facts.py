@@ -3,10 +3,7 @@
 They come from all writes to disks and from all messages. They share no code with the roles that they check, except the
 encoding of batches.
 
-A *group* is one sequence of slots: the log, or a decree.
-
-A slot's value is a *batch* of actions. A `Trim` among them drops the oldest entries of the log, and lets old ids
-*expire*.
+A `Trim` in a slot's batch drops the oldest entries of the log, and lets old ids expire.
 """
 
 from collections.abc import Callable

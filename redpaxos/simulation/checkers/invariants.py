@@ -32,11 +32,7 @@ A copy of a store is behind if another copy has promised, voted or proposed more
 nothing, and its own proposals are not judged. But if the copy meets a quorum in which no member is a witness of the
 other copy (lives.py), its votes count, and no violation after that is held against the nodes.
 
-A *group* is the log or one decree. A disk's *key* is its store's id, with a suffix for each copy. A node is *on an old
-log* if its log's store was replaced by an old copy that it could not detect.
-
-An *incarnation* is one start of a node. A *mark* names a store's latest write; a *witness* of a copy has recorded a
-mark that the copy lacks. The cluster *turns* to a release when its nodes begin to speak as that release.
+A node is *on an old log* if its log's store was replaced by an old copy that it could not detect.
 """
 
 import copy

@@ -4,9 +4,7 @@ A copy is behind if another copy of its store has promised, voted or proposed so
 member whose disk has recorded a write of that store which the copy has not made. Safety is promised unless a copy that
 is behind meets a quorum without a witness (docs/guarantees.md). What the nodes themselves conclude plays no part here.
 
-A store's *life* is its writes from one start on. A *mark* names the latest write of a life; a store keeps its own marks
-and those of other stores. A disk's *key* is its store's id, with a suffix for each copy. An *incarnation* is the number
-of a life.
+A store keeps its own marks and those of other stores.
 """
 
 from collections import Counter

@@ -1,10 +1,4 @@
-"""Compare every payload that is published in a simulated run with the facts.
-
-The *facts* are what invariants.py has seen written to the disks. A *group* is the log or one decree.
-
-A *frame* is a payload between nodes or clients. It decodes to an *envelope* of *letters*, each a message with its
-group. An *incarnation* is one start of a node.
-"""
+"""Compare every payload that is published in a simulated run with the facts."""
 
 from collections import defaultdict
 from typing import assert_never

@@ -1,7 +1,4 @@
-"""Check that all replicas of the log have the same state: the invariants "one state" and "ephemeral".
-
-The *reference replica* is the checkers' own execution of the chosen log. An *ephemeral* key ends with its session.
-"""
+"""Check that all replicas of the log have the same state: the invariants "one state" and "ephemeral"."""
 
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,

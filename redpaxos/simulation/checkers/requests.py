@@ -1,8 +1,6 @@
 """Check the requests of clients: the log executes only what clients sent, and nodes tell clients the truth.
 
 These are the invariants "validity", "fencing" and "outcomes" of invariants.py.
-
-A *group* is the log or one decree. Its *reference* replica is the checkers' own execution of what is chosen.
 """
 
 from collections.abc import Callable

@@ -10,8 +10,6 @@ requests and their results become the history that is checked at the end of the 
     call, ask, ask-stale, watch an operation on a state machine, or a query; `key` is the state machine
     door, door-decree, door-ask a message on the JSON channel, without waiting for the answer
     garbage                     a malformed payload
-
-A *pass* lets the engine do all that is due. A *group* is the log or one decree.
 """
 
 import math

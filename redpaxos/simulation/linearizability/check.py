@@ -8,9 +8,6 @@ for concurrent objects", 1990, section 3.1: locality).
     verdict = check(read_history(open("history.jsonl")), KeyValueModel())
 
 There are three verdicts. If a search takes too many steps, the verdict is Inconclusive.
-
-The *culprit* is the operation whose answer fits no order. An *unknown* operation got no answer, and may or may not have
-taken effect.
 """
 
 from collections.abc import Iterable, Mapping

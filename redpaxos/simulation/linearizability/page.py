@@ -3,8 +3,6 @@
 Each client has a track, and each operation is a bar. Time runs to the right with one step for each event, so only
 overlaps matter. The dots show when operations take effect in the longest order that the model allows. The red bar is
 the operation that fits nowhere.
-
-That operation is the *culprit*.
 """
 
 import re

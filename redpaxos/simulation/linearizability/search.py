@@ -14,8 +14,8 @@ Operations of unknown outcome have no response. These rules limit how often they
 An operation that only observes is placed as soon as its answer fits, because that never prevents a later operation.
 
 A *call* is an operation as a `Placeable`, and a *moment* is the index of a response. The model says what a call *needs*
-the object to show, such as the value that a read returned, and what the object *shows* after a call, such as the value
-that it wrote. An *unknown* operation is one of unknown outcome.
+the object to show, such as the value that a read returned, and what the object shows after a call, such as the value
+that it wrote.
 """
 
 import sys

@@ -8,8 +8,7 @@ Removing an operation can create a new contradiction, such as a read without its
 So if the rest is not linearizable, the whole is not. The method is delta debugging, with ever smaller pieces: Zeller
 and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002).
 
-An *unknown* operation has no answer, and may or may not have taken effect. The *culprit* is the operation at which a
-search was stuck, and a *region* is a part of a history.
+A *region* is a part of a history.
 """
 
 from bisect import bisect_left

@@ -2,12 +2,6 @@
 
 A copy is taken when its fault begins, and used after the fault's `seconds`. It waits until the cluster has turned to
 the release that knows old copies, and is dropped if the calm comes first.
-
-The *calm* is the last part of a run, in which no fault begins. The *nemesis* is the name under which the trace shows
-faults.
-
-A *clone* is a second process on a copy of a node's disks. A cluster *turns* to a release when its nodes begin to speak
-as that release. A *founder* starts a cluster of its own, under the same name.
 """
 
 from collections.abc import Callable

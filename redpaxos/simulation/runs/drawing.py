@@ -3,11 +3,10 @@
 A message that reached several receivers is one arrow, unless something else happened to them in between. Heartbeats and
 elections are only counted. So are repetitions in the calm, which is long if there is no progress.
 
-The *calm* is the last part of a run, without faults. In the trace, `who` is "a -> b" for a delivery, "a -x b" for a
-lost message, "nemesis" for a fault, or a name for an event of that node or client.
+In the trace, `who` is "a -> b" for a delivery, "a -x b" for a lost message, "nemesis" for a fault, or a name for an
+event of that node or client.
 
-A *ladder* has a column for each node or client, and an arrow for each message. *Chatter* is the messages that only find
-a node or a leader. A *group* is the log or one decree.
+*Chatter* is the messages that only find a node or a leader.
 """
 
 from collections.abc import Iterator

@@ -1,10 +1,6 @@
 """Cause the faults of a plan, end them, and repair the core at the end of the chaos.
 
 `world.fired` counts how often each kind of fault took effect. A fault has no effect on a node that is already down.
-
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
-calm, and have to make progress there. An acceptor is *admitted* once it may vote. *Nemesis* is Jepsen's word for the
-part of a test that causes faults.
 """
 
 import contextlib

@@ -9,9 +9,6 @@ A plain cluster has one node or three, all with all roles, admitted acceptors an
 little of each kind of trouble. It has one or two clients with one request each, or those of the failing plan. Most
 mistakes also show there, with another seed, and take far fewer messages.
 
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
-calm, and have to make progress there. A *delivery* is one message on one link: its sender, receiver, kind and number.
-
 A *pass* tries to remove one sort of thing, such as faults or nodes. The passes call `fails` for its effect: it keeps a
 plan that still fails as `best`.
 """

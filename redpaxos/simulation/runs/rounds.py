@@ -4,11 +4,6 @@ What a node sends in one round arrives in the next, at a random subset of the no
 all of it in one cycle. Nodes crash and restart between rounds. So losses are correlated, as with a bad link or node,
 and many nodes act at the same time on different information. Charron-Bost and Schiper, "The Heard-Of model: computing
 in distributed systems with benign faults" (2009).
-
-The *calm* is the last part of a run, in which nothing is lost and the cluster has to make progress.
-
-A *cycle* is one turn of an actor: it takes its messages, writes, and sends. A *duel* is a plan in which several
-proposers compete.
 """
 
 from collections.abc import Iterable

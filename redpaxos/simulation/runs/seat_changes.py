@@ -1,7 +1,4 @@
-"""Remove members, and let nodes take seats on empty disks, one change after the other, while other faults go on.
-
-A *seat* is a node's place among the members. The *calm* is the last part of a run, in which no other fault happens.
-"""
+"""Remove members, and let nodes take seats on empty disks, one change after the other, while other faults go on."""
 
 from collections.abc import Callable
 from functools import partial

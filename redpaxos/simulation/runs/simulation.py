@@ -9,7 +9,7 @@ bound of virtual time.
 
 The *prober* is the client whose requests, the *probes*, show that progress.
 
-The *nemesis* causes the faults. A *change of seats* removes a member, or lets one come back on empty disks.
+A *change of seats* removes a member, or lets one come back on empty disks.
 """
 
 from collections import Counter

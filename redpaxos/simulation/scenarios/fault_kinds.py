@@ -3,9 +3,6 @@
 The last partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (2023),
 section 2. In these, no node reaches all others, or the only node that does has an old log. Still at least one node has
 a quorum.
-
-A *guard* is the file beside a store that detects an old copy of it. The *calm* is the last part of a run, and the
-*core* the nodes that run in it.
 """
 
 from itertools import pairwise
@@ -51,8 +48,7 @@ COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 `amount` is how long a reverted node is down, or how long a clone runs.
 """
 
-# The short paths that frames take under a stable leader. Usually an actor takes frames in a cycle: a batch with one
-# write. Its lane carries out a lone frame at once. Partners are the acceptors that a leader asks first.
+# The fast paths that frames take under a stable leader.
 IN_LANE = "frame in a lane"
 OWN_VOTE = "own vote in the lane"
 VISIT = "visit"

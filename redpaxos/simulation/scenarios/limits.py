@@ -2,8 +2,6 @@
 
 The size of a page of votes, a learner's horizon or the number of groups in memory must not change any result. Runs with
 low limits use the code that a production cluster reaches after a million slots.
-
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any.
 """
 
 import contextlib

@@ -1,9 +1,6 @@
 """Describe a simulated run completely, before it begins.
 
 The same plan always gives the same run. A failing run is shrunk by removing parts of its plan.
-
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
-calm, and have to make progress there.
 """
 
 from msgspec import Struct
@@ -165,7 +162,7 @@ class Plan(Struct, frozen=True):
     # Whether the cluster has its id before the run begins, and has turned to this release. Its acceptors have to be
     # admitted.
     is_founded: bool = False
-    # Whether the transport offers a frame that comes alone to its actor's lane, a short path past the mailbox. A user's
+    # Whether the transport offers a frame that comes alone to its actor's fast path, bypassing the mailbox. A user's
     # transport does not.
     offers_frames: bool = True
     # The chance that an actor is busy when a frame comes, so that the frame has to wait in the mailbox.

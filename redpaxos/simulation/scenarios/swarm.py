@@ -3,9 +3,8 @@
 Each run first draws which kinds of fault it has, then how often they happen. Runs with fewer kinds of fault find
 mistakes that runs with all kinds hide. Groce and others, "Swarm Testing" (2012).
 
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
-calm, and have to make progress there. A *sequential caller* sends each operation after the answer to the last one.
-*Copies* are the faults that revert or clone a node from a copy of its disks.
+A *sequential caller* sends each operation after the answer to the last one. *Copies* are the faults that revert or
+clone a node from a copy of its disks.
 """
 
 from random import Random

@@ -5,10 +5,7 @@ different and have no order. Each proposal gets a random value of its own too, w
 latest or greatest value instead of the chosen one. Drawn plans have small numbers, which repeat. Requests with the same
 id and value count as one proposal and keep a common value.
 
-The *chaos* is the part of a run with faults. The verbs with `door` publish on the JSON channel, and `garbage` publishes
-a malformed payload.
-
-A *decree* is a named value that is decided once, apart from the log.
+The verbs with `door` publish on the JSON channel, and `garbage` publishes a malformed payload.
 """
 
 from random import Random

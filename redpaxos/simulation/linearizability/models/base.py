@@ -2,9 +2,6 @@
 
 Only `initial` and `step` are required. The other methods have defaults that are always right; overriding them makes
 searches shorter. Each one has a promise in its docstring. If an override breaks the promise, verdicts may be wrong.
-
-An *unknown* operation got no answer, and may or may not have taken effect. What an object *shows* is the part of its
-state that operations depend on, such as a key's value.
 """
 
 from abc import ABC, abstractmethod

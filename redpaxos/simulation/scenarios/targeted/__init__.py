@@ -7,7 +7,7 @@ members            members are replaced, added and removed, and come back under 
 ephemeral_keys     keys that end with their session, or with a time to live
 contention         clients that add to one number, and claim the same keys
 quotas             an operator sets quotas that the clients' keys meet
-sequential         one caller, whose operations take the lanes, and copies of members under it
+sequential         one caller, whose operations take the fast paths, and copies of members under it
 networks           several Redis servers, which fail one by one, and links that stay slow
 upgrades           nodes of two releases, and upgrades
 forgetting         truncated and trimmed logs, ids that expire, forgotten decrees

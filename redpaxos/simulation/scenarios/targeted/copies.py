@@ -1,7 +1,6 @@
 """Plans in which disks are reverted to copies, nodes are cloned, and all disks are emptied.
 
-The *core* is the nodes that have to make progress once the faults are over. The *turn* is the cluster's switch to the
-latest release; these faults wait for it, because early releases do not detect copies.
+These faults wait until the cluster turns to the latest release, because early releases do not detect copies.
 
 Any plan may get such faults, on nodes outside the core. They rarely do harm there, so two plans aim at it:
 
@@ -9,11 +8,10 @@ A bare majority decides. Then one voter is reverted, and the other voters crash.
 the decision, but at least one has heard the voter since its copy was taken. That witness alone prevents a second
 decision.
 
-A clone starts beside its original on good links, and the original has to go on. A *founder*, which starts a cluster of
-its own under the same name, has to wait beside them.
+A clone starts beside its original on good links, and the original has to go on. A founder has to wait beside them.
 
-A store's *life* is its writes from one start on; members record how many there were. A fault of 9 seconds lasts until
-the faults are over, which is when the *calm* begins.
+Members record how many writes each life of a store had. A fault of 9 seconds lasts until the faults are over, which is
+when the calm begins.
 """
 
 from random import Random

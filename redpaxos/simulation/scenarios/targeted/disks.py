@@ -12,12 +12,6 @@ Random faults rarely happen in these orders.
 
 A few runs use production stores on real files, and take as long as several others. They have additional disk faults:
 power cuts during writes and, on nodes outside the core, flipped bits and old copies.
-
-The *guard* is the file beside a store that detects an old copy of it. The *core* is the nodes that have to make
-progress once the faults are over. In a *duel*, several proposers compete. The *owner of first ballots* is the one node
-that may propose for a decree without phase 1.
-
-A *decree* is a named value that is decided once, apart from the log.
 """
 
 from random import Random

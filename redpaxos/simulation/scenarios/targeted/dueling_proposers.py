@@ -5,13 +5,10 @@ at different ballots, and no node sees all votes. In a duel each client uses its
 the same thing at the same time. Random cuts let each message reach other nodes. That gives twenty times as many
 contested slots for each step.
 
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
-calm, and have to make progress there. The *store* is the key-value store.
+The *store* is the key-value store.
 
 A *patchwork* is the fault that cuts random links, and others every `amount` seconds. A `clock_rate` above 1 is a slow
 clock.
-
-A *decree* is a named value that is decided once, apart from the log.
 """
 
 from random import Random

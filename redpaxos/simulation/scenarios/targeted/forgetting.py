@@ -1,14 +1,6 @@
 """Plans in which the cluster forgets: it truncates or trims logs, lets ids expire, and forgets decrees.
 
 Where logs are truncated, nodes are down so long that they need the state of another node.
-
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
-calm, and have to make progress there.
-
-To *truncate* is to drop the slots that a snapshot covers. To *trim* is to forget the oldest entries that clients
-proposed.
-
-A *decree* is a named value that is decided once, apart from the log.
 """
 
 from random import Random

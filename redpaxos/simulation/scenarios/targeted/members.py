@@ -2,9 +2,6 @@
 
 New nodes replace lost members or join the others. Members are removed, and nodes come back under their names on empty
 disks.
-
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any. The *core* is the nodes that run in the
-calm, and have to make progress there. A *seat* is a node's place among the members.
 """
 
 from random import Random

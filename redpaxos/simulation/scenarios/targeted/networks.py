@@ -1,8 +1,6 @@
 """Plans with another network: two or three Redis servers, which fail one by one, or links as slow as across an ocean.
 
 The settings, made for fast links, must still let the cluster make progress.
-
-The *calm* is the last part of a run, without faults, in which that progress is due.
 """
 
 from random import Random

@@ -1,13 +1,10 @@
 """Plans with one caller, which sends each operation after the answer to the last one.
 
-Only then do frames take the lanes, and proposals go to the leader's partners. A lane needs a sender's frames in order,
-so most of these plans have good links between their faults.
+Only then do frames take the fast paths, and proposals go to the leader's partners. A fast path needs a sender's frames
+in order, so most of these plans have good links between their faults.
 
 One plan reverts or clones a member under that caller: the leader, a partner, or a member that is no partner and so
 seldom votes.
-
-A *lane* is an actor's short path for a frame that comes alone. The *partners* are the few acceptors to which a leader
-sends a lone proposal first. The *core* is the nodes that have to make progress once the faults are over.
 """
 
 from random import Random
@@ -33,9 +30,9 @@ _AFTER_COPY_SECONDS = 0.4
 
 
 def with_other_ways(plan: Plan) -> Plan:
-    """Return the plan, perhaps with lanes or partners turned off in part, so that frames take the usual ways.
+    """Return the plan, perhaps with fast paths or partners turned off in part, so that frames take the usual ways.
 
-    Actors may be busy, the transport may offer no frames to lanes, or the leader may ask all acceptors at once. A
+    Actors may be busy, the transport may offer no frames to fast paths, or the leader may ask all acceptors at once. A
     separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"ways {plan.seed}")
