@@ -18,6 +18,7 @@ _DIGEST_BYTES = 12
 _ITEM = struct.Struct(f"<{_DIGEST_BYTES}sq")
 # A bucket is added whenever the buckets have more items than this on average.
 _BUCKET_ITEM_COUNT = 48
+_MISSING_COUNT = 16_384
 
 
 class IdTable:
@@ -35,22 +36,36 @@ class IdTable:
         # The low bits of a hash that name a bucket. If that bucket does not exist yet, one bit fewer does.
         self._mask = 0
         self._count = 0
+        # The digests of recent ids that the table lacks. A new id is looked up on arrival and on execution, and is then
+        # added, so this spares two of three searches.
+        self._missing: dict[str, bytes] = {}
 
     def __len__(self) -> int:
         return self._count
 
     def get(self, command_id: str) -> int | None:
         """Return the id's revision, or None."""
-        _, number, offset = self._find(command_id)
-        return None if offset < 0 else self._revision_at(number, offset)
+        if command_id in self._missing:
+            return None
+        digest, number, offset = self._find(command_id)
+        if offset >= 0:
+            return self._revision_at(number, offset)
+        if len(self._missing) >= _MISSING_COUNT:
+            self._missing.clear()
+        self._missing[command_id] = digest
+        return None
 
     def put(self, command_id: str, revision: int, first_kept_revision: int) -> bool:
         """Add an id, or raise its revision if that is below `first_kept_revision`. Return whether it did either."""
-        digest, number, offset = self._find(command_id)
-        if offset >= 0:
-            if self._revision_at(number, offset) >= min(revision, first_kept_revision):
-                return False
-            self._delete(number, offset)
+        digest = self._missing.pop(command_id, None)
+        if digest is not None:
+            number = self._bucket_of(digest)
+        else:
+            digest, number, offset = self._find(command_id)
+            if offset >= 0:
+                if self._revision_at(number, offset) >= min(revision, first_kept_revision):
+                    return False
+                self._delete(number, offset)
         self._buckets[number] += _ITEM.pack(digest, revision)
         self._count += 1
         if self._count > _BUCKET_ITEM_COUNT * len(self._buckets):
@@ -68,11 +83,13 @@ class IdTable:
         hasher = self._salted.copy()
         hasher.update(command_id.encode())
         digest = hasher.digest()
-        number = hash(digest) & self._mask
-        if number >= len(self._buckets):
-            number &= self._mask >> 1
+        number = self._bucket_of(digest)
         # A match across two items is no more likely than a collision.
         return digest, number, self._buckets[number].rfind(digest)
+
+    def _bucket_of(self, digest: bytes) -> int:
+        number = hash(digest) & self._mask
+        return number if number < len(self._buckets) else number & (self._mask >> 1)
 
     def _revision_at(self, number: int, offset: int) -> int:
         return int(_ITEM.unpack_from(self._buckets[number], offset)[1])
