@@ -16,6 +16,7 @@ from redpaxos.paxos.storage.records import Horizon, Learned, Record, Removed
 _DIGEST_BYTES = 12
 # A digest and a revision.
 _ITEM = struct.Struct(f"<{_DIGEST_BYTES}sq")
+_RAW_ITEM = struct.Struct(f"<{_DIGEST_BYTES}s8s")
 # A bucket is added whenever the buckets have more items than this on average.
 _BUCKET_ITEM_COUNT = 48
 _MISSING_COUNT = 16_384
@@ -105,8 +106,11 @@ class IdTable:
         number = len(self._buckets) - high_bit
         kept: list[bytes] = []
         moved: list[bytes] = []
-        for digest, revision in _ITEM.iter_unpack(self._buckets[number]):
-            (moved if hash(digest) & high_bit else kept).append(_ITEM.pack(digest, revision))
+        for item in _RAW_ITEM.iter_unpack(self._buckets[number]):
+            if hash(item[0]) & high_bit:
+                moved += item
+            else:
+                kept += item
         self._buckets[number] = b"".join(kept)
         self._buckets.append(b"".join(moved))
         self._mask |= high_bit

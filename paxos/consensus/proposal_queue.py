@@ -52,6 +52,11 @@ class ProposalQueue:
         is_of_commands = bool(actions) and isinstance(actions[0], Command)
         batch: list[Action] = []
         size_bytes = 0
+        # Under load, all that waits is often of one kind and fits.
+        if self.size_bytes <= self._batch_bytes and len(set(map(type, actions))) == 1:
+            batch += actions
+            size_bytes = self.size_bytes
+            actions.clear()
         while actions and isinstance(actions[0], Command) is is_of_commands:
             next_bytes = action_size(actions[0])
             if batch and size_bytes + next_bytes > self._batch_bytes:
