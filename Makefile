@@ -93,10 +93,11 @@ clean: ## Remove what was built, and the virtual environment
 	@rm -rf $(VENV) $(VENV)-oldest build dist mutants .coverage .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# The parts of the package, as they are imported. An unpacked source archive comes without these links.
-LINKS := redpaxos/paxos redpaxos/actors redpaxos/transport
+# The parts of the package, as they are imported. An unpacked source archive comes without these links, and a clone with
+# core.symlinks=false has a text file in place of each.
+LINKS := $(foreach part,paxos actors transport,redpaxos/$(part)/__init__.py)
 $(LINKS):
-	@ln -s ../$(notdir $@) $@
+	@rm -f $(@D) && ln -s ../$(notdir $(@D)) $(@D)
 
 $(BIN)/python: | $(LINKS)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \

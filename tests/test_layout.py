@@ -180,3 +180,16 @@ def test_all_release_gates_are_in_one_module() -> None:
     gate = re.compile(r"^\w+_RELEASE = |release[a-z_.]* (?:[<>]=?|==) [1-9]", re.MULTILINE)
     files = [file for package in PACKAGES for file in package.glob("*.py") if gate.search(file.read_text())]
     assert files == [ROOT / "paxos/releases.py"]
+
+
+@pytest.mark.parametrize("has_placeholders", [True, False], ids=["clone without symlinks", "source archive"])
+def test_make_restores_the_links_of_the_package(tmp_path: Path, has_placeholders: bool) -> None:
+    shutil.copy(ROOT / "Makefile", tmp_path)
+    for name in (".venv/bin/python", *(f"{folder}/__init__.py" for folder in ("redpaxos", *PARTS))):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(name)
+    for part in PARTS if has_placeholders else ():
+        (tmp_path / "redpaxos" / part).write_text(f"../{part}")
+    subprocess.run(["make", "VENV=.venv", ".venv/bin/python"], cwd=tmp_path, capture_output=True, check=True)
+    for part in PARTS:
+        assert (tmp_path / "redpaxos" / part / "__init__.py").read_text() == f"{part}/__init__.py"
