@@ -58,7 +58,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Written,
     appended_key,
 )
-from redpaxos.paxos.releases import KEEP_RELEASE
+from redpaxos.paxos.machines.kv.traits import Feature, traits_of
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, InterruptibleFuture, Reply, checked_seconds
 from redpaxos.rpc.handles import QueryClient, SessionHandle
@@ -69,9 +69,6 @@ from redpaxos.rpc.kv_messages import (
     encode_command,
     encode_query,
     expect,
-    is_ephemeral,
-    needed_release,
-    returns_values,
     with_kept_ttl,
     with_ttl,
 )
@@ -363,7 +360,7 @@ class KeyValueStore(AdvisesOnNames):
     def _time_left(self, key: str, timeout: float) -> TimeLeft:
         """Read a key's item and its time left at the leader, which alone knows the log's clock between two slots."""
         question = GetTtl(checked_key(key))
-        seconds = self._await_release(question, self.seconds(timeout))
+        seconds = self._await_release(traits_of(question).feature, self.seconds(timeout))
         return expect(self._ask(question, "linearizable", "", seconds), TimeLeft)
 
     def ls(
@@ -481,22 +478,21 @@ class KeyValueStore(AdvisesOnNames):
 
     def _start(self, command: KeyValueCommand, seconds: float, reply: R) -> R:
         """Start a command, whose outcome `reply` gets. First wait until the cluster runs a version that has it."""
-        body = encode_command(command)
-        # From that release on, the cluster has every command.
-        if self.session.thread.engine.connection.release < KEEP_RELEASE:
-            seconds = self._await_release(command, seconds)
-        pending = PendingOperation(KEY_VALUE, body, decode_answer, reply, seconds, is_ephemeral(command))
-        pending.returns_values = returns_values(command)
+        body, traits = encode_command(command)
+        if traits.feature.release > self.session.thread.engine.connection.release:
+            seconds = self._await_release(traits.feature, seconds)
+        pending = PendingOperation(
+            KEY_VALUE, body, decode_answer, reply, seconds, traits.is_ephemeral, traits.returns_values
+        )
         self.session.submit(pending)
         return reply
 
-    def _await_release(self, command: KeyValueCommand, seconds: float) -> float:
-        """Wait until the cluster runs as a release that has the command, and return what is left of the seconds."""
-        needed, feature = needed_release(command)
-        if needed <= self.release:
+    def _await_release(self, feature: Feature, seconds: float) -> float:
+        """Wait until the cluster runs as a release that has the feature, and return what is left of the seconds."""
+        if feature.release <= self.release:
             return seconds
         began = time.monotonic()
-        self.session.thread.require_release(needed, feature, seconds)
+        self.session.thread.require_release(feature.release, feature.description, seconds)
         waited_seconds = time.monotonic() - began
         return max(0.0, round(seconds - waited_seconds, 1))
 

@@ -14,9 +14,10 @@ from redpaxos.errors import CLOSED, NotDoneError, OtherClusterError, OutcomeUnkn
 from redpaxos.kv import Append, Branch, Delete, Found, Item, Range, Transaction, appended_key
 from redpaxos.locks.claims import Line, await_change, read
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Claimed, ClaimedKey, ClaimFree, KeyValueCommand
+from redpaxos.paxos.machines.kv.traits import traits_of
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.handles import SessionHandle
-from redpaxos.rpc.kv_messages import decode_answer, encode_query, expect, returns_values
+from redpaxos.rpc.kv_messages import decode_answer, encode_query, expect
 from redpaxos.rpc.sessions import ClientSession, PendingOperation
 
 PLACE_LOST = "the caller lost its place"
@@ -137,4 +138,5 @@ class ClaimRequests:
 
 def operation(command: KeyValueCommand) -> PendingOperation:
     """Return the operation for a command to the key-value store. It has no time limit of its own."""
-    return PendingOperation(KEY_VALUE, encode_query(command), decode_answer, returns_values=returns_values(command))
+    returns_values = traits_of(command).returns_values
+    return PendingOperation(KEY_VALUE, encode_query(command), decode_answer, returns_values=returns_values)

@@ -2,7 +2,7 @@
 
 import reprlib
 from datetime import timedelta
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar, assert_never, cast
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -29,16 +29,17 @@ from redpaxos.paxos.machines.kv.messages import (
     Operation,
     Put,
     Range,
+    Restore,
+    SetQuota,
     Transaction,
     command_decoder,
     decode_result,
     encode,
 )
-from redpaxos.paxos.releases import CLAIM_RELEASE, KEEP_RELEASE, TTL_RELEASE
+from redpaxos.paxos.machines.kv.traits import Traits, traits_of
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 
 KEY_LENGTH = 1024
-_READS = frozenset((Get, GetTtl, Range))
 
 Result = TypeVar("Result")
 
@@ -107,18 +108,21 @@ def encode_query(message: KeyValueCommand | KeyValueQuestion) -> bytes:
         raise WrongTypeError(_why_refused(message)) from error
 
 
-def encode_command(command: KeyValueCommand) -> bytes:
-    """Return a command as bytes. Raises RejectedError, which names the field, if no replica would accept it."""
+def encode_command(command: KeyValueCommand) -> tuple[bytes, Traits]:
+    """Return a command as bytes, and its traits as the replicas will see them.
+
+    Raises RejectedError, which names the field, if no replica would accept it.
+    """
     body = encode_query(command)
     try:
-        command_decoder.decode(body)  # Only decoding checks the types and limits of the fields.
+        decoded = command_decoder.decode(body)  # Only decoding checks the types and limits of the fields.
     except msgspec.ValidationError as error:
         # The cause may be a value that is text. That is rare, so only a command that has failed is converted.
         plain = _with_bytes(command)
         if plain != command:
             return encode_command(plain)
         raise RejectedError(f"the command is invalid: {_why_refused(command)}") from error
-    return body
+    return body, traits_of(decoded)
 
 
 def _why_refused(message: object) -> str:
@@ -128,19 +132,26 @@ def _why_refused(message: object) -> str:
     return why_invalid("a command", message, Operation | CompareAndSet | Transaction)
 
 
-def _with_bytes(command: KeyValueCommand) -> KeyValueCommand:
-    """Return the same command, with text values as UTF-8."""
-    if isinstance(command, Put | Append | CompareAndSet) and command.value is not None:
-        return replace(command, value=checked_value(command.value))
-    if isinstance(command, Expiring | KeepTtl):
-        return replace(command, write=_with_bytes(command.write))
-    # A transaction whose parts are no lists stays as it is, and the caller then reports it as invalid.
-    if isinstance(command, Transaction) and all(isinstance(part, list | tuple) for part in astuple(command)):
-        then = tuple(map(_with_bytes, command.then))
-        otherwise = tuple(map(_with_bytes, command.otherwise))
-        conditions = tuple(map(_condition_with_bytes, command.conditions))
-        return replace(command, conditions=conditions, then=then, otherwise=otherwise)
-    return command
+def _with_bytes(command: object) -> Any:
+    """Return the same command, with text values as UTF-8. Anything malformed is left for the caller to report."""
+    if not isinstance(command, KeyValueCommand):
+        return command
+    match command:
+        case Put() | Append() | CompareAndSet():
+            return command if command.value is None else replace(command, value=checked_value(command.value))
+        case Expiring() | KeepTtl():
+            return replace(command, write=_with_bytes(command.write))
+        case Transaction():
+            if not all(isinstance(part, list | tuple) for part in astuple(command)):
+                return command
+            then = tuple(map(_with_bytes, command.then))
+            otherwise = tuple(map(_with_bytes, command.otherwise))
+            conditions = tuple(map(_condition_with_bytes, command.conditions))
+            return replace(command, conditions=conditions, then=then, otherwise=otherwise)
+        case Delete() | Get() | GetTtl() | Range() | Add() | ClaimFree() | Restore() | SetQuota():
+            return command
+        case _:
+            assert_never(command)
 
 
 def _condition_with_bytes(condition: Any) -> Any:
@@ -161,36 +172,3 @@ def expect(result: KeyValueResult, kind: type[Result]) -> Result:
     if not isinstance(result, kind):
         raise RejectedError(f"the store answered with {type(result).__name__}, expected {kind.__name__}")
     return result
-
-
-def needed_release(command: KeyValueCommand) -> tuple[int, str]:
-    """Return the first release of redpaxos that executes the command, and that feature's name for an error message."""
-    # The oldest release is 1, and no message has to name its features.
-    if isinstance(command, Add | ClaimFree):
-        return CLAIM_RELEASE, f"the command {type(command).__name__}"
-    operations = (*command.then, *command.otherwise) if type(command) is Transaction else (command,)
-    kinds = set(map(type, operations))
-    if GetTtl in kinds or KeepTtl in kinds:
-        return KEEP_RELEASE, "reading or keeping a key's time to live"
-    return (TTL_RELEASE, "a time to live") if Expiring in kinds else (1, "")
-
-
-def returns_values(command: KeyValueCommand) -> bool:
-    """Return whether the command's result may have values of keys, and so may be large."""
-    if type(command) is Put or type(command) is Delete:
-        return command.previous
-    if type(command) is Transaction:
-        return not _READS.isdisjoint(map(type, (*command.then, *command.otherwise)))
-    if type(command) is Expiring or type(command) is KeepTtl:
-        return returns_values(command.write)
-    return type(command) is not Append
-
-
-def is_ephemeral(command: KeyValueCommand) -> bool:
-    """Return whether the command may write a key that ends with its session."""
-    if type(command) is Transaction:
-        return any(map(is_ephemeral, (*command.then, *command.otherwise)))
-    if type(command) is Expiring or type(command) is KeepTtl:
-        return is_ephemeral(command.write)
-    # ClaimFree always writes such keys. The other commands do so if their field says it.
-    return type(command) is ClaimFree or getattr(command, "ephemeral", False)

@@ -2,7 +2,7 @@
 
 store           executes commands and answers questions
 messages        its commands, questions and answers
-releases        which release brought which command
+traits          each command's release gate and size, and what a client has to know about it
 conditions      whether the conditions of a transaction hold
 quota           how large the state may grow, and which writes are rejected beyond that
 items           the item of each key, and the keys of each session; frees those of large removals in slices
@@ -12,4 +12,10 @@ history         the latest changes, and the watches that they concern
 dropped         which keys had the changes that the history has dropped
 claims          which keys are free, and which waiting client is woken for one
 snapshot        the store as of one moment, for snapshots and backups, and back
+
+A *tick* is an action in the log that starts and ends times to live (paxos/requests/key_expiry.py proposes it).
+*Leftovers* are the items of removed keys whose memory is not freed yet. A *waiter* is a function that answers a query,
+or returns b"" while there is nothing to report; to *rouse* it is to have it called again.
+
+CONTRIBUTING.md explains how to add a command.
 """

@@ -4,8 +4,6 @@ A claim to a key is another key: that key, CLAIM_MARK, and a revision. Clients o
 themselves, and the store counts them like its own. So the keys say everything, and a snapshot needs nothing more.
 
 A client that waits is known only to the node that it has asked. So no key is kept back for a client that has died.
-
-A *watch* is such a client's waiting question, and to *rouse* it is to have it asked again (history.py).
 """
 
 from collections import defaultdict

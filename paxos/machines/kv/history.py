@@ -1,13 +1,9 @@
 """The latest changes to the key-value store, in order. Watches read them, and digests are made of them.
 
-A watch is a question that waits for changes. Watches are grouped so that a change only costs the watches that it
-concerns.
+Watches are grouped so that a change only costs the watches that it concerns.
 
-A *waiter* is a function that answers a question, or returns b"" while there is nothing to say. A `Watch` is one. To
-*rouse* it is to have it called again.
-
-A *compaction* shortens the history, so that snapshots become small (paxos/replica/compaction.py). The replica still
-holds the *compacted* changes in memory, for watches alone. They are no part of its state, and a restart loses them.
+A compaction shortens the history, so that snapshots become small (paxos/replica/compaction.py). The replica still
+holds the compacted changes in memory, for watches alone. They are no part of its state, and a restart loses them.
 """
 
 from bisect import bisect_left, bisect_right

@@ -3,8 +3,6 @@
 A key exists if it is among the sorted keys. Very many keys leave these quickly, but freeing their items takes seconds.
 So such items stay as leftovers, which no command, question or snapshot sees, and are freed in slices. Each replica does
 that at its own pace.
-
-An *ephemeral* key is removed when its session ends. `Runs` are removed keys, in sorted lists (keys.py).
 """
 
 from collections import defaultdict, deque

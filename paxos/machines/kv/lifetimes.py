@@ -1,9 +1,7 @@
 """The times to live of keys.
 
-A *tick* is an action in the log, which the leader proposes (paxos/requests/key_expiry.py). A key's time waits for a
-tick to start it, and a later tick ends it. A *place* is a key behind a number, so that keys sort by that number.
-
-The *log's clock* counts the milliseconds for which any node has led, and is the same on every replica.
+A key's time waits for a tick to start it, and a later tick ends it. Both use the log's clock, which is the same on
+every replica. A *place* is a key behind a number, so that keys sort by that number.
 """
 
 import math

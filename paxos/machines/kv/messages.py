@@ -449,6 +449,7 @@ class Malformed(Struct, frozen=True, array_like=True, tag=7, gc=False):
 
 KeyValueResult = Written | Deleted | Refused | Found | TimeLeft | Branch | Changed | Claimed | Malformed
 
+DECODING_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 encode = msgspec.msgpack.Encoder().encode
 command_decoder: msgspec.msgpack.Decoder[KeyValueCommand] = msgspec.msgpack.Decoder(KeyValueCommand)
 question_decoder: msgspec.msgpack.Decoder[KeyValueQuestion] = msgspec.msgpack.Decoder(KeyValueQuestion)
@@ -465,19 +466,9 @@ def decode_result(result: bytes) -> KeyValueResult:
     return result_decoder.decode(result)
 
 
-def written_bytes(body: bytes) -> int:
-    """Return the size of the values that an encoded command writes, without their keys.
-
-    Bytes that are no command write nothing.
-    """
+def decode_command(body: bytes) -> KeyValueCommand | None:
+    """Return the command that these bytes encode, or None if they are not one."""
     try:
-        return _written_bytes(command_decoder.decode(body))
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return 0
-
-
-def _written_bytes(command: object) -> int:
-    if isinstance(command, Transaction):
-        return sum(map(_written_bytes, (*command.then, *command.otherwise)))
-    write = command.write if isinstance(command, Expiring | KeepTtl) else command
-    return len(write.value or b"") if isinstance(write, Put | Append | CompareAndSet) else 0
+        return command_decoder.decode(body)
+    except DECODING_ERRORS:
+        return None

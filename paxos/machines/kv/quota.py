@@ -3,9 +3,8 @@
 The state is the keys, and the stored fields of replicated classes. Each key counts with its name, its value and a fixed
 overhead. Every replica has to come to the same decision, so none of these rules and numbers may change in a release.
 
-*Leftovers* are the items of removed keys, which each replica frees at its own pace (items.py). They count until they
-are freed, so a replica frees them before it rejects a write. A *claim* is the key by which a caller holds or awaits a
-lock or an item of a queue. Claims count too, but are never rejected, so that a full store can be emptied under a lock.
+Each replica frees leftovers at its own pace (items.py). They count until they are freed, so a replica frees them before
+it rejects a write. Claims count too, but are never rejected, so that a full store can be emptied under a lock.
 
 Freeing takes about 1.5 s for a million leftovers. So while the state is far beyond its quota, a write that follows a
 large removal can pause each replica for that long.
@@ -14,6 +13,7 @@ large removal can pause each replica for that long.
 import math
 from collections.abc import Iterator, Sequence
 from itertools import chain
+from typing import assert_never
 
 from redpaxos.paxos.machines.kv.conditions import all_hold
 from redpaxos.paxos.machines.kv.items import Items, counted_bytes
@@ -22,12 +22,18 @@ from redpaxos.paxos.machines.kv.messages import (
     LOCK_MARK,
     Add,
     Append,
+    ClaimFree,
     CompareAndSet,
     Delete,
     Expiring,
+    Get,
+    GetTtl,
     KeepTtl,
     KeyValueCommand,
     Put,
+    Range,
+    Restore,
+    SetQuota,
     Transaction,
     appended_key,
 )
@@ -42,6 +48,9 @@ NO_ROOM = "the write would grow the state beyond the cluster's quota"
 """Begins the reason of a rejection. Clients recognize it, so it never changes."""
 
 _FREED_COUNT = 100
+
+_Step = Put | Append | Delete
+"""The quota counts every command as a sequence of these."""
 
 
 class Quota:
@@ -102,7 +111,7 @@ class Quota:
             growth_bytes -= freed_bytes
         return self.has_room(growth_bytes)
 
-    def _steps_of(self, command: KeyValueCommand) -> Sequence[KeyValueCommand]:
+    def _steps_of(self, command: KeyValueCommand) -> Sequence[_Step]:
         """Return what the command would do on the present keys, without the claims that it would write."""
         match command:
             case _ if _is_claim(command):
@@ -119,8 +128,15 @@ class Quota:
             case Add(key, amount):
                 # A number that exists may always gain a digit, so a counter does not fail at 9, 99 and so on.
                 return () if self.items.find(key) else (Put(key, b"%d" % amount),)
-            case _:
+            case Put() | Append() | Delete():
                 return (command,)
+            case Get() | GetTtl() | Range() | SetQuota():
+                return ()
+            case ClaimFree() | Restore():
+                # Claims are never rejected, and a backup is restored whatever its size.
+                return ()
+            case _:
+                assert_never(command)
 
     def _freed_sizes(self, keys: list[str], prefixes: list[str]) -> Iterator[int]:
         """Yield the size of each present item that has one of these keys or prefixes, once."""
@@ -141,7 +157,7 @@ def _is_claim(command: KeyValueCommand) -> bool:
             return False
 
 
-def _changes(steps: Sequence[KeyValueCommand], revision: int) -> tuple[dict[str, bytes | None], list[str]]:
+def _changes(steps: Sequence[_Step], revision: int) -> tuple[dict[str, bytes | None], list[str]]:
     """Return the last value that the steps give each key, None for a removal, and the prefixes that they remove."""
     written: dict[str, bytes | None] = {}
     prefixes: list[str] = []
@@ -157,6 +173,5 @@ def _changes(steps: Sequence[KeyValueCommand], revision: int) -> tuple[dict[str,
                 prefixes.append(prefix)
                 written = {key: value for key, value in written.items() if not key.startswith(prefix)}
             case _:
-                # Reads change nothing, a ClaimFree writes only claims, and a backup is restored whatever its size.
-                continue
+                assert_never(step)
     return written, prefixes

@@ -7,9 +7,6 @@
 - A transaction checks its conditions, and then carries out one of two lists of operations as a whole.
 - A command that would grow the state beyond the quota is rejected as a whole (quota.py).
 - Results are bounded. A result that would be larger is cut, and says so.
-- A *claim* is an ephemeral key that holds another key for one session (claims.py).
-- A *tick* is an action in the log that starts and ends times to live (lifetimes.py).
-- *Leftovers* are the items of removed keys whose memory is not freed yet (items.py).
 """
 
 import operator
@@ -22,7 +19,6 @@ from math import ceil
 from typing import assert_never
 from zlib import crc32
 
-import msgspec
 from msgspec.structs import replace
 
 from redpaxos.paxos.machines.kv.claims import FreeKeys, FreeWatch, SparingWatches
@@ -33,6 +29,7 @@ from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.lifetimes import Lifetime, Lifetimes
 from redpaxos.paxos.machines.kv.messages import (
     CLAIM_MARK,
+    DECODING_ERRORS,
     Add,
     Append,
     Branch,
@@ -65,14 +62,15 @@ from redpaxos.paxos.machines.kv.messages import (
     Transaction,
     Written,
     appended_key,
-    command_decoder,
+    decode_command,
     encode,
     question_decoder,
 )
 from redpaxos.paxos.machines.kv.quota import Quota
-from redpaxos.paxos.machines.kv.releases import FIRST_RELEASES, kinds_in
 from redpaxos.paxos.machines.kv.snapshot import FrozenKeys, StoreState, from_parts, load_keys, to_parts
+from redpaxos.paxos.machines.kv.traits import features_after, traits_of
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
+from redpaxos.paxos.releases import FIRST_RELEASE
 
 _HISTORY_COUNT = 100_000
 _HISTORY_BYTES = 64 * 1024 * 1024
@@ -84,7 +82,6 @@ _DIGESTED_COUNT = 4000
 _DIGESTED_BYTES = 4 * 1024 * 1024
 # These are encoded as a Change is, and cost far less to make.
 _change_fields = operator.attrgetter("revision", "key", "value")
-_DECODING_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 # Results must be the same on every replica and after every restart, so these texts never change.
 _NO_COMMAND = "this is no command of the key-value store"
 _RESTORING = "a backup is being restored into this cluster: wait until redpaxos restore has finished, or run it again"
@@ -114,8 +111,8 @@ class KeyValue:
         self._revision = 0
         # The same revision, or the next one once the present command has changed something.
         self._latest_revision = 0
-        # The kinds of command that the cluster's release lacks.
-        self._later_kinds = set(FIRST_RELEASES)
+        # The features that the cluster's release lacks.
+        self._missing_features = features_after(FIRST_RELEASE)
         self.lifetimes = Lifetimes()
         # Returns the log's clock at the slot that is executed. The executor of the log sets it.
         self.log_clock: Callable[[], int] = lambda: 0
@@ -131,11 +128,11 @@ class KeyValue:
 
     def turn_to(self, release: int) -> None:
         """Execute the commands of this release from now on."""
-        self._later_kinds = {kind for kind, first_release in FIRST_RELEASES.items() if release < first_release}
+        self._missing_features = features_after(release)
 
     def execute(self, command: bytes) -> bytes:
         """Execute one command and return its KeyValueResult."""
-        return self._carry_out(_decoded(command))
+        return self._carry_out(decode_command(command))
 
     def execute_some(self, commands: Sequence[bytes]) -> list[bytes]:
         """Execute commands in order and return their results.
@@ -144,12 +141,12 @@ class KeyValue:
         commands are left to the caller's next call.
         """
         if len(commands) == 1:
-            return [self._carry_out(_decoded(commands[0]))]
+            return [self._carry_out(decode_command(commands[0]))]
         results: list[bytes] = []
         puts: list[Put] = []
         size = 0
         for command in commands:
-            decoded = _decoded(command)
+            decoded = decode_command(command)
             if type(decoded) is Put and not (decoded.previous or decoded.ephemeral):
                 puts.append(decoded)
                 continue
@@ -216,7 +213,7 @@ class KeyValue:
         """
         try:
             decoded = question_decoder.decode(question)
-        except _DECODING_ERRORS as error:
+        except DECODING_ERRORS as error:
             return encode(Malformed(str(error)))
         match decoded:
             case Get() | Range():
@@ -240,7 +237,7 @@ class KeyValue:
         """
         try:
             asked = question_decoder.decode(question)
-        except _DECODING_ERRORS:
+        except DECODING_ERRORS:
             asked = None
         if isinstance(asked, Free):
             # The watch gets a function, because a restore replaces `_free_keys`.
@@ -305,7 +302,8 @@ class KeyValue:
 
         A command of a later release than the cluster's is refused like bytes that are none, as older replicas would do.
         """
-        is_too_new = self._later_kinds and not self._later_kinds.isdisjoint(kinds_in(command))
+        missing = self._missing_features
+        is_too_new = missing and command is not None and traits_of(command).feature in missing
         if command is None or is_too_new:
             # Not the decoder's own message, which may differ between replicas.
             return encode(Malformed(_NO_COMMAND))
@@ -584,11 +582,3 @@ class KeyValue:
         """Add the deletions that the history lacks. There must be some."""
         self._history.note_deletions(self._latest_revision, self._unnoted)
         self._unnoted = Runs()
-
-
-def _decoded(command: bytes) -> KeyValueCommand | None:
-    """Return the command, or None if the bytes are not one."""
-    try:
-        return command_decoder.decode(command)
-    except _DECODING_ERRORS:
-        return None

@@ -8,8 +8,8 @@ MISTAKES = (
     Mistake(
         "the new command is executed before the slot that the log names",
         "KeyValue.__init__",
-        "set(FIRST_RELEASES)",
-        "{Add, ClaimFree}",
+        "features_after(FIRST_RELEASE)",
+        "features_after(FIRST_RELEASE + 1)",
         "replicas of two releases never differ",
         STORE + "test_new_commands_mean_nothing_before_the_turn",
     ),

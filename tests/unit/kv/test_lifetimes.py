@@ -25,9 +25,9 @@ from redpaxos.paxos.machines.kv.messages import (
     Written,
     decode_result,
     encode,
-    written_bytes,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.machines.kv.traits import written_bytes
 
 BRIEF = Expiring(Put("a", b"1"), 1)
 NEW_COMMANDS = (

@@ -1,7 +1,6 @@
 """The cluster's id: how it is drawn and decided, how actors get it, and what it keeps apart."""
 
 import pytest
-from tests.unit.membership.test_peers import LATER, REJECTS_A1, VOTE, answer, check
 
 from redpaxos.actors.incoming.known_senders import KnownSenders
 from redpaxos.actors.storage.memory import MemoryStorage
@@ -34,6 +33,7 @@ from redpaxos.paxos.storage.cluster_id import (
 from redpaxos.paxos.storage.records import PeerStore, Voted
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
+from tests.unit.membership.test_peers import LATER, REJECTS_A1, VOTE, answer, check
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
 from tests.unit.replica.test_upgrade import ASKS, Leader
 

@@ -1,0 +1,108 @@
+"""Every command has a release gate, which the store and the client both respect, and a size."""
+
+from typing import get_args
+from unittest.mock import Mock
+
+import pytest
+
+from redpaxos.errors import RejectedError
+from redpaxos.kv import KeyValueStore
+from redpaxos.paxos.machines.kv import messages as kv
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.machines.kv.traits import Feature, Traits, traits_of, written_bytes
+from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.rpc.kv_messages import encode_command
+
+PUT = kv.Put("a", b"123")
+# The releases are numbers and not gates, so that a changed gate fails the tests.
+COMMANDS = [
+    (PUT, 1),
+    (kv.Append("a/", b"1"), 1),
+    (kv.Delete("a"), 1),
+    (kv.CompareAndSet("a", 0, b"1"), 1),
+    (kv.Get("a"), 1),
+    (kv.Range("a"), 1),
+    (kv.Transaction((), (), ()), 1),
+    (kv.Expiring(PUT, 1), 2),
+    (kv.Restore("backup", 0), 2),
+    (kv.Add("a", 1), 4),
+    (kv.ClaimFree(kv.Free("a")), 4),
+    (kv.SetQuota(1000), 5),
+    (kv.KeepTtl(PUT), 5),
+    (kv.GetTtl("a"), 5),
+]
+TRANSACTIONS = [
+    (kv.Transaction((), *branches), release)
+    for command, release in COMMANDS
+    if isinstance(command, kv.Operation)
+    for branches in (((command, PUT), ()), ((PUT,), (command,)))
+]
+each_command = pytest.mark.parametrize(("command", "first_release"), COMMANDS + TRANSACTIONS, ids=repr)
+
+
+def session_at(release):
+    """Return a client's session with a cluster that stays at this release."""
+    session = Mock()
+    session.thread.engine.connection.release = release
+    session.thread.require_release.side_effect = RejectedError("the cluster is too old")
+    return session
+
+
+def test_every_command_of_the_union_has_an_example():
+    assert {type(command) for command, _ in COMMANDS} == set(get_args(kv.KeyValueCommand))
+
+
+@each_command
+def test_the_store_refuses_a_command_before_its_release_and_executes_it_from_then_on(command, first_release):
+    assert first_release <= RELEASE
+    for release in range(1, RELEASE + 1):
+        store = KeyValue()
+        store.turn_to(release)
+        before = list(store.snapshot())
+        results = [store.execute(kv.encode(command)), *store.execute_some([kv.encode(command)] * 2)]
+        if release < first_release:
+            assert results == [store.execute(b"not a command")] * 3
+            assert list(store.snapshot()) == before
+        else:
+            assert not any(isinstance(kv.decode_result(result), kv.Malformed) for result in results)
+
+
+@each_command
+def test_the_client_sends_a_command_only_from_its_release_on(command, first_release):
+    for release in range(1, first_release):
+        session = session_at(release)
+        with pytest.raises(RejectedError, match="too old"):
+            KeyValueStore(session, Mock()).submit(command)
+        assert session.thread.require_release.call_args.args[0] == first_release
+        session.submit.assert_not_called()
+    session = session_at(first_release)
+    KeyValueStore(session, Mock()).submit(command)
+    session.submit.assert_called_once()
+
+
+def test_a_gate_later_than_all_present_ones_is_respected(monkeypatch):
+    monkeypatch.setattr(Feature.ADD, "release", RELEASE + 1)
+    store = KeyValue()
+    store.turn_to(RELEASE)
+    assert store.execute(kv.encode(kv.Add("a", 1))) == store.execute(b"not a command")
+    with pytest.raises(RejectedError, match="too old"):
+        KeyValueStore(session_at(RELEASE), Mock()).submit(kv.Add("a", 1))
+
+
+def test_a_transaction_has_the_traits_of_both_branches():
+    claim = kv.Expiring(kv.Append("a/", b"45", ephemeral=True), 1)
+    traits = traits_of(kv.Transaction((), (kv.GetTtl("a"), PUT), (claim, PUT)))
+    assert traits == Traits(Feature.KEEP_TTL, written_bytes=8, returns_values=True, is_ephemeral=True)
+
+
+def test_a_write_returns_its_previous_value_only_outside_a_transaction():
+    put = kv.Put("a", b"", previous=True)
+    writes = (put, kv.Delete("a", previous=True), kv.Expiring(put, 1), kv.KeepTtl(put))
+    assert all(traits_of(write).returns_values for write in writes)
+    assert not traits_of(kv.Transaction((), writes, ())).returns_values
+
+
+def test_the_size_is_that_of_the_encoded_values():
+    body, traits = encode_command(kv.Put("key", "é"))
+    assert traits.written_bytes == written_bytes(body) == 2
+    assert written_bytes(b"not a command") == 0
